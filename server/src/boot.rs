@@ -13,14 +13,14 @@ use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
 use evenkeel_storage::wal::{Identity, Options};
 use evenkeel_storage::{LogStart, Place, Wal};
 
-use crate::checkpoint;
+use crate::cluster::join::{self, Others};
+use crate::cluster::{self, force_new, founding};
 use crate::config::{ClusterState, Config};
+use crate::disk::checkpoint;
 use crate::env::{Env, point};
 use crate::member::Ids;
-use crate::membership::join::{self, Others};
-use crate::membership::{self, alone, founding};
+use crate::release::Release;
 use crate::state::{Cluster, State};
-use crate::version::{self, Release};
 
 /// Why a member cannot start. Each message says what to do.
 #[derive(Debug)]
@@ -63,7 +63,7 @@ pub struct Booted {
 
 /// A founding member's id, as etcd's.
 pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
-    membership::member_id(peer_urls, token, None)
+    cluster::member_id(peer_urls, token, None)
 }
 
 /// Founds a cluster, joins one, or comes back from the data directory.
@@ -110,7 +110,7 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| data(&e))?;
             // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
             tidy(&**disk).await.map_err(|e| data(&e))?;
-            let storage = version::storage::admit(config.release, found.storage, found.state.cluster().version)
+            let storage = crate::disk::migrate::admit(config.release, found.storage, found.state.cluster().version)
                 .map_err(|e| data(&e))?;
             point!(env, "boot.before_log");
             let (mut wal, mut recovered) =
@@ -125,18 +125,17 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
                 );
             }
             if config.force_new_cluster {
-                alone::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
+                force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
             }
             // What comes after its removal may be that it began anew.
-            let newest = alone::newest_configuration(&found.state, &recovered);
+            let newest = force_new::newest_configuration(&found.state, &recovered);
             if found.state.cluster().removed.contains(&ids.member)
                 && !newest.members().contains(&evenkeel_raft::NodeId(ids.member))
             {
-                return Err(ServeError::Refused(membership::REMOVED.into()));
+                return Err(ServeError::Refused(cluster::REMOVED.into()));
             }
             let logged = recovered.entries.iter().map(|(entry, _)| entry);
-            let known =
-                membership::apply::logged(found.state.members(), logged).last().expect("the applied one at least");
+            let known = cluster::apply::logged(found.state.members(), logged).last().expect("the applied one at least");
             founding::compare(config, env, ids, &known).await?;
             let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
             let restored = Restored {

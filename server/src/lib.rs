@@ -7,77 +7,36 @@
 //! [`node`] owns the Raft core, [`wal`] the log, [`apply`] the state. Services are thin: they translate requests
 //! and ask the [`member::Member`] handle.
 
-pub mod apply;
-pub mod ask;
 pub mod boot;
-pub mod checkpoint;
-pub mod collect;
-pub mod compaction;
+pub mod cluster;
 pub mod config;
-pub mod contacts;
-pub mod encoding;
+pub mod consensus;
+pub mod disk;
 pub mod env;
 pub mod error;
-pub mod first_ticks;
-pub mod front;
-pub mod handover;
-pub mod lease;
-pub mod leaving;
-pub mod limits;
-pub mod lookup;
+pub mod leader;
 pub mod member;
-pub mod membership;
-pub mod metrics;
-pub mod node;
-pub mod parking;
-pub mod peer;
-pub mod places;
-pub mod points;
-pub mod publish;
-pub mod pulse;
-pub mod queue;
-pub mod quota;
-pub mod reader;
-pub mod reads;
-pub mod records;
-pub mod retention;
+pub mod peers;
+pub mod pipeline;
+pub mod ports;
+pub mod release;
 pub mod service;
-pub mod snapshot_assembly;
-pub mod snapshot_pace;
-pub mod snapshot_receive;
-pub mod snapshot_send;
-pub mod snapshot_values;
-pub mod snapshot_window;
-pub mod space;
 pub mod state;
-pub mod version;
-pub mod waiters;
-pub mod wal;
-
-mod inspect;
-
-#[cfg(not(madsim))]
-pub mod files;
-#[cfg(not(madsim))]
-pub mod flags;
-#[cfg(not(madsim))]
-pub mod http;
-#[cfg(not(madsim))]
-pub mod log;
+pub mod watch;
 
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Config;
+use env::pulse::Pulse;
+use env::{Env, Event};
 use evenkeel_raft::{Index, NodeId};
-use tokio::sync::{mpsc, watch};
+use member::Member;
+use tokio::sync::mpsc;
 
 pub use boot::ServeError;
-use config::Config;
-use env::{Env, Event};
-use member::Member;
-use pulse::Pulse;
 
 /// After a member has stopped, its clients may read for so long what it still had to say.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -93,7 +52,7 @@ pub struct Server {
 /// cluster knows this member.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     config.limits.check();
-    let mut listeners = front::bind(&config).await.map_err(|e| ServeError::Listen(e.to_string()))?;
+    let mut listeners = ports::bind(&config).await.map_err(|e| ServeError::Listen(e.to_string()))?;
     let booted = boot::boot(&config, &env).await?;
     let base = booted.raft.first_index().prev().0;
     let log: Vec<_> = (base..=booted.raft.last_index().0)
@@ -111,34 +70,36 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
         log: &log,
     });
     let limits = config.limits;
-    let (inputs, input_queue) = queue::queue(queue::Limits { items: limits.inputs, bytes: limits.input_bytes });
-    let (inbox, inbox_queue) = queue::queue(queue::Limits { items: limits.inbox, bytes: limits.inbox_bytes });
+    let (inputs, input_queue) =
+        env::queue::queue(env::queue::Limits { items: limits.inputs, bytes: limits.input_bytes });
+    let (inbox, inbox_queue) = env::queue::queue(env::queue::Limits { items: limits.inbox, bytes: limits.inbox_bytes });
     let (log, log_queue) = mpsc::channel(limits.log_queue);
     let (apply, apply_queue) = mpsc::channel(limits.apply_queue);
 
-    let reader = reader::Reader::new(booted.wal.values(), &booted.state.store)
+    let reader = state::values::Reader::new(booted.wal.values(), &booted.state.store)
         .map_err(|error| ServeError::Data(format!("data directory {}: {error}", config.data_dir)))?;
     let applied = Index(booted.state.store.applied().0);
     let member = Member::new(config, booted.ids, env, booted.state, booted.storage, reader, inputs.clone());
     member.places().restore(booted.places.into_iter().filter(|(index, _)| applied < *index));
     member.env().network.start(NodeId(booted.ids.member), booted.ids.cluster, inbox);
 
-    let (has_persisted, persisted) = watch::channel(Default::default());
-    let log_task = wal::LogTask {
+    let (has_persisted, persisted) = tokio::sync::watch::channel(Default::default());
+    let log_task = pipeline::log::LogTask {
         wal: booted.wal,
         member: Arc::clone(&member),
         works: log_queue,
         persisted: has_persisted,
         apply: apply.clone(),
-        held: wal::Held::default(),
+        held: pipeline::log::Held::default(),
         marker: None,
     };
-    let collector = collect::run(Arc::clone(&member), log.downgrade());
-    let checkpointer = checkpoint::Checkpointer::new(&log, applied);
-    let applier = apply::Applier::new(Arc::clone(&member), apply_queue, checkpointer);
+    let collector = disk::collect::run(Arc::clone(&member), log.downgrade());
+    let checkpointer = disk::checkpoint::Checkpointer::new(&log, applied);
+    let applier = pipeline::apply::Applier::new(Arc::clone(&member), apply_queue, checkpointer);
     let pulses = [Pulse::steady("driver"), Pulse::of_queue("log", &log), Pulse::of_queue("apply", &apply)];
     let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();
-    let node = node::Node::new(booted.raft, Arc::clone(&member), input_queue, inbox_queue, log, apply, persisted);
+    let node =
+        pipeline::driver::Node::new(booted.raft, Arc::clone(&member), input_queue, inbox_queue, log, apply, persisted);
     listeners.serve_metrics(member.clone());
     let services = service::Services::new(Arc::clone(&member));
     let serving = serve_clients(Arc::clone(&member), listeners, services);
@@ -148,23 +109,23 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
         watched("apply", Box::pin(apply_pulse.follow(applier.run()))),
         watched("driver", Box::pin(driver_pulse.follow(node.run()))),
         watched("collection", Box::pin(collector)),
-        watched("lease", Box::pin(lease::expiry::run(Arc::clone(&member)))),
-        watched("storage", Box::pin(version::storage::keep(Arc::clone(&member)))),
+        watched("lease", Box::pin(leader::lease::expiry::run(Arc::clone(&member)))),
+        watched("storage", Box::pin(crate::disk::migrate::keep(Arc::clone(&member)))),
         watched("front", Box::pin(serving)),
     ];
     if let Some(keep) = member.config().auto_compaction {
-        tasks.push(watched("compaction", Box::pin(compaction::run(Arc::clone(&member), keep))));
+        tasks.push(watched("compaction", Box::pin(leader::compaction::run(Arc::clone(&member), keep))));
     }
     Ok(Server { member, tasks, pulses })
 }
 
 /// Serves clients from the moment the cluster knows this member until it leaves.
-async fn serve_clients(member: Arc<Member>, listeners: front::Listeners, services: service::Services) {
+async fn serve_clients(member: Arc<Member>, listeners: ports::Listeners, services: service::Services) {
     let served = async {
         tokio::select! {
             biased;
             () = member.leaving() => return,
-            () = publish::attributes(&member) => {}
+            () = cluster::attributes::attributes(&member) => {}
         }
         if member.ended().is_some() {
             return;

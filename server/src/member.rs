@@ -13,34 +13,32 @@ use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
-use crate::ask::Asks;
+use crate::cluster::change::Changes;
+use crate::cluster::removal::Own;
+use crate::cluster::space_alarm::Quota;
 use crate::config::Config;
-use crate::contacts::Contacts;
+use crate::consensus::waiters::{Answer, Waiters};
+use crate::disk::migrate::Storage;
+use crate::env::life::Leaving;
+use crate::env::metrics::Metrics;
+use crate::env::queue::Sender;
+use crate::env::space::Space;
 use crate::env::{Env, Event, point};
 use crate::error::RequestError;
-use crate::lease::Leases;
-use crate::leaving::Leaving;
-use crate::membership::change::Changes;
-use crate::membership::own::Own;
-use crate::metrics::Metrics;
-use crate::node::Input;
-use crate::peer;
-use crate::places::Places;
-use crate::queue::Sender;
-use crate::quota::Quota;
-use crate::reader::{Pin, Reader};
-use crate::service::watch_hub::WatchHub;
-use crate::snapshot_send::Transfers;
-use crate::space::Space;
-use crate::state::State;
-use crate::version::storage::Storage;
-use crate::version::{Release, level};
-use crate::waiters::{Answer, Waiters};
+use crate::leader::lease::Leases;
+use crate::peers::ask::Asks;
+use crate::peers::contacts::Contacts;
+use crate::peers::message;
+use crate::peers::snapshot::send::Transfers;
+use crate::pipeline::driver::Input;
+use crate::pipeline::places::Places;
+use crate::release::Release;
+use crate::state::published::Published;
+use crate::state::values::{Pin, Reader};
+use crate::state::{State, level};
+use crate::watch::hub::WatchHub;
 
 mod holding;
-mod published;
-
-use published::Published;
 
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
@@ -520,7 +518,7 @@ impl Member {
     pub fn send_all(&self, messages: Vec<(NodeId, Message)>) {
         let urls = self.peer_urls();
         for (to, message) in messages {
-            let (kind, bytes) = peer::encode_raft(self.ids, &urls, to, message);
+            let (kind, bytes) = message::encode_raft(self.ids, &urls, to, message);
             self.env.network.send(to, kind, bytes);
         }
     }

@@ -16,8 +16,8 @@ const LINES_MAX: usize = 700;
 /// the simulator's command line and what it plays with real servers, and what is run by cargo alone.
 const TOUCH_FILES: &[&str] = &[
     "proto/build.rs",
-    "server/src/log.rs",
-    "server/src/process.rs",
+    "server/src/process/log_lines.rs",
+    "server/src/process/mod.rs",
     "server/storage/src/real.rs",
     "server/storage/src/real/",
     "sim/src/cli/",

@@ -16,7 +16,7 @@ pub const WORLD: World = World {
     mutants: gallery::names,
     switches: gallery::names,
     limits: limits::all,
-    points: evenkeel::points::POINTS,
+    points: evenkeel::env::points::POINTS,
 };
 
 /// A run that takes this much longer than its scenario says never ends.

@@ -2,7 +2,7 @@
 //! their place elsewhere in its configuration.
 
 use evenkeel::config::Config;
-use evenkeel::limits::{Limit, Limits};
+use evenkeel::config::limits::{Limit, Limits};
 use evenkeel_scenario::Limits as Settings;
 
 /// Name, meaning, usual value, least value, and how it is set.

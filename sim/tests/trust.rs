@@ -19,7 +19,7 @@ const TOY: World = World {
     mutants: || vec!["ci-ahead", "toy-abort", "toy-violation"],
     switches: Vec::new,
     limits: evenkeel_sim::limits::all,
-    points: evenkeel::points::POINTS,
+    points: evenkeel::env::points::POINTS,
 };
 
 /// In the environment of a toy: it makes this directory.

@@ -12,8 +12,8 @@ use evenkeel_raft::Index;
 
 use super::Member;
 use crate::env::Clock;
+use crate::release::Version;
 use crate::state::State;
-use crate::version::release::Version;
 
 /// Looks at a lock before somebody waits for it: longer than most entries take to apply.
 const SPINS: usize = 1_000;

@@ -1,6 +1,6 @@
 //! For tests, with the feature `mutants` alone: tasks that stop where a test wants them to.
 //!
-//! `EVENKEEL_STAND_AT` names a file. While its text is `NAME waits`, a task that comes to the [point](evenkeel::points)
+//! `EVENKEEL_STAND_AT` names a file. While its text is `NAME waits`, a task that comes to the [point](evenkeel::env::points)
 //! of that name stays there for ever; with `NAME blocks` it takes its thread along, with `NAME panics` it panics. With the
 //! variable set, patience is short.
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel::Server;
+use evenkeel::env::pulse::Pulse;
 use evenkeel::member::Member;
-use evenkeel::pulse::Pulse;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 

@@ -1,4 +1,4 @@
-//! The Cluster service: a change goes to whoever leads (see [`crate::membership`]).
+//! The Cluster service: a change goes to whoever leads (see [`crate::cluster`]).
 
 use std::sync::Arc;
 
@@ -8,9 +8,9 @@ use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
 use super::rpc::{self, Method};
+use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::error::RequestError;
 use crate::member::Member;
-use crate::membership::{Change, member_id, sorted, urls_are_valid};
 
 const SERVICE: &str = "etcdserverpb.Cluster";
 

@@ -13,13 +13,12 @@ use tonic::{Request, Response, Status};
 use super::range_stream::RangeStream;
 use super::relay::hand_on;
 use super::rpc::{self, Answers, Method};
-use super::{compose, translate};
 use crate::env::point;
 use crate::error::RequestError;
-use crate::lookup;
 use crate::member::{Member, Reply};
-use crate::reader::Pin;
-use crate::version::Release;
+use crate::release::Release;
+use crate::state::values::Pin;
+use crate::state::{from_wire, lookup, to_wire};
 
 const SERVICE: &str = "etcdserverpb.KV";
 
@@ -45,10 +44,10 @@ impl KvService {
     async fn ranged(&self, store: Store, query: &RangeQuery) -> Result<pb::RangeResponse, RequestError> {
         let result = lookup::range(&store, query, self.member.values()).await;
         drop(store);
-        let result = result.map_err(|error| compose::unreadable_pinned(&error))??;
+        let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         Ok(pb::RangeResponse {
             header: Some(self.member.header(result.revision.0)),
-            kvs: compose::key_values(&result.rows, &self.member).await?,
+            kvs: to_wire::key_values(&result.rows, &self.member).await?,
             more: result.more,
             count: result.count,
         })
@@ -57,7 +56,7 @@ impl KvService {
     /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values
     /// held: so `Compacted` is the answer only where the request names a revision that is.
     pub(super) async fn answer_range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        let query = translate::range_query(&request).map_err(RequestError::from)?;
+        let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         if !request.serializable && self.member.raft_status().is_learner {
             return Err(RequestError::NotSupportedForLearner.into());
         }
@@ -72,7 +71,7 @@ impl KvService {
     }
 
     async fn open_range(&self, request: pb::RangeRequest) -> Result<RangeStream, Status> {
-        let query = translate::range_query(&request).map_err(RequestError::from)?;
+        let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         RangeStream::check(&query)?;
         self.barrier(request.serializable).await?;
         self.member.metrics().ranges.inc();
@@ -86,10 +85,10 @@ impl KvService {
     }
 
     pub(super) async fn answer_put(&self, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
-        Store::check_put(&translate::put(&request, &translate::unplaced)).map_err(RequestError::from)?;
+        Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
         let request = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
         match self.write(request).await? {
-            (Applied::Put { prev }, header, _pin) => Ok(compose::put(prev.as_ref(), Some(header), &self.member).await?),
+            (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.member).await?),
             (other, ..) => unreachable!("{other:?} does not answer a put"),
         }
     }
@@ -98,11 +97,11 @@ impl KvService {
         &self,
         request: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        Store::check_delete(&translate::delete_range(&request)).map_err(RequestError::from)?;
+        Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
         let request = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         match self.write(request).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
-                Ok(compose::delete_range(deleted, &prev, Some(header), &self.member).await?)
+                Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.member).await?)
             }
             (other, ..) => unreachable!("{other:?} does not answer a deletion"),
         }
@@ -111,7 +110,7 @@ impl KvService {
     pub(super) async fn answer_txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
         let txn = self.checked_txn(&request).map_err(RequestError::from)?;
         if txn.is_read_only() {
-            self.barrier(translate::is_serializable(&request)).await?;
+            self.barrier(from_wire::is_serializable(&request)).await?;
             let first = self.looked_up(&self.member.view(), &txn).await;
             if !matches!(first, Err(RequestError::Compacted)) {
                 return Ok(first?);
@@ -138,7 +137,7 @@ impl KvService {
     /// The present state's answer to a transaction that writes nothing.
     async fn looked_up(&self, store: &Store, txn: &Txn) -> Result<pb::TxnResponse, RequestError> {
         let result = lookup::read_only_txn(store, txn, self.member.values()).await;
-        let response = result.map_err(|error| compose::unreadable_pinned(&error))??;
+        let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         self.member.metrics().applied_command(&response);
         self.answered_txn(&response, self.member.header(store.revision().0)).await
     }
@@ -150,7 +149,7 @@ impl KvService {
     ) -> Result<pb::TxnResponse, RequestError> {
         match response {
             Applied::Txn { succeeded, responses } => {
-                compose::txn(*succeeded, responses, Some(header), &self.member).await
+                to_wire::txn(*succeeded, responses, Some(header), &self.member).await
             }
             other => unreachable!("{other:?} does not answer a transaction"),
         }
@@ -162,7 +161,7 @@ impl KvService {
         if max_ops < request.compare.len().max(request.success.len()).max(request.failure.len()) {
             return Err(Error::TooManyOps);
         }
-        let txn = translate::txn(request, &translate::unplaced)?;
+        let txn = from_wire::txn(request, &from_wire::unplaced)?;
         Store::check_txn(&txn, max_ops)?;
         Ok(txn)
     }

@@ -9,15 +9,13 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
-use super::hash_kv;
 use super::rpc::{self, Answers, Method};
-use crate::checkpoint;
+use crate::cluster::space_alarm::used_bytes;
+use crate::disk::{checkpoint, records};
 use crate::error::RequestError;
 use crate::member::Member;
-use crate::quota::used_bytes;
-use crate::records;
-use crate::state::State;
-use crate::version::Release;
+use crate::release::Release;
+use crate::state::{State, hash_kv};
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
 

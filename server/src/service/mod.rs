@@ -7,17 +7,12 @@
 //! The same source compiles against tonic and against the simulator's tonic, which has no layers, no deadlines and
 //! no flow control. So every limit is kept here: streams are pulled, and nothing queues for a slow client.
 
-pub mod catch_up;
-mod compose;
 pub mod lease;
-pub mod translate;
-pub mod watch_hub;
 
 mod auth;
 mod cluster;
-mod fragment;
-mod hash_kv;
 mod health;
+mod inspect;
 mod intake;
 mod kv;
 pub(crate) mod maintenance;

@@ -13,11 +13,11 @@ use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
 use tonic::Status;
 
-use super::compose;
 use super::rpc::Source;
 use crate::error::RequestError;
-use crate::lookup::NoValues;
 use crate::member::Member;
+use crate::state::lookup::NoValues;
+use crate::state::to_wire;
 
 /// Keys in the first piece.
 const FIRST_PIECE_KEYS: i64 = 10;
@@ -89,9 +89,9 @@ impl Source for RangeStream {
         self.query.limit = limit;
         // What is left is counted, and that takes the longer the more of it has changed since.
         let counted = self.count.map_or(0, |count| count as usize);
-        let Ok(result) = compose::apart(&self.member, counted, || store.range(&self.query, &NoValues));
+        let Ok(result) = to_wire::apart(&self.member, counted, || store.range(&self.query, &NoValues));
         let result = result.map_err(RequestError::from)?;
-        let kvs = compose::key_values(&result.rows, &self.member).await?;
+        let kvs = to_wire::key_values(&result.rows, &self.member).await?;
         let mut response = pb::RangeResponse { kvs, ..Default::default() };
 
         let count = *self.count.get_or_insert(result.count);

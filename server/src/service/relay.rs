@@ -18,9 +18,9 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
+use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::member::Member;
-use crate::space::Room;
 
 /// Marks a call that was handed on.
 const HANDED_ON: &str = "evenkeel-handed-on";

@@ -16,11 +16,13 @@ use tonic::Status;
 
 use super::Services;
 use super::rpc::Source;
+use crate::Server;
 use crate::config::Config;
-use crate::env::real::{RealClock, RealNetwork};
+use crate::env::clock::RealClock;
 use crate::env::{Env, Nobody};
 use crate::member::Member;
-use crate::{Server, serve};
+use crate::ports::peers::RealNetwork;
+use crate::serve;
 
 /// Longer than anything takes here, shorter than anybody's patience.
 const PATIENCE: Duration = Duration::from_secs(20);

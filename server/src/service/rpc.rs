@@ -14,10 +14,10 @@ use futures_util::stream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
+use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::member::Member;
-use crate::space::Room;
-use crate::version::Release;
+use crate::release::Release;
 
 /// A call, as metrics name it.
 #[derive(Clone, Copy, Debug)]

@@ -13,7 +13,7 @@ use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tonic::Code;
 
 use super::rig::{self, Rig};
-use crate::space::Room;
+use crate::env::space::Room;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 /// The log may have three segments, and there is some room for a checkpoint.

@@ -189,7 +189,7 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
         }
     }
     assert!(segments().contains(&segment));
-    let shown = super::compose::key_values(std::slice::from_ref(row), member).await.unwrap();
+    let shown = crate::state::to_wire::key_values(std::slice::from_ref(row), member).await.unwrap();
     assert_eq!(&shown[0].value[..], b"before");
     drop(reply);
     for round in 0.. {

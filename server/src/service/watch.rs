@@ -25,16 +25,16 @@ use pb::watch_request::RequestUnion;
 use tokio::sync::Notify;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::catch_up::{CatchUp, Turn};
-use super::fragment::fragments;
 use super::intake::{Intake, WatchRequests};
 use super::rpc::{self, Answers, Ending, Method, Source};
-use super::watch_hub::{Delivery, Progress, StreamId};
-use super::{compose, watch_hub};
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::env::point;
 use crate::error::RequestError;
 use crate::member::{Member, SplitMix};
+use crate::state::to_wire;
+use crate::watch::catch_up::{CatchUp, Turn};
+use crate::watch::fragment::fragments;
+use crate::watch::hub::{self, Delivery, Progress, StreamId};
 
 const SERVICE: &str = "etcdserverpb.Watch";
 
@@ -329,7 +329,7 @@ impl WatchStream {
     async fn events(&mut self, watcher: WatcherId, batch: &evenkeel_mvcc::Batch) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
         let events: Vec<_> = batch.revisions.iter().flat_map(|revision| revision.events()).collect();
-        let events = match compose::events(&events, watching.prev_kv, &self.member).await {
+        let events = match to_wire::events(&events, watching.prev_kv, &self.member).await {
             // Compaction passed while the events were on their way here.
             Err(RequestError::Compacted) => {
                 let compacted = self.member.view().compacted();
@@ -425,7 +425,7 @@ fn watch_spec(request: &pb::WatchCreateRequest) -> Result<WatchSpec, &'static st
     })
 }
 
-const _: () = assert!(watch_hub::STREAM_WATCHERS_MAX <= watch_hub::MEMBER_WATCHERS_MAX);
+const _: () = assert!(hub::STREAM_WATCHERS_MAX <= hub::MEMBER_WATCHERS_MAX);
 
 #[cfg(all(test, not(madsim)))]
 mod stream_tests;

@@ -307,13 +307,13 @@ fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 fn point(label: &str, choices: &mut Choices) -> &'static str {
     let chosen = part(label, choices);
     let inside: Vec<&str> =
-        evenkeel::points::POINTS.iter().map(|(name, _)| *name).filter(|name| part_of(name) == chosen).collect();
+        evenkeel::env::points::POINTS.iter().map(|(name, _)| *name).filter(|name| part_of(name) == chosen).collect();
     choices.pick(label, &inside)
 }
 
 /// A part of the code that has points.
 fn part(label: &str, choices: &mut Choices) -> String {
-    let mut parts: Vec<&str> = evenkeel::points::POINTS.iter().map(|(name, _)| part_of(name)).collect();
+    let mut parts: Vec<&str> = evenkeel::env::points::POINTS.iter().map(|(name, _)| part_of(name)).collect();
     parts.dedup();
     choices.pick(&format!("{label}/part"), &parts).to_owned()
 }

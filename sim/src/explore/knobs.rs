@@ -1,6 +1,6 @@
 //! `[cluster]`: sizes and settings, most of them far below what anybody would run, so that rare paths become common.
 
-use evenkeel::limits::Limit;
+use evenkeel::config::limits::Limit;
 
 use super::choice::{Choices, ms_range, share};
 use super::draft::Table;

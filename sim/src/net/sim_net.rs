@@ -1,5 +1,6 @@
 //! The switchboard behind the server's `Network` seam, and the one task that delivers.
 
+use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -7,10 +8,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel::env::queue::Sender;
 use evenkeel::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
-use evenkeel::queue::Sender;
 use evenkeel_raft::NodeId;
-use std::collections::BTreeMap;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
 

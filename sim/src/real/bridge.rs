@@ -8,9 +8,11 @@ use evenkeel_scenario::{ExpectKind, Outcome, Value};
 
 use super::able::{Fit, fit};
 use super::cluster::Ground;
+use crate::gallery;
+use crate::limits;
 use crate::report::played::Skipped;
 use crate::report::{RunEnd, RunInput, Verdict, World};
-use crate::{gallery, limits, world};
+use crate::world;
 
 /// What files are checked against. Nothing is simulated in it.
 pub const WORLD: World = World {
@@ -18,7 +20,7 @@ pub const WORLD: World = World {
     mutants: gallery::names,
     switches: gallery::names,
     limits: limits::all,
-    points: evenkeel::points::POINTS,
+    points: evenkeel::env::points::POINTS,
 };
 
 /// So many of the last events explain a violation.

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel::boot::member_id;
-use evenkeel::version::Release;
+use evenkeel::release::Release;
 use evenkeel_check::observation::{Booted, Observation};
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{MemberId, NANOS_PER_SECOND};
@@ -20,14 +20,14 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use super::look::{Agreement, Look};
+use super::observer::{Agreement, Look};
 use super::ports;
 use super::process::Process;
 use crate::disk::Crash;
 use crate::draw::Draws;
 use crate::world::connection::Connection;
-use crate::world::feed::Feed;
 use crate::world::names::{Names, release};
+use crate::world::run_log::Feed;
 
 /// The cluster token of every run.
 const TOKEN: &str = "parity";

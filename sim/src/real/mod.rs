@@ -5,7 +5,7 @@
 //!
 //! - [`cluster`]: the members, as processes that are started, killed, paused and told to stop.
 //! - [`process`]: one of them; [`ports`]: where they listen.
-//! - [`look`]: what is known of a member, by asking it again and again; [`page`]: its metrics.
+//! - [`observer`]: what is known of a member, by asking it again and again; [`page`]: its metrics.
 //! - [`able`]: what of a scenario can be played here, and what is left out.
 //! - [`bridge`]: from a resolved scenario to what it showed.
 
@@ -13,7 +13,7 @@ pub mod able;
 pub mod bridge;
 pub mod cluster;
 mod faults;
-pub mod look;
+pub mod observer;
 pub mod page;
 pub mod ports;
 pub mod process;

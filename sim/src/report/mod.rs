@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::limits::Limit;
+use evenkeel::config::limits::Limit;
 use evenkeel_scenario::{Decisions, Expr, Outcome, Resolved, Value};
 use serde::{Deserialize, Serialize};
 

@@ -7,7 +7,7 @@ use evenkeel_raft::ready::Role;
 use evenkeel_scenario::Selector;
 
 use super::client::Client;
-use super::look::Look;
+use super::observer::Look;
 
 /// Between two looks whether a name is bound.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

@@ -15,9 +15,9 @@ use evenkeel_scenario::decision::unit;
 use evenkeel_scenario::{Label, Scalar, Spread};
 
 use super::connection::Connection;
-use super::feed::Feed;
-use super::look::Look;
 use super::names::Names;
+use super::observer::Look;
+use super::run_log::Feed;
 use super::{keys, leases, watcher};
 use crate::draw::Draws;
 

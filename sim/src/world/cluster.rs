@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel::boot::{ServeError, member_id};
-use evenkeel::compaction::Keep;
+use evenkeel::cluster::REMOVED;
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::env::Env;
-use evenkeel::membership::REMOVED;
+use evenkeel::leader::compaction::Keep;
+use evenkeel::release::Release;
 use evenkeel::serve;
-use evenkeel::service::watch_hub::WatchLimits;
-use evenkeel::version::Release;
+use evenkeel::watch::hub::WatchLimits;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
@@ -26,11 +26,10 @@ use serde_json::json;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::feed::Feed;
-use super::look::{Look, is_out_of_space};
-use super::mutants;
 use super::names::{Names, release};
-use super::tap;
+use super::observer::{Look, is_out_of_space};
+use super::run_log::Feed;
+use super::{mutants, traffic};
 use crate::clock::SimClock;
 use crate::disk::{Crash, Faults, Pace, SimDisk};
 use crate::draw::Draws;
@@ -147,7 +146,7 @@ impl Cluster {
             bandwidth: None,
         };
         let (record, who) = (feed.clone(), names.clone());
-        let net = SimNet::start(draws, quality, Box::new(move |event| tap::report(&record, &who, event)));
+        let net = SimNet::start(draws, quality, Box::new(move |event| traffic::report(&record, &who, event)));
         let machine = |number| Machine::new(config(number, settings, doors), settings, number, feed, draws, &names);
         let machines = (1..=settings.nodes + joiners).map(machine).collect();
         for number in 1..=settings.nodes + joiners {

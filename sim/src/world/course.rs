@@ -15,21 +15,17 @@ use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
 use evenkeel_scenario::{Action, Decisions, Monitor, Nanos, Resolved, RunLength, Selector, Value, monitor};
-
 use serde_json::json;
 
 use super::client::{self, Client, Shared};
 use super::cluster::{self, Cluster, Ground};
 use super::connection::{Connection, doors};
 use super::coverage::Stands;
-use super::feed::{Feed, TXN};
-use super::figures;
 use super::names::Names;
-use super::operate;
-use super::scripted;
+use super::probes::{MISSED, View};
+use super::run_log::{Feed, TXN};
 use super::steps::{self, DRIFT_BORNE, Power, Stage};
-use super::view::{MISSED, View};
-use super::watcher;
+use super::{figures, operate, scripted, watcher};
 use crate::draw::Draws;
 use crate::report::{INCONCLUSIVE, SharedRecorder};
 use crate::timer::Time;

@@ -8,10 +8,10 @@
 //!   clients talk to.
 //! - [`steps`]: the script; [`operate`]: its steps that are an operator's; `bundles`: those that are many in one;
 //!   `faults`: those that need a simulated world.
-//! - [`feed`], [`look`], [`witness`], `tap`: what happens, told to the event log and the oracles.
-//! - [`words`]: requests, answers and messages in words, for traces.
+//! - [`run_log`], [`observer`], [`status`], `traffic`: what happens, told to the event log and the oracles.
+//! - [`trace_text`]: requests, answers and messages in words, for traces.
 //! - [`happenings`]: what expressions may ask for; [`figures`]: what a run showed in a few numbers.
-//! - [`view`]: the run as expressions see it.
+//! - [`probes`]: the run as expressions see it.
 //! - [`course`]: from the first boot to the verdict.
 
 mod aim;
@@ -24,32 +24,32 @@ pub mod course;
 pub mod coverage;
 #[cfg(madsim)]
 mod faults;
-pub mod feed;
 pub mod figures;
 #[cfg(any(madsim, test))]
 mod glimpse;
 pub mod happenings;
 mod keys;
 pub mod leases;
-#[cfg(madsim)]
-pub mod look;
 pub mod mutants;
 pub mod names;
+#[cfg(madsim)]
+pub mod observer;
 pub mod operate;
+pub mod ops_text;
 mod points;
+pub mod probes;
+pub mod run_log;
 pub mod scripted;
 pub mod stats;
+pub mod status;
 pub mod steps;
+pub mod trace_text;
 #[cfg(madsim)]
-pub mod tap;
-pub mod told;
+pub mod traffic;
 mod transactions;
-pub mod view;
 pub mod watcher;
 pub mod wire;
-pub mod witness;
-pub mod words;
 
 #[cfg(not(madsim))]
-pub use crate::real::{cluster, look};
+pub use crate::real::{cluster, observer};
 pub use course::{Ended, run};

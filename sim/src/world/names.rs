@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use evenkeel::version::Release;
+use evenkeel::release::Release;
 use evenkeel_check::history::Request;
 use evenkeel_check::model::Write;
 use evenkeel_check::observation::Cause;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use evenkeel::release::Release;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
@@ -23,7 +24,6 @@ use super::connection::Connection;
 use super::names::release;
 use super::steps::Stage;
 use crate::disk::Crash;
-use evenkeel::version::release::Release;
 
 /// One request is given up after this.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(7);
@@ -477,7 +477,7 @@ impl Stage {
     }
 
     /// Restarts a member cleanly with another release.
-    async fn swap(&self, number: u64, to: evenkeel::version::Release) {
+    async fn swap(&self, number: u64, to: evenkeel::release::Release) {
         self.trouble();
         self.stop(number).await;
         self.cluster.set_release(number, to);

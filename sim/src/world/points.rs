@@ -19,7 +19,7 @@ use evenkeel_scenario::verb::covers;
 use evenkeel_scenario::{Event, EventFilter, Expr, Resolved, Selector, Value, Window};
 use tokio::sync::oneshot;
 
-use super::feed::Feed;
+use super::run_log::Feed;
 
 /// How long a member stands at a point for a step.
 pub const HOLD: Duration = Duration::from_millis(1);

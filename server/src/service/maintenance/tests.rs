@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use tonic::Code;
 
-use evenkeel_proto::etcdserverpb::kv_server::Kv;
-
 use super::*;
+use crate::release::Release;
 use crate::service::rig::{self, Rig};
-use crate::version::Release;
 
 /// Long enough for everything that happens at once.
 const PATIENCE: Duration = Duration::from_secs(20);

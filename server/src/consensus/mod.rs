@@ -1,0 +1,3 @@
+//! Propose and hear the outcome.
+
+pub mod waiters;

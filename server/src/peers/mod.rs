@@ -1,0 +1,6 @@
+//! What members say to each other.
+
+pub mod ask;
+pub mod contacts;
+pub mod message;
+pub mod snapshot;

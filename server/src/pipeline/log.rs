@@ -1,0 +1,280 @@
+//! The log task: owner of the write-ahead log, one group commit at a time, no timers.
+//!
+//! Whatever was handed over while the last sync ran becomes the next batch: one write and one sync for all of it.
+//! Only when that sync is done do the batch's messages (votes, acknowledgements) leave, and is the core told.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use evenkeel_raft::ready::{Write, WriteSeq};
+use evenkeel_raft::{Entry, Index, Mutant, Term};
+use evenkeel_storage::{Batch, Committed, LogStart, Place, Release, Wal, WalError};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::apply::{ApplyWork, Staged};
+use crate::config::limits::Limits;
+use crate::disk::checkpoint;
+use crate::env::{Event, point, space};
+use crate::member::Member;
+use crate::state::values::Pin;
+
+mod room;
+
+pub use room::Held;
+use room::Turn;
+
+/// What the log task can be asked.
+pub enum LogWork {
+    /// Make a hand-over of the core durable.
+    Write {
+        /// The hand-over.
+        write: Write,
+        /// The state that its snapshot names.
+        staged: Option<Box<Staged>>,
+    },
+    /// Store values that did not come through the log, durably.
+    Carry {
+        /// The values.
+        values: Vec<Bytes>,
+        /// On a full disk they wait for room; otherwise there is no reply then.
+        patient: bool,
+        /// Where they are, counted as in use.
+        reply: oneshot::Sender<(Vec<Place>, Pin)>,
+    },
+    /// A checkpoint is durable; what only older ones needed may go.
+    Release {
+        /// Where a restart from it begins to read the log.
+        start: LogStart,
+        /// Segments without a single value that the checkpoint refers to.
+        unused: BTreeSet<u32>,
+    },
+    /// A checkpoint does not fit on the disk: it may have some of what is held for later segments, for it frees more.
+    GiveRoom,
+}
+
+/// The log task's state.
+pub struct LogTask {
+    /// The log.
+    pub wal: Wal,
+    /// Whose log it is.
+    pub member: Arc<Member>,
+    /// Its queue.
+    pub works: mpsc::Receiver<LogWork>,
+    /// What is durable, for the driver.
+    pub persisted: watch::Sender<WriteSeq>,
+    /// The apply task.
+    pub apply: mpsc::Sender<ApplyWork>,
+    /// What waits for room on the disk.
+    pub held: Held,
+    /// A snapshot was installed, and the log does not say so yet.
+    pub marker: Option<(Index, Term)>,
+}
+
+/// Why a piece of work was not done.
+enum Halt {
+    /// For lack of room: this is to be done once there is some.
+    NoRoom { left: Vec<LogWork>, reason: String },
+    /// The member must stop.
+    Failed(String),
+}
+
+impl From<WalError> for Halt {
+    fn from(error: WalError) -> Halt {
+        Halt::Failed(format!("the log failed: {error}"))
+    }
+}
+
+impl LogTask {
+    /// Runs until the member stops or the disk fails. A failed write or sync is final: nothing is retried, for
+    /// after it nobody knows what the disk holds. A full disk is no such failure: see `wal/room.rs`.
+    pub async fn run(mut self) {
+        loop {
+            let outcome = match self.turn().await {
+                Turn::Work(work) if self.held.waits(&work) => self.hold(work).await,
+                Turn::Work(work) => self.carry_out(work).await,
+                Turn::Look => self.look_for_room().await,
+                Turn::Freed(freed) => freed.map_err(Halt::from),
+                Turn::End => return,
+            };
+            match outcome {
+                Ok(()) => {}
+                Err(Halt::NoRoom { left, reason }) => self.out_of_room(left, reason),
+                Err(Halt::Failed(reason)) => {
+                    self.member.fail(reason);
+                    return;
+                }
+            }
+            self.tell_of_room();
+        }
+    }
+
+    async fn carry_out(&mut self, work: LogWork) -> Result<(), Halt> {
+        let Limits { group_commit, group_commit_bytes, .. } = self.member.config().limits;
+        match work {
+            LogWork::Write { write, staged: None } => {
+                let mut writes = vec![write];
+                let mut bytes = size_bytes(&writes[0].entries);
+                // Only while one waits behind it: with more, a slow disk would fall behind for ever.
+                let one_waits = || self.works.len() == 1;
+                let small = self.member.config().mutants.bites(Mutant::BenignSmallBatches, one_waits);
+                while !small && writes.len() < group_commit && bytes < group_commit_bytes {
+                    match self.held.next().or_else(|| self.works.try_recv().ok()) {
+                        Some(LogWork::Write { write, staged: None }) => {
+                            bytes += size_bytes(&write.entries);
+                            writes.push(write);
+                        }
+                        Some(other) => {
+                            self.held.put_back(other);
+                            break;
+                        }
+                        None => break,
+                    }
+                }
+                self.commit(writes).await
+            }
+            LogWork::Write { write, staged: Some(staged) } => self.install(write, staged).await,
+            LogWork::Carry { values, patient, reply } => self.carry(values, patient, reply).await,
+            LogWork::Release { start, unused } => {
+                point!(self.member.env(), "wal.before_release");
+                let released =
+                    self.wal.release(Release { keep_from: start.index.next(), start, unused: &unused }).await;
+                point!(self.member.env(), "wal.released");
+                self.held.look_at(self.member.now());
+                released?;
+                Ok(())
+            }
+            LogWork::GiveRoom => {
+                self.held.look_at(self.member.now() + room::GIVEN_FOR);
+                self.wal.give_room().await?;
+                Ok(())
+            }
+        }
+    }
+
+    async fn commit(&mut self, writes: Vec<Write>) -> Result<(), Halt> {
+        let hard_state = writes.iter().rev().find_map(|w| w.hard_state);
+        let entries: Vec<Entry> = writes.iter().flat_map(|w| w.entries.iter().cloned()).collect();
+        let snapshot = self.marker;
+        if hard_state.is_some() || snapshot.is_some() || !entries.is_empty() {
+            let stored = self.store(Batch { hard_state, snapshot, entries: &entries, carries: &[] }).await;
+            if let Err(WalError::NoRoom { .. }) = &stored {
+                let reason = stored.expect_err("matched").to_string();
+                let left = writes.into_iter().map(|write| LogWork::Write { write, staged: None }).collect();
+                return Err(Halt::NoRoom { left, reason });
+            }
+            stored?;
+            self.marker = None;
+        }
+        self.finished(writes);
+        point!(self.member.env(), "wal.told");
+        Ok(())
+    }
+
+    /// Makes a batch durable, and everybody who asks for its places or counts its bytes know.
+    async fn store(&mut self, batch: Batch<'_>) -> Result<(), WalError> {
+        let env = self.member.env();
+        point!(env, "wal.before_write");
+        let began = env.clock.monotonic();
+        let early = self.member.config().mutants.on(Mutant::SingleNodeAck);
+        let committed = match early {
+            true => write_planted(&mut self.wal, &self.member, batch).await?,
+            false => self.wal.commit(batch).await?,
+        };
+        let metrics = self.member.metrics();
+        metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
+        for placed in &committed.batches {
+            env.observer.observe(Event::Placed {
+                segment: placed.segment,
+                offset: u64::from(placed.offset),
+                len: u64::from(placed.len),
+                hard_state: batch.hard_state,
+                entries: batch.entries,
+                snapshot: batch.snapshot,
+            });
+        }
+        point!(env, "wal.synced");
+        if !early {
+            self.member.places().put(batch.entries.iter().map(|e| e.index), &committed.places);
+        }
+        Ok(())
+    }
+
+    fn finished(&mut self, writes: Vec<Write>) {
+        let newest = writes.last().expect("a batch is not empty").seq;
+        for write in writes {
+            self.member.send_all(write.messages);
+        }
+        self.persisted.send_replace(newest);
+    }
+
+    /// Replaces log and state by a snapshot. The rename of its checkpoint is the one moment at which it happens;
+    /// the marker in the log only repeats it.
+    async fn install(&mut self, write: Write, staged: Box<Staged>) -> Result<(), Halt> {
+        let marker = (staged.meta.index, staged.meta.term);
+        // First the term: a checkpoint must never name a newer one than the log.
+        if write.hard_state.is_some() {
+            let batch = Batch { hard_state: write.hard_state, ..Batch::default() };
+            if let Err(error) = self.wal.commit(batch).await {
+                return Err(room::held(error, LogWork::Write { write, staged: Some(staged) }));
+            }
+            point!(self.member.env(), "snapshot.term_written");
+        }
+        let swapped = self.member.config().mutants.on(Mutant::SnapWalOrder);
+        if swapped {
+            let batch = Batch { snapshot: Some(marker), ..Batch::default() };
+            self.wal.commit(batch).await?;
+        }
+        point!(self.member.env(), "snapshot.before_install");
+        let start = match checkpoint::write(&self.member, &staged.state).await {
+            Ok(start) => start,
+            Err(error) if space::lacks_room(&error) => {
+                let left = vec![LogWork::Write { write, staged: Some(staged) }];
+                return Err(Halt::NoRoom { left, reason: error.to_string() });
+            }
+            Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
+        };
+        point!(self.member.env(), "snapshot.installed");
+        if self.apply.send(ApplyWork::Install { staged, start }).await.is_err() {
+            return Err(Halt::Failed("a received snapshot could not be applied".into()));
+        }
+        point!(self.member.env(), "snapshot.handed_over");
+        self.marker = (!swapped).then_some(marker);
+        self.commit(vec![write]).await
+    }
+
+    async fn carry(
+        &mut self,
+        values: Vec<Bytes>,
+        patient: bool,
+        reply: oneshot::Sender<(Vec<Place>, Pin)>,
+    ) -> Result<(), Halt> {
+        point!(self.member.env(), "wal.before_carry");
+        if reply.is_closed() {
+            return Ok(()); // It has waited for room, and nobody wants it any more.
+        }
+        let committed = match self.wal.commit(Batch { carries: &values, ..Batch::default() }).await {
+            Ok(committed) => committed,
+            Err(WalError::NoRoom { .. }) if !patient => return Ok(()),
+            Err(error) => return Err(room::held(error, LogWork::Carry { values, patient, reply })),
+        };
+        point!(self.member.env(), "wal.carried");
+        // Here, for the next work may free segments that nobody uses.
+        let pin = self.member.values().pin(&committed.carry_places);
+        let _ = reply.send((committed.carry_places, pin));
+        Ok(())
+    }
+}
+
+/// Planted: whoever votes alone applies entries as soon as their places are known.
+async fn write_planted(wal: &mut Wal, member: &Member, batch: Batch<'_>) -> Result<Committed, WalError> {
+    let committed = wal.write_planted(batch).await?;
+    member.places().put(batch.entries.iter().map(|e| e.index), &committed.places);
+    wal.sync_planted().await?;
+    Ok(committed)
+}
+
+/// The payloads of these.
+pub(crate) fn size_bytes(entries: &[Entry]) -> usize {
+    entries.iter().map(|e| e.payload.size_bytes()).sum()
+}

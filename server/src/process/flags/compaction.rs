@@ -1,0 +1,67 @@
+//! `--auto-compaction-mode` and `--auto-compaction-retention`, in all of etcd's spellings.
+//!
+//! | | `periodic` | `revision` |
+//! |---|---|---|
+//! | a whole number | so many hours | so many revisions |
+//! | a duration | so long | its nanoseconds, as revisions: practically everything |
+//! | nothing, `0`, `0h` | never compacts | never compacts |
+
+use std::time::Duration;
+
+use evenkeel::leader::compaction::Keep;
+use evenkeel::leader::compaction::plan::REVISIONS_INTERVAL;
+
+use super::values::Values;
+use super::{Refusal, go};
+
+/// What the two flags ask for.
+pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<Keep>, Refusal> {
+    let (mode, text) = (values.text("auto-compaction-mode"), values.text("auto-compaction-retention"));
+    if values.iter().any(|(flag, value, _)| flag.name == "auto-compaction-mode" && value.is_empty()) {
+        return Err(Refusal::config(
+            "undefined auto-compaction-mode; --auto-compaction-mode must be periodic or revision",
+        ));
+    }
+    let by_time = match mode {
+        "periodic" => true,
+        "revision" => false,
+        other => {
+            return Err(Refusal::config(format!(
+                "unknown auto-compaction-mode {other:?}; --auto-compaction-mode must be periodic or revision"
+            )));
+        }
+    };
+    // Go's `Atoi`: always decimal.
+    let number = text.parse::<i64>().ok().filter(|number| 0 <= *number);
+    let time = match number {
+        Some(hours) if by_time => Duration::from_secs(hours.unsigned_abs().saturating_mul(3600)),
+        Some(count) => return Ok(revisions(count)),
+        None => match go::duration(text).filter(|_| !text.starts_with('-')) {
+            Some(time) => time,
+            None => {
+                // With less than nothing etcd would compact everything without a pause.
+                let negative = || format!("the duration {text:?} is negative");
+                let why = go::duration(text).map_or_else(|| go::duration_fault(text), |_| negative());
+                return Err(Refusal::config(format!(
+                    "error parsing CompactionRetention: {why}; --auto-compaction-retention must be {}",
+                    if by_time { "a duration like 30m or 8h, or a number of hours" } else { "a number of revisions" }
+                )));
+            }
+        },
+    };
+    if by_time {
+        return Ok(Some(Keep::Time(time)).filter(|_| !time.is_zero()));
+    }
+    let count = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
+    if 0 < count {
+        warnings.push(format!(
+            "--auto-compaction-retention={text} with --auto-compaction-mode=revision keeps {count} revisions, one for each \
+             nanosecond; write a number, or use --auto-compaction-mode=periodic"
+        ));
+    }
+    Ok(revisions(count))
+}
+
+fn revisions(count: i64) -> Option<Keep> {
+    (0 < count).then_some(Keep::Revisions { count, every: REVISIONS_INTERVAL })
+}

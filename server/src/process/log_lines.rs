@@ -1,0 +1,185 @@
+//! The log, in the shape of etcd's (zap's): tools that read etcd's log read ours.
+//!
+//! One line per event: `level`, `ts`, `caller`, `msg`, then the event's own fields in their order. Our own events
+//! are shown from the chosen level on, those of libraries from `warn` on.
+//!
+//! Nobody waits for whoever reads the log, however many lines there are (`log/output.rs`). Only the end of the process
+//! and a panic do, for a short time: [`END_PATIENCE`], `PANIC_PATIENCE`.
+
+use std::io::{self, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::panic::PanicHookInfo;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::Registry;
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+
+use super::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
+
+use line::{Fields, Line, now, short};
+use output::Output;
+
+mod line;
+mod output;
+
+/// The process ends, with whatever is still unwritten, after this.
+pub const END_PATIENCE: Duration = Duration::from_secs(1);
+/// A thread that panics waits so long for its message to be written: the process may be aborted next.
+const PANIC_PATIENCE: Duration = Duration::from_millis(100);
+
+/// Where this process logs to, since it does.
+static LOG: OnceLock<Log> = OnceLock::new();
+
+struct Log {
+    format: LogFormat,
+    outputs: Vec<Arc<Output>>,
+    /// Takes the last words, also when the log goes elsewhere.
+    stderr: Arc<Output>,
+}
+
+/// Begins to log. Once per process.
+pub fn start(settings: &LogSettings) -> io::Result<()> {
+    let stderr = Arc::new(open(&LogOutput::Stderr, settings.format)?);
+    let open = |output: &LogOutput| match output {
+        LogOutput::Stderr => Ok(Arc::clone(&stderr)),
+        other => open(other, settings.format).map(Arc::new),
+    };
+    let outputs = settings.outputs.iter().map(open).collect::<io::Result<Vec<_>>>()?;
+    let layer = layer(settings.format, outputs.clone(), settings.level);
+    tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(io::Error::other)?;
+    // What the runtime prints by itself, as when memory is exhausted, must not block either.
+    if let Some(file) = stderr.reopened() {
+        rustix::stdio::dup2_stderr(file)?;
+    }
+    let log = LOG.get_or_init(|| Log { format: settings.format, outputs, stderr });
+    std::panic::set_hook(Box::new(|panic| log.panicked(panic)));
+    Ok(())
+}
+
+/// Says why a process cannot go on. Works before [`start`], and always goes to standard error too.
+pub fn fatal(settings: &LogSettings, message: &str) {
+    let line = Line { level: "fatal", since_epoch: now(), caller: "main.rs", message, fields: &[] };
+    let text = line.render(settings.format);
+    if let Some(log) = LOG.get() {
+        log.everywhere().for_each(|output| output.write(&text));
+        return;
+    }
+    let files = settings.outputs.iter().filter(|output| matches!(output, LogOutput::File(_)));
+    let outputs = files.filter_map(|output| open(output, settings.format).ok()).collect();
+    print_to(outputs, &text);
+}
+
+/// Prints a line on standard error without waiting long for who reads it. For a process that ends without having logged.
+pub fn print(line: &str) {
+    print_to(Vec::new(), &format!("{line}\n"));
+}
+
+fn print_to(mut outputs: Vec<Output>, text: &str) {
+    match open(&LogOutput::Stderr, LogFormat::Json) {
+        Ok(stderr) => outputs.push(stderr),
+        // No thread can be started: there is no other way.
+        Err(_) => drop(io::stderr().write_all(text.as_bytes())),
+    }
+    outputs.iter().for_each(|output| output.write(text));
+    settle(outputs.iter(), END_PATIENCE);
+}
+
+/// Waits until everything is written, but not for long. To be called when the process ends.
+pub fn finish() {
+    if let Some(log) = LOG.get() {
+        settle(log.everywhere(), END_PATIENCE);
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "for who reads the log, in real time")]
+fn settle<'a>(outputs: impl Iterator<Item = &'a Output> + Clone, patience: Duration) {
+    let deadline = Instant::now() + patience;
+    outputs.clone().for_each(Output::hurry);
+    outputs.for_each(|output| output.settle(deadline.saturating_duration_since(Instant::now())));
+}
+
+// The log is no part of the member: it has no seam, since nothing reads it back.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
+    let file: OwnedFd = match output {
+        LogOutput::Stderr => io::stderr().as_fd().try_clone_to_owned()?,
+        LogOutput::Stdout => io::stdout().as_fd().try_clone_to_owned()?,
+        LogOutput::File(path) => {
+            let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
+            let why = |error: io::Error| {
+                io::Error::new(error.kind(), format!("cannot log to {path}: {error}; check --log-outputs"))
+            };
+            file.map_err(why)?.into()
+        }
+    };
+    Output::new(file, move |lines| {
+        let message = "dropped log lines: they were not taken in time";
+        let fields = [("lines", lines.into())];
+        Line { level: "warn", since_epoch: now(), caller: "server/log.rs", message, fields: &fields }.render(format)
+    })
+}
+
+impl Log {
+    fn everywhere(&self) -> impl Iterator<Item = &Output> + Clone {
+        let is_other = |output: &&Arc<Output>| !Arc::ptr_eq(output, &self.stderr);
+        self.outputs.iter().filter(is_other).chain([&self.stderr]).map(|output| &**output)
+    }
+
+    fn panicked(&self, panic: &PanicHookInfo<'_>) {
+        let thread = std::thread::current();
+        let message = format!("thread '{}' {panic}", thread.name().unwrap_or("without a name"));
+        let caller = panic.location().map_or_else(String::new, |at| format!("{}:{}", short(at.file()), at.line()));
+        let trace = std::backtrace::Backtrace::capture();
+        let is_wanted = trace.status() == std::backtrace::BacktraceStatus::Captured;
+        let fields: Vec<_> = is_wanted.then(|| ("stacktrace", trace.to_string().into())).into_iter().collect();
+        let line = Line { level: "panic", since_epoch: now(), caller: &caller, message: &message, fields: &fields };
+        let text = line.render(self.format);
+        self.everywhere().for_each(|output| output.write(&text));
+        settle(self.everywhere(), PANIC_PATIENCE);
+    }
+}
+
+fn layer(format: LogFormat, outputs: Vec<Arc<Output>>, level: LogLevel) -> impl Layer<Registry> {
+    let (ours, others) = match level {
+        LogLevel::Debug => (LevelFilter::DEBUG, LevelFilter::WARN),
+        LogLevel::Info => (LevelFilter::INFO, LevelFilter::WARN),
+        LogLevel::Warn => (LevelFilter::WARN, LevelFilter::WARN),
+        LogLevel::Error => (LevelFilter::ERROR, LevelFilter::ERROR),
+        LogLevel::Fatal => (LevelFilter::OFF, LevelFilter::OFF),
+    };
+    let filter = Targets::new().with_target("evenkeel", ours).with_default(others);
+    Lines { format, outputs }.with_filter(filter)
+}
+
+struct Lines {
+    format: LogFormat,
+    outputs: Vec<Arc<Output>>,
+}
+
+impl<S: Subscriber> Layer<S> for Lines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let metadata = event.metadata();
+        let caller = match (metadata.file(), metadata.line()) {
+            (Some(file), Some(line)) => format!("{}:{line}", short(file)),
+            _ => metadata.target().to_owned(),
+        };
+        let level = match *metadata.level() {
+            Level::ERROR => "error",
+            Level::WARN => "warn",
+            Level::INFO => "info",
+            Level::DEBUG | Level::TRACE => "debug",
+        };
+        let line =
+            Line { level, since_epoch: now(), caller: &caller, message: &fields.message, fields: &fields.others };
+        let text = line.render(self.format);
+        self.outputs.iter().for_each(|output| output.write(&text));
+    }
+}
+
+#[cfg(test)]
+mod tests;

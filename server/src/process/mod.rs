@@ -1,0 +1,250 @@
+//! What surrounds the server in production: see the crate's `main`.
+//!
+//! Every end has its exit code: 0 after `--help` and `--version`, and for a member that the cluster has removed, 2 for
+//! wrong usage, 1 for everything else that keeps the server from starting or makes it give up; after SIGINT or SIGTERM
+//! the process dies by the same signal, as its supervisor expects, but for a container's first process, which cannot
+//! and exits 0.
+#![allow(clippy::disallowed_methods, reason = "the seed of a real process comes from the system")]
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel::Server;
+use evenkeel::cluster::{self, version};
+use evenkeel::env::clock::RealClock;
+use evenkeel::env::patient_disk::PatientDisk;
+use evenkeel::env::pulse::Pulse;
+use evenkeel::env::{Env, files};
+use evenkeel::ports::peers::RealNetwork;
+use evenkeel_storage::real::RealDisk;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use flags::{Command, LogSettings, Settings};
+
+use watchdog::Watchdog;
+
+mod flags;
+mod judge;
+mod log_lines;
+mod notify;
+#[cfg(feature = "mutants")]
+mod planted;
+mod watchdog;
+
+/// A server that has served its last client, and still does not end, is ended after this. What was acknowledged is on
+/// disk.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// While one thread applies an entry that takes long, another sends heartbeats.
+const THREADS_MIN: usize = 2;
+
+/// How a server ends that nothing is wrong with.
+enum End {
+    /// By this signal.
+    Told(SignalKind),
+    /// Its cluster goes on without it.
+    Removed,
+}
+
+/// Runs the process.
+pub fn main() -> ExitCode {
+    let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+    let arguments: Vec<String> = std::env::args_os().skip(1).map(lossy).collect();
+    let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
+    match flags::parse(&arguments, &environment, read_file) {
+        Ok(Command::Print(text)) => {
+            // Whoever closed the pipe has read enough.
+            let _ = std::io::stdout().write_all(text.as_bytes());
+            ExitCode::SUCCESS
+        }
+        Ok(Command::Serve(settings)) => {
+            let end = run(&arguments, &settings);
+            if let Err(reason) = &end {
+                log_lines::fatal(&settings.log, reason);
+            }
+            log_lines::finish();
+            match end {
+                Ok(End::Told(signal)) => die_by(signal),
+                Ok(End::Removed) => ExitCode::SUCCESS,
+                Err(_) => ExitCode::FAILURE,
+            }
+        }
+        Err(refusal) => {
+            if refusal.exit == 2 {
+                log_lines::print(&refusal.message);
+            } else {
+                log_lines::fatal(&LogSettings::default(), &refusal.message);
+            }
+            ExitCode::from(refusal.exit)
+        }
+    }
+}
+
+// The configuration file and what the kernel knows of this process: nothing of a member's.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
+    std::fs::read(path)
+}
+
+fn run(arguments: &[String], settings: &Settings) -> Result<End, String> {
+    log_lines::start(&settings.log).map_err(|error| error.to_string())?;
+    tracing::info!(args = ?arguments, "Running: ");
+    for variable in &settings.used_environment {
+        tracing::info!(variable, "recognized and used environment variable");
+    }
+    for warning in &settings.warnings {
+        tracing::warn!("{warning}");
+    }
+    files::raise_limit();
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = cores.max(THREADS_MIN);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    let end = runtime.block_on(serve(settings)).or_else(unless_removed);
+    // A thread that hangs in a call to a dying disk is not waited for.
+    runtime.shutdown_background();
+    end
+}
+
+/// A member that was removed has nothing to be restarted for, whether it hears so while it runs or when it starts again.
+fn unless_removed(reason: String) -> Result<End, String> {
+    if reason != cluster::REMOVED {
+        return Err(reason);
+    }
+    tracing::warn!(error = reason, "server error");
+    tracing::warn!("data-dir used by this member must be removed");
+    Ok(End::Removed)
+}
+
+/// Serves until a signal or the member's end.
+async fn serve(settings: &Settings) -> Result<End, String> {
+    let config = settings.config.clone();
+    let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
+    let directory = member_directory(&config.data_dir)?;
+    let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
+    let disk = Arc::new(RealDisk::open(&directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?);
+    let env = Env {
+        disk: Arc::new(PatientDisk::new(disk.clone())),
+        network: network.clone(),
+        clock: Arc::new(RealClock::new()),
+        seed: getrandom::u64().map_err(|error| format!("the system gives no randomness: {error}"))?,
+        observer: observer(),
+    };
+    tracing::info!(
+        version = version::EVENKEEL,
+        etcd_version = config.release.server(),
+        pid = std::process::id(),
+        config = ?config,
+        "starting an etcd server"
+    );
+    let start = Pulse::steady("start");
+    let watchdog = Watchdog::watch(start.clone(), disk, patience());
+    let watchdog = watchdog.map_err(|error| format!("cannot start a thread: {error}"))?;
+    let server = tokio::select! {
+        biased;
+        // Who looks for its cluster may do so for minutes. What is on disk is whole at any moment.
+        signal = signals.next() => {
+            tracing::info!(signal = signal.as_raw_value(), "received signal before the member had started");
+            return Ok(End::Told(signal));
+        }
+        server = start.follow(evenkeel::serve(config, env)) => server.map_err(|error| error.to_string())?,
+    };
+    watchdog.runs(&server);
+    network.show(server.member().clone());
+    let end = until_the_end(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
+    if let End::Told(signal) = &end {
+        tracing::info!(signal = signal.as_raw_value(), "received signal; shutting down");
+    }
+    let patience = server.member().request_timeout() + STOP_TIMEOUT;
+    watchdog.stops(patience + log_lines::END_PATIENCE);
+    let stopping = async {
+        server.stop().await;
+        network.stop();
+    };
+    tokio::select! {
+        biased;
+        () = stopping => tracing::info!("closed etcd server"),
+        _ = signals.next() => tracing::warn!("received another signal; not waiting for the rest"),
+        () = tokio::time::sleep(patience) => tracing::warn!("not everything ended in time; stopping all the same"),
+    }
+    Ok(end)
+}
+
+async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchdog) -> Result<End, String> {
+    let mut told = false;
+    loop {
+        tokio::select! {
+            biased;
+            signal = signals.next() => return Ok(End::Told(signal)),
+            ended = server.wait() => {
+                return Err(match ended {
+                    Ok(()) => "the member stopped by itself".into(),
+                    Err(reason) => reason,
+                });
+            }
+            () = server.ready(), if !told => {
+                told = true;
+                watchdog.serves(server);
+            }
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+use planted::{observer, patience};
+
+#[cfg(not(feature = "mutants"))]
+fn observer() -> Arc<dyn evenkeel::env::Observer> {
+    Arc::new(evenkeel::env::Nobody)
+}
+
+#[cfg(not(feature = "mutants"))]
+fn patience() -> judge::Patience {
+    judge::PATIENCE
+}
+
+/// Where the member's files go. A directory that etcd itself has written is left alone.
+// Looks only; the member reaches its files through the disk.
+#[allow(clippy::disallowed_methods, clippy::disallowed_types)]
+fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
+    let member = Path::new(data_dir).join("member");
+    if member.join("snap/db").exists() {
+        return Err(format!(
+            "data directory {data_dir} was written by etcd, whose files cannot be taken over yet; \
+             choose an empty directory with --data-dir"
+        ));
+    }
+    Ok(member)
+}
+
+/// The signals that end a server.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn new() -> std::io::Result<Signals> {
+        Ok(Signals { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+    }
+
+    async fn next(&mut self) -> SignalKind {
+        tokio::select! {
+            biased;
+            _ = self.terminate.recv() => SignalKind::terminate(),
+            _ = self.interrupt.recv() => SignalKind::interrupt(),
+        }
+    }
+}
+
+fn die_by(signal: SignalKind) -> ExitCode {
+    if std::process::id() != 1
+        && let Err(error) = signal_hook::low_level::emulate_default_handler(signal.as_raw_value())
+    {
+        tracing::warn!(%error, "cannot die by the signal");
+        log_lines::finish();
+    }
+    ExitCode::SUCCESS
+}

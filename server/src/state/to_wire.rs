@@ -1,0 +1,250 @@
+//! Between the store and the wire: rows, events and answers become messages, with their values read from the log.
+//!
+//! First the values of an answer are fetched, all that lie on the disk together, and then it is composed from them. So
+//! composing never waits, and reading keeps no thread.
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Event, EventKind, Key, Response, Revision, Row, ValueRef};
+use evenkeel_proto::{etcdserverpb as pb, mvccpb};
+use evenkeel_storage::{Purpose, ValueError};
+use pb::response_op::Response as PbOp;
+
+use crate::env;
+use crate::error::RequestError;
+use crate::member::Member;
+
+/// Rows fetched or composed between two moments at which other tasks get their turn.
+const ROWS_PER_TURN: usize = 256;
+
+/// Work on so many rows, which other tasks on this thread do not have to wait for.
+pub fn apart<A>(member: &Member, rows: usize, work: impl FnOnce() -> A) -> A {
+    env::apart(&*member.env().clock, ROWS_PER_TURN < rows, work)
+}
+
+/// A value that an answer shows: the one that `key` got at revision `modified`, last seen at `at`.
+#[derive(Clone, Copy, Debug)]
+pub struct Shown<'a> {
+    /// The key.
+    pub key: &'a Key,
+    /// When it got the value.
+    pub modified: Revision,
+    /// Where the value was.
+    pub at: &'a ValueRef,
+}
+
+impl<'a> From<&'a Row> for Shown<'a> {
+    fn from(row: &'a Row) -> Shown<'a> {
+        Shown { key: &row.key, modified: row.modified, at: &row.value }
+    }
+}
+
+/// Reads values. What cannot be read is not served.
+pub trait Fetch: Sync {
+    /// The values, in their order.
+    fn fetch(&self, shown: &[Shown<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
+}
+
+impl Fetch for Member {
+    async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+        if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
+            return Ok(values);
+        }
+        let places: Vec<ValueRef> = shown.iter().map(|shown| *shown.at).collect();
+        let mut values = Vec::with_capacity(shown.len());
+        for (shown, found) in shown.iter().zip(self.values().read(&places, Purpose::Serve).await) {
+            values.push(match found {
+                Ok(value) => value,
+                Err(error) => find_again(self, shown, &error).await?,
+            });
+        }
+        Ok(values)
+    }
+}
+
+/// A pinned state does not pin the log: while it was looked at, the value may have been moved, or dropped by a compaction.
+/// The newest state knows which.
+async fn find_again(member: &Member, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
+    let (store, _hold) = member.held_view();
+    match store.get(shown.key, shown.modified.max(store.compacted()).0) {
+        Some(now) if now.modified == shown.modified && now.value != *shown.at => {
+            let found = member.values().read(&[now.value], Purpose::Serve).await.pop().expect("an outcome for each");
+            found.map_err(|error| unreadable(&error))
+        }
+        Some(now) if now.modified == shown.modified => Err(unreadable(error)),
+        _ if shown.modified < store.compacted() => Err(RequestError::Compacted),
+        _ => Err(unreadable(error)),
+    }
+}
+
+/// A value that cannot be read, told to the operator once and to the client as data loss.
+pub fn unreadable(error: &ValueError) -> RequestError {
+    tracing::error!(%error, "a value cannot be read");
+    RequestError::Corrupt
+}
+
+/// As [`unreadable`], for a pinned state that is older than the newest: a segment goes only when no stored version
+/// needs it, so a compaction has passed that state.
+pub fn unreadable_pinned(error: &ValueError) -> RequestError {
+    match error {
+        ValueError::Gone { .. } => RequestError::Compacted,
+        error => unreadable(error),
+    }
+}
+
+/// The values of an answer, in the order in which it shows them.
+struct Values(std::vec::IntoIter<Bytes>);
+
+impl Values {
+    async fn of(shown: &[Shown<'_>], source: &impl Fetch) -> Result<Values, RequestError> {
+        let mut values = Vec::new();
+        for (turn, shown) in shown.chunks(ROWS_PER_TURN).enumerate() {
+            if turn > 0 {
+                tokio::task::yield_now().await;
+            }
+            match turn {
+                0 => values = source.fetch(shown).await?,
+                _ => values.extend(source.fetch(shown).await?),
+            }
+        }
+        Ok(Values(values.into_iter()))
+    }
+
+    fn next(&mut self, row: &Row) -> Bytes {
+        let value = self.0.next().expect("a value for each row");
+        assert_eq!(value.len(), row.value.len as usize, "the values are in the order of the rows");
+        value
+    }
+}
+
+/// A key on its way out.
+pub fn key(key: &Key) -> Bytes {
+    Bytes::copy_from_slice(key)
+}
+
+/// One version of a key.
+fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
+    mvccpb::KeyValue {
+        key: key(&row.key),
+        create_revision: row.create.0,
+        mod_revision: row.modified.0,
+        version: row.version,
+        value: values.next(row),
+        lease: row.lease.0,
+    }
+}
+
+/// Versions of keys, however many, without keeping other tasks waiting.
+pub async fn key_values(rows: &[Row], member: &Member) -> Result<Vec<mvccpb::KeyValue>, RequestError> {
+    let mut kvs = Vec::with_capacity(rows.len());
+    for (turn, rows) in rows.chunks(ROWS_PER_TURN).enumerate() {
+        if turn > 0 {
+            tokio::task::yield_now().await;
+        }
+        let shown: Vec<Shown<'_>> = rows.iter().map(Shown::from).collect();
+        let mut values = Values::of(&shown, member).await?;
+        kvs.extend(rows.iter().map(|row| key_value(row, &mut values)));
+    }
+    Ok(kvs)
+}
+
+/// Changes of keys.
+pub async fn events(events: &[&Event], with_prev: bool, member: &Member) -> Result<Vec<mvccpb::Event>, RequestError> {
+    let mut shown: Vec<Shown<'_>> = Vec::with_capacity(events.len());
+    for event in events {
+        shown.push((&event.row).into());
+        shown.extend(event.prev.as_ref().filter(|_| with_prev).map(Shown::from));
+    }
+    let mut values = Values::of(&shown, member).await?;
+    let compose = |event: &&Event| {
+        let kind = match event.kind {
+            EventKind::Put => mvccpb::event::EventType::Put,
+            EventKind::Delete => mvccpb::event::EventType::Delete,
+        };
+        mvccpb::Event {
+            r#type: kind as i32,
+            kv: Some(key_value(&event.row, &mut values)),
+            prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, &mut values)),
+        }
+    };
+    Ok(apart(member, shown.len(), || events.iter().map(compose).collect()))
+}
+
+type Header = Option<pb::ResponseHeader>;
+
+/// The answer to a put.
+pub async fn put(prev: Option<&Row>, header: Header, member: &Member) -> Result<pb::PutResponse, RequestError> {
+    let Some(row) = prev else { return Ok(pb::PutResponse { header, prev_kv: None }) };
+    let mut values = Values::of(&[row.into()], member).await?;
+    Ok(pb::PutResponse { header, prev_kv: Some(key_value(row, &mut values)) })
+}
+
+/// The answer to a deletion.
+pub async fn delete_range(
+    deleted: i64,
+    prev: &[Row],
+    header: Header,
+    member: &Member,
+) -> Result<pb::DeleteRangeResponse, RequestError> {
+    Ok(pb::DeleteRangeResponse { header, deleted, prev_kvs: key_values(prev, member).await? })
+}
+
+/// The answer to a transaction.
+pub async fn txn(
+    succeeded: bool,
+    responses: &[(Response, Revision)],
+    header: Header,
+    member: &Member,
+) -> Result<pb::TxnResponse, RequestError> {
+    let mut shown = Vec::new();
+    show(responses, &mut shown);
+    let mut values = Values::of(&shown, member).await?;
+    Ok(apart(member, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
+}
+
+/// What the answers to operations show, in the order in which [`response_op`] composes them.
+fn show<'a>(responses: &'a [(Response, Revision)], shown: &mut Vec<Shown<'a>>) {
+    for (response, _) in responses {
+        match response {
+            Response::Range(result) => shown.extend(result.rows.iter().map(Shown::from)),
+            Response::Put { prev } => shown.extend(prev.iter().map(Shown::from)),
+            Response::DeleteRange { prev, .. } => shown.extend(prev.iter().map(Shown::from)),
+            Response::Txn { responses, .. } => show(responses, shown),
+            _ => {}
+        }
+    }
+}
+
+fn txn_response(
+    succeeded: bool,
+    responses: &[(Response, Revision)],
+    header: Header,
+    values: &mut Values,
+) -> pb::TxnResponse {
+    let responses = responses.iter().map(|(response, revision)| response_op(response, *revision, values)).collect();
+    pb::TxnResponse { header, succeeded, responses }
+}
+
+/// The answer to one operation of a transaction. Its header carries a revision only, a nested transaction's nothing.
+fn response_op(response: &Response, revision: Revision, values: &mut Values) -> pb::ResponseOp {
+    let header = Some(pb::ResponseHeader { revision: revision.0, ..Default::default() });
+    let mut kvs = |rows: &[Row]| rows.iter().map(|row| key_value(row, values)).collect();
+    let response = match response {
+        Response::Range(result) => PbOp::ResponseRange(pb::RangeResponse {
+            header,
+            kvs: kvs(&result.rows),
+            more: result.more,
+            count: result.count,
+        }),
+        Response::Put { prev } => {
+            PbOp::ResponsePut(pb::PutResponse { header, prev_kv: prev.as_ref().map(|row| key_value(row, values)) })
+        }
+        Response::DeleteRange { deleted, prev } => {
+            PbOp::ResponseDeleteRange(pb::DeleteRangeResponse { header, deleted: *deleted, prev_kvs: kvs(prev) })
+        }
+        Response::Txn { succeeded, responses } => {
+            PbOp::ResponseTxn(txn_response(*succeeded, responses, Some(pb::ResponseHeader::default()), values))
+        }
+        other => unreachable!("{other:?} answers no operation of a transaction"),
+    };
+    pb::ResponseOp { response: Some(response) }
+}
