@@ -17,33 +17,10 @@ use crate::cluster::join::{self, Others};
 use crate::cluster::{self, force_new, founding};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
-use crate::env::{Env, point};
-use crate::member::Ids;
+use crate::env::{Env, Ids, point};
+use crate::error::ServeError;
 use crate::release::Release;
 use crate::state::{Cluster, State};
-
-/// Why a member cannot start. Each message says what to do.
-#[derive(Debug)]
-pub enum ServeError {
-    /// The configuration contradicts itself.
-    Config(String),
-    /// The data cannot be read or trusted.
-    Data(String),
-    /// The cluster does not take this member as it is, or too few are there to say whether it may start.
-    Refused(String),
-    /// An address cannot be listened on.
-    Listen(String),
-}
-
-impl fmt::Display for ServeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (ServeError::Config(text) | ServeError::Data(text) | ServeError::Refused(text) | ServeError::Listen(text)) =
-            self;
-        f.write_str(text)
-    }
-}
-
-impl std::error::Error for ServeError {}
 
 /// A member about to run.
 pub struct Booted {
@@ -110,7 +87,7 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| data(&e))?;
             // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
             tidy(&**disk).await.map_err(|e| data(&e))?;
-            let storage = crate::disk::migrate::admit(config.release, found.storage, found.state.cluster().version)
+            let storage = crate::release::admit(config.release, found.storage, found.state.cluster().version)
                 .map_err(|e| data(&e))?;
             point!(env, "boot.before_log");
             let (mut wal, mut recovered) =

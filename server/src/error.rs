@@ -4,6 +4,8 @@
 //! up on codes it does not know; so neither code nor text may drift. The table below is the whole list, and a test
 //! holds it against a second copy of etcd's.
 
+use std::fmt;
+
 use tonic::{Code, Status};
 
 macro_rules! errors {
@@ -213,6 +215,29 @@ impl From<RequestError> for Status {
         Status::new(error.code(), error.text())
     }
 }
+
+/// Why a member cannot start. Each message says what to do.
+#[derive(Debug)]
+pub enum ServeError {
+    /// The configuration contradicts itself.
+    Config(String),
+    /// The data cannot be read or trusted.
+    Data(String),
+    /// The cluster does not take this member as it is, or too few are there to say whether it may start.
+    Refused(String),
+    /// An address cannot be listened on.
+    Listen(String),
+}
+
+impl fmt::Display for ServeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (ServeError::Config(text) | ServeError::Data(text) | ServeError::Refused(text) | ServeError::Listen(text)) =
+            self;
+        f.write_str(text)
+    }
+}
+
+impl std::error::Error for ServeError {}
 
 #[cfg(test)]
 mod tests;

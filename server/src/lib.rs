@@ -36,7 +36,7 @@ use evenkeel_raft::{Index, NodeId};
 use member::Member;
 use tokio::sync::mpsc;
 
-pub use boot::ServeError;
+pub use error::ServeError;
 
 /// After a member has stopped, its clients may read for so long what it still had to say.
 const LAST_WORDS: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
         marker: None,
     };
     let collector = disk::collect::run(Arc::clone(&member), log.downgrade());
-    let checkpointer = disk::checkpoint::Checkpointer::new(&log, applied);
+    let checkpointer = disk::checkpointer::Checkpointer::new(&log, applied);
     let applier = pipeline::apply::Applier::new(Arc::clone(&member), apply_queue, checkpointer);
     let pulses = [Pulse::steady("driver"), Pulse::of_queue("log", &log), Pulse::of_queue("apply", &apply)];
     let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();

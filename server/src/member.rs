@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
-use evenkeel_mvcc::{Error, Response};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::message::Message;
 use evenkeel_raft::ready::Role;
@@ -17,24 +16,25 @@ use crate::cluster::change::Changes;
 use crate::cluster::removal::Own;
 use crate::cluster::space_alarm::Quota;
 use crate::config::Config;
+use crate::consensus::input::Input;
 use crate::consensus::waiters::{Answer, Waiters};
-use crate::disk::migrate::Storage;
+use crate::disk::stored::Storage;
 use crate::env::life::Leaving;
 use crate::env::metrics::Metrics;
 use crate::env::queue::Sender;
+use crate::env::random::SplitMix;
 use crate::env::space::Space;
-use crate::env::{Env, Event, point};
+use crate::env::{Env, Event, Ids, point};
 use crate::error::RequestError;
 use crate::leader::lease::Leases;
 use crate::peers::ask::Asks;
 use crate::peers::contacts::Contacts;
 use crate::peers::message;
 use crate::peers::snapshot::send::Transfers;
-use crate::pipeline::driver::Input;
 use crate::pipeline::places::Places;
 use crate::release::Release;
 use crate::state::published::Published;
-use crate::state::values::{Pin, Reader};
+use crate::state::values::Reader;
 use crate::state::{State, level};
 use crate::watch::hub::WatchHub;
 
@@ -42,33 +42,6 @@ mod holding;
 
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
-
-/// Who we are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ids {
-    /// The cluster.
-    pub cluster: u64,
-    /// This member.
-    pub member: u64,
-}
-
-/// The answer to an applied request.
-#[derive(Debug)]
-pub struct Reply {
-    /// What the state machine said.
-    pub result: Result<Response, Error>,
-    /// The revision after it.
-    pub revision: i64,
-    /// What it shows can be read as long as this lives, whatever compaction frees.
-    pub pin: Option<Pin>,
-}
-
-impl Reply {
-    /// Says that it is done, and shows nothing.
-    pub(crate) fn done(revision: i64) -> Reply {
-        Reply { result: Ok(Response::Compact), revision, pin: None }
-    }
-}
 
 /// Where the member stands in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -624,18 +597,5 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.member.waiters.forget(self.id);
         self.member.metrics.proposal_pending(-1);
-    }
-}
-
-/// A small generator for ids (Steele, Lea, Flood 2014).
-pub(crate) struct SplitMix(pub u64);
-
-impl SplitMix {
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
     }
 }

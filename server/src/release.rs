@@ -99,6 +99,9 @@ impl fmt::Display for NotAVersion {
     }
 }
 
+/// Our own version.
+pub const EVENKEEL: &str = env!("CARGO_PKG_VERSION");
+
 /// A version as clusters agree on it: the patch does not count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
@@ -138,6 +141,42 @@ impl FromStr for Version {
     }
 }
 
+/// Why data cannot be opened, or the cluster not be followed, by a program of this release.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TooLow {
+    release: Release,
+    what: &'static str,
+    version: Version,
+}
+
+impl fmt::Display for TooLow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let TooLow { release, what, version } = self;
+        write!(
+            f,
+            "invalid downgrade; server version is lower than determined {what} version: this member runs release \
+             {release}, the {what} version is {version}. Start it with release {}.{}; to go back to {release}, then \
+             run \"etcdctl downgrade enable {release}\" and wait for \"The server is ready to downgrade\" in this \
+             member's log",
+            version.major, version.minor
+        )
+    }
+}
+
+/// Refuses a cluster version that is above `release`.
+pub fn follow(release: Release, cluster: Option<Version>) -> Result<(), TooLow> {
+    let above = cluster.filter(|cluster| release.version() < *cluster);
+    above.map_or(Ok(()), |version| Err(TooLow { release, what: "cluster", version }))
+}
+
+/// The level of stored data, if a member of this release may open it.
+pub fn admit(release: Release, storage: Version, cluster: Option<Version>) -> Result<Release, TooLow> {
+    if release.version() < storage {
+        return Err(TooLow { release, what: "storage", version: storage });
+    }
+    follow(release, cluster).map(|()| Release::turned_on_by(Some(storage)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,5 +214,25 @@ mod tests {
     #[test]
     fn a_downgrade_goes_one_level_down() {
         assert_eq!(Release::ALL.map(Release::below), [None, Some(Release::V3_5), Some(Release::V3_6)]);
+    }
+
+    const V: [Version; 3] = [Release::V3_5.version(), Release::V3_6.version(), Release::V3_7.version()];
+
+    #[test]
+    fn a_member_opens_what_is_not_above_its_release() {
+        for (release, storage, cluster, opened) in [
+            (Release::V3_7, V[2], Some(V[2]), Ok(Release::V3_7)),
+            (Release::V3_7, V[0], None, Ok(Release::V3_5)),
+            (Release::V3_6, V[1], Some(V[1]), Ok(Release::V3_6)),
+            (Release::V3_6, V[2], Some(V[1]), Err("storage")),
+            (Release::V3_6, V[1], Some(V[2]), Err("cluster")),
+            (Release::V3_5, V[1], None, Err("storage")),
+            (Release::V3_7, Version { major: 3, minor: 8 }, None, Err("storage")),
+        ] {
+            let found = admit(release, storage, cluster).map_err(|refused| refused.what);
+            assert_eq!(found, opened, "{release} {storage} {cluster:?}");
+        }
+        let refusal = admit(Release::V3_6, V[2], Some(V[1])).expect_err("above").to_string();
+        assert!(refusal.contains("Start it with release 3.7; to go back to 3.6"), "{refusal}");
     }
 }

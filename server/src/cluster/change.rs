@@ -18,18 +18,18 @@ use std::time::Duration;
 
 use evenkeel_proto::peer::MembershipChanged;
 use evenkeel_proto::{etcdserverpb, store as pb};
-use evenkeel_raft::{ChangeError, Data, Index, MemberChange, Mutant, NodeId, Standing, Term};
+use evenkeel_raft::{ChangeError, Index, Mutant, NodeId, Standing, Term};
 use prost::Message;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{oneshot, watch};
 
-use super::rules::{self, Health, Limits};
+use super::rules::{self, Limits};
 use super::{Change, MembershipChange, for_raft};
+use crate::consensus::input::{Health, Input, Proposal};
 use crate::consensus::waiters::Answer;
 use crate::env::point;
 use crate::error::RequestError;
 use crate::member::Member;
-use crate::pipeline::driver::Input;
 
 /// Requests whose outcome a leader remembers, each for as long as it may be asked for again.
 const REMEMBERED_MAX: usize = 1_024;
@@ -39,22 +39,6 @@ const LEADERLESS_ELECTIONS_MAX: u32 = 3;
 
 /// What the leader says about a change.
 pub type Outcome = Result<MembershipChanged, RequestError>;
-
-/// A change for the driver of the leader.
-pub struct Proposal {
-    /// The request.
-    pub id: u64,
-    /// Only while it leads in this term,
-    pub term: u64,
-    /// and the configuration is still the one that was checked.
-    pub configuration_index: Index,
-    /// What Raft is told.
-    pub changes: Vec<MemberChange>,
-    /// What the state machine is told.
-    pub data: Data,
-    /// Gets the entry's index.
-    pub reply: oneshot::Sender<Result<Index, ChangeError>>,
-}
 
 /// The changes a leader was asked for lately.
 #[derive(Default)]

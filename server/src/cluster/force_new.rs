@@ -17,7 +17,7 @@ use prost::Message;
 use super::{MembershipChange, apply};
 use crate::ServeError;
 use crate::config::Config;
-use crate::member::Ids;
+use crate::env::Ids;
 use crate::state::State;
 
 /// Makes this member the whole cluster.

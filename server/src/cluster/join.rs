@@ -32,8 +32,7 @@ use futures_util::future::join_all;
 use super::{founding, query};
 use crate::ServeError;
 use crate::config::Config;
-use crate::env::{Env, address, point};
-use crate::member::Ids;
+use crate::env::{Env, Ids, address, point};
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo};
 

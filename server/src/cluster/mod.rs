@@ -131,37 +131,6 @@ impl MemberInfo {
             replaces: None,
         }
     }
-
-    /// It has started once.
-    pub fn has_started(&self) -> bool {
-        !self.name.is_empty()
-    }
-
-    /// As stored and sent.
-    pub fn to_proto(&self, id: u64) -> pb::Member {
-        pb::Member {
-            id,
-            name: self.name.clone(),
-            peer_urls: self.peer_urls.clone(),
-            client_urls: self.client_urls.clone(),
-            is_learner: self.is_learner,
-            promote_when_ready: self.promote_when_ready,
-            replaces: self.replaces.unwrap_or(0),
-        }
-    }
-
-    /// Back from [`MemberInfo::to_proto`].
-    pub fn from_proto(member: pb::Member) -> (u64, MemberInfo) {
-        let info = MemberInfo {
-            name: member.name,
-            peer_urls: member.peer_urls,
-            client_urls: member.client_urls,
-            is_learner: member.is_learner,
-            promote_when_ready: member.promote_when_ready,
-            replaces: (member.replaces != 0).then_some(member.replaces),
-        };
-        (member.id, info)
-    }
 }
 
 #[cfg(test)]

@@ -14,8 +14,8 @@ use prost::Message;
 use tokio::sync::oneshot;
 
 use super::{Change, apply, member_id, rules, sorted, urls_are_valid};
-use crate::env::{Network, address};
-use crate::member::{Ids, Member};
+use crate::env::{Ids, Network, address};
+use crate::member::Member;
 use crate::state::Cluster;
 
 /// How long an answer may wait for the newest state; after that it is given as it is here.

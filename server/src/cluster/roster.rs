@@ -14,7 +14,8 @@ use evenkeel_proto::store as pb;
 use evenkeel_raft::{Index, NodeId, Payload, Raft};
 use prost::Message;
 
-use super::{Change, MembershipChange, rules};
+use super::{Change, MembershipChange};
+use crate::consensus::input::Health;
 use crate::env::Peer;
 use crate::member::Member;
 
@@ -221,10 +222,10 @@ impl Roster {
     }
 
     /// What the rules of changes want to know.
-    pub fn health(&self, raft: &Raft, member: &Member) -> rules::Health {
+    pub fn health(&self, raft: &Raft, member: &Member) -> Health {
         let now = member.now();
         let heard = self.peers.iter().filter_map(|peer| Some((peer.id, member.contacts().since(peer.id, now)?)));
-        rules::Health {
+        Health {
             term: raft.standing().term.0,
             own: member.ids().member,
             configuration_index: raft.configuration_index(),

@@ -4,36 +4,20 @@
 //! applied, with the same outcome everywhere. What follows from the moment (who is connected, how far a learner is) is
 //! the leader's business alone ([`check`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel_proto::store as pb;
 use evenkeel_raft::{Index, MemberChange, NodeId};
 
 use super::Change;
+use crate::consensus::input::Health;
 use crate::env::address;
 use crate::error::RequestError;
 use crate::state::{Cluster, MemberInfo};
 
 /// A learner is ready when it holds so many hundredths of what the leader holds.
 const READY_PERCENT: u128 = 90;
-
-/// What the leader sees at this moment.
-#[derive(Clone, Debug, Default)]
-pub struct Health {
-    /// Its term.
-    pub term: u64,
-    /// Its own id.
-    pub own: u64,
-    /// The entry of the newest configuration.
-    pub configuration_index: Index,
-    /// The end of its durable log.
-    pub persisted: Index,
-    /// How far the others' durable logs agree with it.
-    pub matched: BTreeMap<NodeId, Index>,
-    /// For how long the others have been heard; absent when they are not.
-    pub heard_for: BTreeMap<NodeId, Duration>,
-}
 
 /// The leader's own limits.
 #[derive(Clone, Copy, Debug)]

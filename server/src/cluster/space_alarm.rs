@@ -1,7 +1,4 @@
-//! The space quota: what a request would add, and the alarm that stops writes when it is used up.
-//!
-//! Counted is what lives, not what lies on disk: all stored versions and leases. So compaction makes room at once; what was
-//! deleted counts until then.
+//! The alarm that stops writes when the space quota ([`crate::state::quota`]) is used up.
 //!
 //! What would make the store larger is refused, too, by a leader whose disk is full and whose log has little room left (see
 //! `space`): what is left is for compactions.
@@ -11,21 +8,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use evenkeel_mvcc::Store;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_proto::etcdserverpb::request_op::Request;
 
 use crate::env::point;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::member::Member;
-
-/// What a put costs beside its key and value (etcd's figure).
-const PUT_OVERHEAD_BYTES: u64 = 256;
-/// What a lease costs (etcd's figure).
-const LEASE_BYTES: u64 = 64;
-/// What a stored version costs beside its key and value: the least it takes in memory.
-const VERSION_BYTES: u64 = 64;
+use crate::state::quota;
 
 /// Keeps one alarm on its way at a time.
 #[derive(Default)]
@@ -33,44 +22,10 @@ pub struct Quota {
     raising: AtomicBool,
 }
 
-/// What a request would add to the store; none for those that are always allowed.
-pub fn cost(request: &pb::InternalRaftRequest) -> Option<u64> {
-    if let Some(put) = &request.put {
-        return Some(put_cost(put));
-    }
-    if let Some(txn) = &request.txn {
-        return Some(txn_cost(txn)).filter(|cost| 0 < *cost);
-    }
-    request.lease_grant.as_ref().map(|_| LEASE_BYTES)
-}
-
-fn put_cost(put: &pb::PutRequest) -> u64 {
-    put.key.len() as u64 + put.value.len() as u64 + PUT_OVERHEAD_BYTES
-}
-
-/// The dearer branch, nested transactions included.
-fn txn_cost(txn: &pb::TxnRequest) -> u64 {
-    let branch = |ops: &[pb::RequestOp]| {
-        ops.iter()
-            .map(|op| match &op.request {
-                Some(Request::RequestPut(put)) => put_cost(put),
-                Some(Request::RequestTxn(txn)) => txn_cost(txn),
-                _ => 0,
-            })
-            .sum::<u64>()
-    };
-    branch(&txn.success).max(branch(&txn.failure))
-}
-
-/// What a store takes of the quota.
-pub fn used_bytes(store: &Store) -> u64 {
-    store.live_bytes() + VERSION_BYTES * store.usage().versions + LEASE_BYTES * store.lease_count() as u64
-}
-
 impl Member {
     /// Refuses a request that does not fit into the quota any more, and sees to the alarm.
     pub(crate) fn check_quota(&self, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
-        match cost(request) {
+        match quota::cost(request) {
             Some(_) if Room::Low <= self.space().room() && self.reign().is_some() => Err(RequestError::NoSpace),
             Some(cost) if !self.has_room(cost) => {
                 self.raise_space_alarm(cost);
@@ -127,39 +82,4 @@ async fn raise(member: &Member, cost: u64) -> Result<(), RequestError> {
         propose(pb::AlarmRequest { action: pb::alarm_request::AlarmAction::Deactivate as i32, ..alarm }).await?;
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(bytes: usize) -> pb::PutRequest {
-        pb::PutRequest { key: "k".into(), value: vec![0; bytes].into(), ..Default::default() }
-    }
-
-    fn op(request: Request) -> pb::RequestOp {
-        pb::RequestOp { request: Some(request) }
-    }
-
-    #[test]
-    fn a_transaction_costs_its_dearer_branch_with_nested_ones() {
-        let nested = pb::TxnRequest { success: vec![op(Request::RequestPut(put(1000)))], ..Default::default() };
-        let txn = pb::TxnRequest {
-            success: vec![op(Request::RequestPut(put(10)))],
-            failure: vec![op(Request::RequestTxn(nested))],
-            ..Default::default()
-        };
-        let request = pb::InternalRaftRequest { txn: Some(txn), ..Default::default() };
-        assert_eq!(cost(&request), Some(1 + 1000 + PUT_OVERHEAD_BYTES));
-    }
-
-    #[test]
-    fn deletes_compactions_and_reads_cost_nothing() {
-        let delete = pb::InternalRaftRequest { delete_range: Some(Default::default()), ..Default::default() };
-        let compact = pb::InternalRaftRequest { compaction: Some(Default::default()), ..Default::default() };
-        let txn = pb::InternalRaftRequest { txn: Some(Default::default()), ..Default::default() };
-        for request in [delete, compact, txn] {
-            assert_eq!(cost(&request), None);
-        }
-    }
 }

@@ -7,8 +7,9 @@ use evenkeel_proto::store as pb;
 use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term};
 use prost::Message;
 
-use super::rules::{self, Health, Limits, check};
+use super::rules::{self, Limits, check};
 use super::{Change, MembershipChange, apply, for_raft, member_id, urls_are_valid};
+use crate::consensus::input::Health;
 use crate::error::RequestError::{self, *};
 use crate::state::{Cluster, MemberInfo};
 

@@ -25,7 +25,7 @@ use crate::state::level;
 pub(crate) fn arrives(member: &Member, index: Index, request: &pb::InternalRaftRequest) -> Result<(), String> {
     member.storage().applied(index, level::needed_by(request));
     let decided = request.cluster_version_set.as_ref().and_then(|set| set.ver.parse().ok());
-    crate::disk::migrate::follow(member.config().release, decided).map_err(|refused| refused.to_string())
+    crate::release::follow(member.config().release, decided).map_err(|refused| refused.to_string())
 }
 
 /// It was applied.
@@ -43,9 +43,6 @@ pub(crate) fn may_be_forwarded(data: impl AsRef<[u8]> + Send + 'static) -> bool 
     let request = pb::InternalRaftRequest::decode(Bytes::from_owner(data));
     request.is_ok_and(|request| request.cluster_version_set.is_none())
 }
-
-/// Our own version.
-pub const EVENKEEL: &str = env!("CARGO_PKG_VERSION");
 
 #[cfg(test)]
 mod tests {

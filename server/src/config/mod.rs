@@ -5,11 +5,11 @@ pub mod limits;
 
 use std::time::Duration;
 
+use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::mutant::Mutants;
 
-use crate::leader::compaction::Keep;
 use crate::release::Release;
-use crate::watch::hub::WatchLimits;
+
 use limits::Limits;
 
 /// A member's configuration. The flags have checked every value before [`crate::serve`] sees it.
@@ -186,6 +186,59 @@ impl Default for Config {
             auto_promote_learners: false,
             limits: Limits::USUAL,
             mutants: Mutants::NONE,
+        }
+    }
+}
+
+/// How much is kept and looked at to serve watches. Tests have less, to come to the paths of slow watchers soon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WatchLimits {
+    /// Events kept for quick reading, in all.
+    pub log_events: usize,
+    /// What one response may carry, as far as a revision is not split for it.
+    pub batch: PullLimit,
+    /// Events in a large slice of history, unless one revision has more.
+    pub slice_events: usize,
+    /// Keys of the history looked at in one turn.
+    pub keys_per_turn: usize,
+    /// Large slices that one member keeps at a time.
+    pub large_slices: usize,
+}
+
+impl WatchLimits {
+    /// Of a server as it ships.
+    pub const USUAL: WatchLimits = WatchLimits {
+        log_events: 1 << 15,
+        batch: PullLimit { events: 1_000, bytes: 1 << 20 },
+        slice_events: 1 << 15,
+        keys_per_turn: 4_096,
+        large_slices: 16,
+    };
+}
+
+/// Between two compactions by revisions.
+pub const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
+
+/// How much history stays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keep {
+    /// What was there so long ago, and everything since.
+    Time(Duration),
+    /// The newest revisions.
+    Revisions {
+        /// So many.
+        count: i64,
+        /// Older ones go this often.
+        every: Duration,
+    },
+}
+
+impl Keep {
+    /// `--auto-compaction-mode`
+    pub fn mode(self) -> &'static str {
+        match self {
+            Keep::Time(_) => "periodic",
+            Keep::Revisions { .. } => "revision",
         }
     }
 }

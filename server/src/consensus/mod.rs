@@ -1,3 +1,4 @@
 //! Propose and hear the outcome.
 
+pub mod input;
 pub mod waiters;

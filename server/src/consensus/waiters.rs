@@ -12,11 +12,30 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use evenkeel_mvcc::{Error, Response};
 use evenkeel_raft::{Data, Term};
 use tokio::sync::oneshot;
 
 use crate::error::RequestError;
-use crate::member::Reply;
+use crate::state::values::Pin;
+
+/// The answer to an applied request.
+#[derive(Debug)]
+pub struct Reply {
+    /// What the state machine said.
+    pub result: Result<Response, Error>,
+    /// The revision after it.
+    pub revision: i64,
+    /// What it shows can be read as long as this lives, whatever compaction frees.
+    pub pin: Option<Pin>,
+}
+
+impl Reply {
+    /// Says that it is done, and shows nothing.
+    pub(crate) fn done(revision: i64) -> Reply {
+        Reply { result: Ok(Response::Compact), revision, pin: None }
+    }
+}
 
 /// What the client of a request gets.
 pub type Answer = Result<Reply, RequestError>;

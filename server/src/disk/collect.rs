@@ -26,11 +26,11 @@ use evenkeel_raft::{Mutant, Term};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::log::LogWork;
 use crate::env::pace::Pace;
 use crate::env::space::Room;
 use crate::env::{Event, point};
 use crate::member::Member;
-use crate::pipeline::log::LogWork;
 use crate::state::values::values_of;
 
 /// After a walk that found nothing worth moving, this many looks are left out.

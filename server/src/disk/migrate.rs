@@ -12,131 +12,20 @@
 //! The rename of the checkpoint is the one moment at which the level changes. A crash before it leaves the old level
 //! and the log behind it, a crash after it the new one; both are whole.
 
-use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::Index;
 use evenkeel_storage::checkpoint::CheckpointError;
-use tokio::sync::watch;
 
 use super::checkpoint;
 use crate::env::Event;
 use crate::env::space::lacks_room;
 use crate::member::Member;
-use crate::release::{Release, Version};
+use crate::release::Release;
 
 /// A migration that was refused is tried again after this (etcd's interval).
 const RETRY: Duration = Duration::from_secs(4);
-
-/// What a member knows about its stored data.
-pub struct Storage {
-    inner: Mutex<Inner>,
-    changed: watch::Sender<()>,
-}
-
-struct Inner {
-    /// Of the newest checkpoint.
-    level: Release,
-    /// The entry it is of.
-    checkpoint: Index,
-    /// The newest applied entry that needs each level.
-    needed: [Index; Release::ALL.len()],
-}
-
-impl Inner {
-    /// The lowest level that has everything in the log behind the newest checkpoint.
-    fn needed(&self) -> Release {
-        let behind = Release::ALL.into_iter().zip(self.needed).filter(|(_, index)| self.checkpoint < *index);
-        behind.map(|(level, _)| level).max().unwrap_or(Release::V3_5)
-    }
-}
-
-impl Storage {
-    /// Of a member whose newest checkpoint is of `checkpoint`, at `level`.
-    pub fn new(level: Release, checkpoint: Index) -> Storage {
-        let inner = Inner { level, checkpoint, needed: Default::default() };
-        Storage { inner: Mutex::new(inner), changed: watch::Sender::new(()) }
-    }
-
-    fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().expect("not poisoned")
-    }
-
-    /// The level of the newest checkpoint.
-    pub fn level(&self) -> Release {
-        self.inner().level
-    }
-
-    /// The storage version, where there is one.
-    pub fn version(&self) -> Option<&'static str> {
-        Some(self.level()).filter(|level| crate::state::level::STORAGE_VERSION <= *level).map(Release::cluster)
-    }
-
-    /// An entry was applied that needs this level.
-    pub(crate) fn applied(&self, index: Index, needs: Release) {
-        let place = Release::ALL.iter().position(|level| *level == needs).expect("all levels are there");
-        self.inner().needed[place] = index;
-    }
-
-    /// A checkpoint has become the newest one.
-    pub(crate) fn written(&self, level: Release, index: Index) {
-        let before = {
-            let mut inner = self.inner();
-            inner.checkpoint = index;
-            std::mem::replace(&mut inner.level, level)
-        };
-        if before != level {
-            tracing::info!(new_storage_version = level.cluster(), from = before.cluster(), "updated storage version");
-        }
-    }
-
-    /// The cluster version, or whether a downgrade is enabled, may have changed.
-    pub(crate) fn cluster_changed(&self) {
-        self.changed.send_replace(());
-    }
-
-    /// Follows [`Storage::cluster_changed`].
-    pub(crate) fn cluster_changes(&self) -> watch::Receiver<()> {
-        self.changed.subscribe()
-    }
-}
-
-/// Why data cannot be opened, or the cluster not be followed, by a program of this release.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TooLow {
-    release: Release,
-    what: &'static str,
-    version: Version,
-}
-
-impl fmt::Display for TooLow {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let TooLow { release, what, version } = self;
-        write!(
-            f,
-            "invalid downgrade; server version is lower than determined {what} version: this member runs release \
-             {release}, the {what} version is {version}. Start it with release {}.{}; to go back to {release}, then \
-             run \"etcdctl downgrade enable {release}\" and wait for \"The server is ready to downgrade\" in this \
-             member's log",
-            version.major, version.minor
-        )
-    }
-}
-
-/// Refuses a cluster version that is above `release`.
-pub fn follow(release: Release, cluster: Option<Version>) -> Result<(), TooLow> {
-    let above = cluster.filter(|cluster| release.version() < *cluster);
-    above.map_or(Ok(()), |version| Err(TooLow { release, what: "cluster", version }))
-}
-
-/// The level of stored data, if a member of this release may open it.
-pub fn admit(release: Release, storage: Version, cluster: Option<Version>) -> Result<Release, TooLow> {
-    if release.version() < storage {
-        return Err(TooLow { release, what: "storage", version: storage });
-    }
-    follow(release, cluster).map(|()| Release::turned_on_by(Some(storage)))
-}
 
 enum Refused {
     /// By the log.
@@ -200,7 +89,7 @@ async fn migrate(member: &Member) -> Result<(), Refused> {
     if from == target || Index(state.store.applied().0) < *newest {
         return Ok(());
     }
-    let needed = member.storage().inner().needed();
+    let needed = member.storage().needed();
     if target < from && target < needed {
         return Err(Refused::NewerEntries { target, needed });
     }
@@ -217,45 +106,4 @@ async fn migrate(member: &Member) -> Result<(), Refused> {
         tracing::info!(target_version = %target, server_version, "The server is ready to downgrade");
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const V: [Version; 3] = [Release::V3_5.version(), Release::V3_6.version(), Release::V3_7.version()];
-
-    #[test]
-    fn a_member_opens_what_is_not_above_its_release() {
-        for (release, storage, cluster, opened) in [
-            (Release::V3_7, V[2], Some(V[2]), Ok(Release::V3_7)),
-            (Release::V3_7, V[0], None, Ok(Release::V3_5)),
-            (Release::V3_6, V[1], Some(V[1]), Ok(Release::V3_6)),
-            (Release::V3_6, V[2], Some(V[1]), Err("storage")),
-            (Release::V3_6, V[1], Some(V[2]), Err("cluster")),
-            (Release::V3_5, V[1], None, Err("storage")),
-            (Release::V3_7, Version { major: 3, minor: 8 }, None, Err("storage")),
-        ] {
-            let found = admit(release, storage, cluster).map_err(|refused| refused.what);
-            assert_eq!(found, opened, "{release} {storage} {cluster:?}");
-        }
-        let refusal = admit(Release::V3_6, V[2], Some(V[1])).expect_err("above").to_string();
-        assert!(refusal.contains("Start it with release 3.7; to go back to 3.6"), "{refusal}");
-    }
-
-    #[test]
-    fn only_entries_behind_the_newest_checkpoint_stand_against_a_downgrade() {
-        let storage = Storage::new(Release::V3_7, Index(10));
-        let needed = || storage.inner().needed();
-        assert_eq!(needed(), Release::V3_5);
-        storage.applied(Index(11), Release::V3_7);
-        storage.applied(Index(12), Release::V3_6);
-        assert_eq!(needed(), Release::V3_7);
-        storage.written(Release::V3_7, Index(11));
-        assert_eq!(needed(), Release::V3_6);
-        storage.written(Release::V3_6, Index(12));
-        assert_eq!((needed(), storage.level(), storage.version()), (Release::V3_5, Release::V3_6, Some("3.6.0")));
-        storage.written(Release::V3_5, Index(12));
-        assert_eq!(storage.version(), None, "3.5 does not say what it is");
-    }
 }

@@ -6,12 +6,11 @@
 use std::fmt;
 
 use bytes::{BufMut, Bytes};
-use evenkeel_mvcc::{Header, LeaseRecord, Restore, ValueRef, VersionKind, VersionRow, codec};
+use evenkeel_mvcc::{Header, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
 use evenkeel_proto::store as storepb;
 use evenkeel_storage::{Place, value_crc};
 use prost::Message;
 
-use crate::peers::snapshot::values::Arrived;
 use crate::release::{Release, Version};
 use crate::state::{Cluster, State, level};
 
@@ -237,6 +236,16 @@ impl Rebuild {
         }
         Ok(state)
     }
+}
+
+/// A value that came along, and what it is known by.
+pub struct Arrived {
+    /// The revision of the change that wrote it, and its place among the changes of that revision.
+    pub change: (Revision, u32),
+    /// Length and checksum count; where it lay in the sender's log does not.
+    pub value: ValueRef,
+    /// The value.
+    pub bytes: Bytes,
 }
 
 #[cfg(test)]

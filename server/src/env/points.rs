@@ -5,6 +5,25 @@
 //! taken the power), and goes on if it still exists. A call is one line, `point!(env, "NAME");`, and is nothing at all in a
 //! server release.
 
+/// A named place in the code ([`crate::env::points::POINTS`]) at which a scenario may stop this task, and perhaps the whole
+/// member: `point!(env, "NAME");`. Without the feature `mutants` it expands to nothing, and not even the name is left.
+macro_rules! point {
+    ($env:expr, $name:literal) => {
+        #[cfg(feature = "mutants")]
+        $crate::env::points::stand_at($env, $name).await;
+    };
+}
+
+pub(crate) use point;
+
+/// Waits for as long as a scenario wants this task to stand here; see `point`.
+#[cfg(feature = "mutants")]
+pub async fn stand_at(env: &super::Env, name: &'static str) {
+    if let Some(pause) = env.observer.point(name) {
+        pause.await;
+    }
+}
+
 /// A point: its name, and where it is.
 pub type Point = (&'static str, &'static str);
 

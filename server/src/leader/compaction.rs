@@ -10,13 +10,13 @@ use std::sync::Arc;
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 
+use crate::config::Keep;
 use crate::env::{Event, point};
 use crate::error::RequestError;
 use crate::member::Member;
 
 pub mod plan;
 
-pub use plan::Keep;
 use plan::Plan;
 
 /// Compacts for as long as the member runs.

@@ -11,11 +11,11 @@ use std::time::Duration;
 use evenkeel_raft::{Mutant, NodeId, Raft, Standing};
 use tokio::sync::oneshot;
 
+use crate::consensus::input::Input;
 use crate::env::point;
 use crate::error::RequestError;
 use crate::member::Member;
 use crate::peers::contacts::Contacts;
-use crate::pipeline::driver::Input;
 
 /// A voter that lacks no more entries than this counts as up to date: under load everybody lacks some, and the core sends
 /// them before the voter campaigns.

@@ -16,9 +16,9 @@ use tokio::sync::oneshot;
 use super::message;
 use crate::cluster::MembershipChange;
 use crate::env::MessageKind;
+use crate::env::random::SplitMix;
 use crate::error::RequestError;
-use crate::leader::lease::LeaseTtl;
-use crate::member::{Member, SplitMix};
+use crate::member::Member;
 
 /// What a member answers that does not lead.
 const NOT_LEADER: &str = "not leader";
@@ -168,6 +168,17 @@ pub fn answer(member: &Arc<Member>, from: NodeId, ask: pb::Ask) {
         let bytes = message::encode_answer(member.ids(), from, pb::Answer { id: ask.id, error, answer });
         member.env().network.send(from, MessageKind::Ask, bytes);
     });
+}
+
+/// The answer to a question about a lease's time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseTtl {
+    /// Seconds left, -1 when there is no such lease.
+    pub ttl: i64,
+    /// Seconds granted.
+    pub granted_ttl: i64,
+    /// The keys attached, when asked for.
+    pub keys: Vec<bytes::Bytes>,
 }
 
 #[cfg(test)]

@@ -12,8 +12,7 @@ use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term};
 use prost::Message as _;
 
-use crate::env::MessageKind;
-use crate::member::Ids;
+use crate::env::{Ids, MessageKind};
 
 /// Entries in one message, above which it is refused before anything is built from it.
 const ENTRIES_MAX: usize = 65_536;

@@ -11,20 +11,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_mvcc::{Command, Store, ValueRef};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{ConfigEntry, Entry, Mutant, NodeId, Payload, Term};
+use evenkeel_raft::{ConfigEntry, Entry, Mutant, Payload, Term};
 use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
 use prost::Message;
 use tokio::sync::mpsc;
 
-use super::log::size_bytes;
-use crate::cluster::{self, space_alarm, version};
-use crate::disk::checkpoint::Checkpointer;
+use crate::cluster::{self, version};
+use crate::consensus::waiters::Reply;
+use crate::disk::checkpointer::Checkpointer;
+use crate::disk::log::size_bytes;
 use crate::env::{Event, apart, point};
 use crate::error::RequestError;
-use crate::member::{Member, Reply};
+use crate::member::Member;
 use crate::release::Release;
+use crate::state::entry::{alarmed, apply_cluster, may_take_long};
 use crate::state::lookup::{self, Absent, Memory};
+use crate::state::received::Staged;
 use crate::state::values::Pin;
 use crate::state::{State, from_wire, level};
 
@@ -42,20 +44,6 @@ pub enum ApplyWork {
         /// Where a restart from that checkpoint reads the log from; none when an earlier one serves as well.
         start: Option<LogStart>,
     },
-}
-
-/// A snapshot that has arrived completely: its values are durable in the log, its index is in memory.
-pub struct Staged {
-    /// The leader that sent it.
-    pub from: NodeId,
-    /// The leader's term when it did.
-    pub term: Term,
-    /// Names it.
-    pub meta: SnapshotMeta,
-    /// The state.
-    pub state: State,
-    /// Keeps its values' segments.
-    pub pins: Vec<Pin>,
 }
 
 /// The apply task's state.
@@ -367,74 +355,6 @@ fn ahead(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]) -> Vec<Val
     values
 }
 
-/// Whether what it touches has no bound but the number of keys.
-fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
-    fn deletes_many(delete: &pb::DeleteRangeRequest) -> bool {
-        !delete.range_end.is_empty()
-    }
-    fn has_long(txn: &pb::TxnRequest) -> bool {
-        let mut operations = txn.success.iter().chain(&txn.failure);
-        txn.compare.iter().any(|compare| !compare.range_end.is_empty())
-            || operations.any(|op| match &op.request {
-                Some(pb::request_op::Request::RequestRange(range)) => !range.range_end.is_empty(),
-                Some(pb::request_op::Request::RequestDeleteRange(delete)) => deletes_many(delete),
-                Some(pb::request_op::Request::RequestTxn(txn)) => has_long(txn),
-                _ => false,
-            })
-    }
-    request.compaction.is_some()
-        || request.lease_revoke.is_some()
-        || request.delete_range.as_ref().is_some_and(deletes_many)
-        || request.txn.as_ref().is_some_and(has_long)
-}
-
 fn succeeded(answer: &Answer) -> bool {
     answer.as_ref().is_ok_and(|reply| reply.result.is_ok())
-}
-
-/// With an alarm raised, some requests are refused, on every member alike: with the space alarm what would make the
-/// store grow, with the corruption alarm everything about keys and leases.
-fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
-    let grows = space_alarm::cost(request).is_some();
-    let touches = grows
-        || request.txn.is_some()
-        || request.delete_range.is_some()
-        || request.compaction.is_some()
-        || request.lease_revoke.is_some();
-    if touches && state.cluster().alarmed(pb::AlarmType::Corrupt) {
-        return Some(RequestError::Corrupt);
-    }
-    (grows && state.cluster().alarmed(pb::AlarmType::Nospace)).then_some(RequestError::NoSpace)
-}
-
-/// Requests about the cluster itself.
-fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
-    if let Some(set) = &request.cluster_version_set {
-        level::set_cluster_version(state, &set.ver);
-    }
-    if let Some(set) = &request.downgrade_info_set {
-        state.change_cluster(|c| c.downgrade = set.ver.parse().ok().filter(|_| set.enabled));
-    }
-    if let Some(set) = &request.cluster_member_attr_set
-        && let Some(attributes) = &set.member_attributes
-    {
-        state.change_cluster(|c| {
-            if let Some(info) = c.members.get_mut(&set.member_id) {
-                info.name.clone_from(&attributes.name);
-                info.client_urls.clone_from(&attributes.client_urls);
-            }
-        });
-    }
-    if let Some(alarm) = &request.alarm {
-        let change = (alarm.member_id, alarm.alarm);
-        match alarm.action() {
-            pb::alarm_request::AlarmAction::Activate => state.change_cluster(|c| {
-                c.alarms.insert(change);
-            }),
-            pb::alarm_request::AlarmAction::Deactivate => state.change_cluster(|c| {
-                c.alarms.remove(&change);
-            }),
-            pb::alarm_request::AlarmAction::Get => {}
-        }
-    }
 }

@@ -15,80 +15,30 @@ use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Ready, Role, WriteSeq};
 use evenkeel_raft::{ChangeError, Configuration, Data, Entry, Index, Mutant, NodeId, Raft, Term};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 
-use super::apply::{ApplyWork, Staged};
+use super::apply::ApplyWork;
 use super::first_ticks::{self, FirstTicks};
-use super::log::{LogWork, size_bytes};
 use super::parking::{Parked, Parking};
 use super::reads::Reads;
 use super::retention::{self, Retention};
-use crate::cluster::change::Proposal;
 use crate::cluster::roster::Roster;
-use crate::cluster::{query, rules, version};
-use crate::env::queue::{Receiver, Weigh};
+use crate::cluster::{query, version};
+use crate::consensus::input::{Input, Proposal};
+use crate::disk::log::{LogWork, size_bytes};
+use crate::env::queue::Receiver;
+use crate::env::random::SplitMix;
 use crate::env::space::Room;
 use crate::env::{Event, Inbound, point};
 use crate::error::RequestError;
-use crate::member::{Member, SplitMix};
+use crate::member::Member;
 use crate::peers::snapshot::{receive, send};
 use crate::peers::{ask, message};
+use crate::state::received::Staged;
 
 mod following;
 mod leadership;
 mod space;
-
-/// What the driver can be told.
-pub enum Input {
-    /// A client's request to put into the log.
-    Propose {
-        /// The encoded request.
-        data: Data,
-        /// The term in which this member must lead, or `None` to let any leader have it.
-        only_in_term: Option<u64>,
-        /// Its id; who waits for it is told when it is refused.
-        id: u64,
-    },
-    /// Leadership is to change hands.
-    Transfer {
-        /// The next leader; none to leave the choice to the driver.
-        to: Option<NodeId>,
-        /// Told who it will be, if a transfer has begun.
-        began: oneshot::Sender<Option<NodeId>>,
-    },
-    /// A read wants an index.
-    Read {
-        /// Gets the index to wait for.
-        reply: oneshot::Sender<Result<Index, RequestError>>,
-    },
-    /// Nobody gets the entries of this member.
-    Resign(following::Resignation),
-    /// A transfer of a snapshot has ended.
-    SnapshotDone {
-        /// The receiver.
-        peer: NodeId,
-    },
-    /// A change of who takes part.
-    Change(Proposal),
-    /// What is seen of the others.
-    Health {
-        /// Gets it.
-        reply: oneshot::Sender<rules::Health>,
-    },
-    /// A snapshot has arrived completely and waits to replace the state.
-    SnapshotArrived(Box<Staged>),
-}
-
-impl Weigh for Input {
-    fn weight_bytes(&self) -> usize {
-        match self {
-            Input::Propose { data, .. } | Input::Change(Proposal { data, .. }) => data.len(),
-            Input::Transfer { .. } | Input::Resign(_) | Input::Read { .. } | Input::Health { .. } => 0,
-            // Its values are on disk, and few can wait (see `STAGED_MAX`).
-            Input::SnapshotDone { .. } | Input::SnapshotArrived(_) => 0,
-        }
-    }
-}
 
 /// Snapshots that have arrived and wait for the core's decision.
 const STAGED_MAX: usize = 2;

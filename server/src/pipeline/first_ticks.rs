@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::env::Clock;
-use crate::member::SplitMix;
+use crate::env::random::SplitMix;
 
 /// How often it looks for members.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -3,55 +3,27 @@
 //! Whatever was handed over while the last sync ran becomes the next batch: one write and one sync for all of it.
 //! Only when that sync is done do the batch's messages (votes, acknowledgements) leave, and is the core told.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_raft::ready::{Write, WriteSeq};
 use evenkeel_raft::{Entry, Index, Mutant, Term};
-use evenkeel_storage::{Batch, Committed, LogStart, Place, Release, Wal, WalError};
+use evenkeel_storage::{Batch, Committed, Place, Release, Wal, WalError};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::apply::{ApplyWork, Staged};
+use super::apply::ApplyWork;
 use crate::config::limits::Limits;
 use crate::disk::checkpoint;
+use crate::disk::log::{LogWork, size_bytes};
 use crate::env::{Event, point, space};
 use crate::member::Member;
+use crate::state::received::Staged;
 use crate::state::values::Pin;
 
 mod room;
 
 pub use room::Held;
 use room::Turn;
-
-/// What the log task can be asked.
-pub enum LogWork {
-    /// Make a hand-over of the core durable.
-    Write {
-        /// The hand-over.
-        write: Write,
-        /// The state that its snapshot names.
-        staged: Option<Box<Staged>>,
-    },
-    /// Store values that did not come through the log, durably.
-    Carry {
-        /// The values.
-        values: Vec<Bytes>,
-        /// On a full disk they wait for room; otherwise there is no reply then.
-        patient: bool,
-        /// Where they are, counted as in use.
-        reply: oneshot::Sender<(Vec<Place>, Pin)>,
-    },
-    /// A checkpoint is durable; what only older ones needed may go.
-    Release {
-        /// Where a restart from it begins to read the log.
-        start: LogStart,
-        /// Segments without a single value that the checkpoint refers to.
-        unused: BTreeSet<u32>,
-    },
-    /// A checkpoint does not fit on the disk: it may have some of what is held for later segments, for it frees more.
-    GiveRoom,
-}
 
 /// The log task's state.
 pub struct LogTask {
@@ -272,9 +244,4 @@ async fn write_planted(wal: &mut Wal, member: &Member, batch: Batch<'_>) -> Resu
     member.places().put(batch.entries.iter().map(|e| e.index), &committed.places);
     wal.sync_planted().await?;
     Ok(committed)
-}
-
-/// The payloads of these.
-pub(crate) fn size_bytes(entries: &[Entry]) -> usize {
-    entries.iter().map(|e| e.payload.size_bytes()).sum()
 }

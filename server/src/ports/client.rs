@@ -21,13 +21,13 @@ use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
 
-use super::Inspect;
 use super::compression::is_gzip;
 use super::http::Surface;
 use super::listen::{self, Answer, is_grpc, plain, through};
 use super::tuning::Tuning;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
 use crate::env::files::Guests;
+use crate::service::inspect::Inspect;
 use crate::service::{
     AuthService, ClusterService, HealthService, KvService, LeaseService, MaintenanceService, Services, WatchService,
 };

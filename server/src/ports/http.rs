@@ -6,9 +6,10 @@
 use evenkeel_proto::etcdserverpb::AlarmType;
 use serde_json::json;
 
-use super::{Facts, Inspect};
-use crate::cluster::version;
+use crate::env::metrics::facts::Facts;
 use crate::env::space::Room;
+use crate::release::EVENKEEL;
+use crate::service::inspect::Inspect;
 
 /// Which port asks. Each shows only what etcd shows there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +99,7 @@ fn versions(facts: &Facts) -> Reply {
         "etcdserver": facts.release.server(),
         "etcdcluster": cluster.unwrap_or("not_decided"),
         "storage": facts.storage_version.unwrap_or("unknown"),
-        "evenkeel": version::EVENKEEL,
+        "evenkeel": EVENKEEL,
     }))
 }
 
@@ -116,7 +117,7 @@ fn debug_vars(facts: &Facts) -> Reply {
 }
 
 fn members(facts: &Facts) -> Reply {
-    let member = |member: &crate::ports::MemberFacts| {
+    let member = |member: &crate::env::metrics::facts::MemberFacts| {
         json!({
             "id": member.id,
             "name": member.name,

@@ -30,11 +30,11 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::body::Body;
 
-use super::Inspect;
 use super::compression::as_expected;
 use super::http::{self, Surface};
 use super::tuning::{HEADER_TIMEOUT, Tuning};
 use crate::env::files::{Guests, Seat};
+use crate::service::inspect::Inspect;
 
 /// Connections waiting to be accepted.
 const BACKLOG: u32 = 4096;

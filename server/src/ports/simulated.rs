@@ -13,9 +13,9 @@ use evenkeel_proto::etcdserverpb::watch_server::WatchServer;
 use evenkeel_proto::health::health_server::HealthServer;
 use tonic::transport::Server;
 
-use super::Inspect;
 use crate::config::Config;
 use crate::service::Services;
+use crate::service::inspect::Inspect;
 
 /// Why a port could not be taken.
 #[derive(Debug)]

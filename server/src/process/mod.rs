@@ -12,13 +12,13 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel::Server;
-use evenkeel::cluster::{self, version};
 use evenkeel::env::clock::RealClock;
 use evenkeel::env::patient_disk::PatientDisk;
 use evenkeel::env::pulse::Pulse;
 use evenkeel::env::{Env, files};
 use evenkeel::ports::peers::RealNetwork;
+use evenkeel::release::EVENKEEL;
+use evenkeel::{Server, cluster};
 use evenkeel_storage::real::RealDisk;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -133,7 +133,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         observer: observer(),
     };
     tracing::info!(
-        version = version::EVENKEEL,
+        version = EVENKEEL,
         etcd_version = config.release.server(),
         pid = std::process::id(),
         config = ?config,

@@ -4,8 +4,20 @@ use futures_core::future::BoxFuture;
 
 use super::maintenance::database_bytes;
 use crate::env::metrics::Metrics;
+use crate::env::metrics::facts::{Facts, MemberFacts};
 use crate::member::Member;
-use crate::ports::{Facts, Inspect, MemberFacts};
+
+/// What the HTTP side shows of a member.
+pub trait Inspect: Send + Sync + 'static {
+    /// The member's counters.
+    fn metrics(&self) -> &Metrics;
+    /// Figures and states as of now.
+    fn facts(&self) -> Facts;
+    /// Reads a key as a client would. The error is the text that a client would get.
+    fn read(&self, serializable: bool) -> BoxFuture<'_, Result<(), String>>;
+    /// Resolves when clients are to go elsewhere: the member leaves, or stops at once.
+    fn leaving(&self) -> BoxFuture<'_, ()>;
+}
 
 impl Inspect for Member {
     fn metrics(&self) -> &Metrics {

@@ -10,11 +10,11 @@ use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
 use super::rpc::{self, Answers, Method};
-use crate::cluster::space_alarm::used_bytes;
 use crate::disk::{checkpoint, records};
 use crate::error::RequestError;
 use crate::member::Member;
 use crate::release::Release;
+use crate::state::quota::used_bytes;
 use crate::state::{State, hash_kv};
 
 const SERVICE: &str = "etcdserverpb.Maintenance";

@@ -12,7 +12,7 @@ pub mod lease;
 mod auth;
 mod cluster;
 mod health;
-mod inspect;
+pub mod inspect;
 mod intake;
 mod kv;
 pub(crate) mod maintenance;

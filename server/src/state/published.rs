@@ -6,8 +6,7 @@
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use super::State;
-use crate::cluster::space_alarm;
+use super::{State, quota};
 use crate::release::Version;
 
 /// See the module's text.
@@ -30,7 +29,7 @@ impl Published {
     /// The state has changed.
     pub(crate) fn update(&self, state: &State) {
         let packed = |version: Version| u64::from(version.major) << 32 | u64::from(version.minor);
-        self.used_bytes.store(space_alarm::used_bytes(&state.store), Ordering::Release);
+        self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
     }

@@ -16,35 +16,12 @@ use evenkeel_mvcc::{Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, St
 use evenkeel_raft::{Mutant, Mutants};
 use tokio::sync::{Notify, Semaphore};
 
+use crate::config::WatchLimits;
+
 /// Watchers on one stream.
 pub const STREAM_WATCHERS_MAX: usize = 1 << 17;
 /// Watchers on one member.
 pub const MEMBER_WATCHERS_MAX: usize = 1 << 20;
-/// How much is kept and looked at to serve watches. Tests have less, to come to the paths of slow watchers soon.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WatchLimits {
-    /// Events kept for quick reading, in all.
-    pub log_events: usize,
-    /// What one response may carry, as far as a revision is not split for it.
-    pub batch: PullLimit,
-    /// Events in a large slice of history, unless one revision has more.
-    pub slice_events: usize,
-    /// Keys of the history looked at in one turn.
-    pub keys_per_turn: usize,
-    /// Large slices that one member keeps at a time.
-    pub large_slices: usize,
-}
-
-impl WatchLimits {
-    /// Of a server as it ships.
-    pub const USUAL: WatchLimits = WatchLimits {
-        log_events: 1 << 15,
-        batch: PullLimit { events: 1_000, bytes: 1 << 20 },
-        slice_events: 1 << 15,
-        keys_per_turn: 4_096,
-        large_slices: 16,
-    };
-}
 
 /// See the module's text.
 pub struct WatchHub {

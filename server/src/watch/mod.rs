@@ -3,3 +3,4 @@
 pub mod catch_up;
 pub mod fragment;
 pub mod hub;
+pub mod stream;

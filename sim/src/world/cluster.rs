@@ -7,14 +7,13 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::boot::{ServeError, member_id};
+use evenkeel::boot::member_id;
 use evenkeel::cluster::REMOVED;
-use evenkeel::config::{ClusterState, Config};
+use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
 use evenkeel::env::Env;
-use evenkeel::leader::compaction::Keep;
+use evenkeel::error::ServeError;
 use evenkeel::release::Release;
 use evenkeel::serve;
-use evenkeel::watch::hub::WatchLimits;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;

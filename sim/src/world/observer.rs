@@ -4,8 +4,8 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use evenkeel::config::Keep;
 use evenkeel::env::{Event, Observer};
-use evenkeel::leader::compaction::Keep;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::{Index, LeaseId, MemberId, Revision, Term};

@@ -14,8 +14,9 @@ use prometheus::{
 };
 
 use super::space::Room;
-use crate::ports::Facts;
+use facts::Facts;
 
+pub mod facts;
 mod peers;
 mod rpc;
 

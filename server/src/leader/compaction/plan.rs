@@ -9,6 +9,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::config::Keep;
+
 /// Retentions longer than this are looked after as often as this one.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Looks in one interval.
@@ -17,32 +19,6 @@ const LOOKS: u32 = 10;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Revisions remembered, at most; longer retentions are kept less exactly.
 const NOTED_MAX: u32 = 10_000;
-/// Between two compactions by revisions.
-pub const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
-
-/// How much history stays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keep {
-    /// What was there so long ago, and everything since.
-    Time(Duration),
-    /// The newest revisions.
-    Revisions {
-        /// So many.
-        count: i64,
-        /// Older ones go this often.
-        every: Duration,
-    },
-}
-
-impl Keep {
-    /// `--auto-compaction-mode`
-    pub fn mode(self) -> &'static str {
-        match self {
-            Keep::Time(_) => "periodic",
-            Keep::Revisions { .. } => "revision",
-        }
-    }
-}
 
 /// See the module's text.
 #[derive(Debug)]
@@ -113,6 +89,7 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::REVISIONS_INTERVAL;
 
     const MINUTE: u64 = 60;
     const HOUR: u64 = 60 * MINUTE;

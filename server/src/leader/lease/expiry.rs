@@ -13,9 +13,10 @@ use evenkeel_raft::ready::Role;
 
 use super::deadlines::Due;
 use crate::config::limits::Limits;
+use crate::consensus::waiters::Reply;
 use crate::env::{Event, point};
 use crate::error::RequestError;
-use crate::member::{Member, Reply};
+use crate::member::Member;
 use crate::release::Release;
 use crate::state::level;
 

@@ -29,6 +29,7 @@ use super::promote;
 use crate::env::{Event, point};
 use crate::error::RequestError;
 use crate::member::Member;
+use crate::peers::ask::LeaseTtl;
 
 pub mod deadlines;
 pub mod expiry;
@@ -205,15 +206,4 @@ impl Drop for Told<'_> {
     fn drop(&mut self) {
         self.member.env().observer.observe(Event::RenewalAnswered { lease: self.lease });
     }
-}
-
-/// The answer to a question about a lease's time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LeaseTtl {
-    /// Seconds left, -1 when there is no such lease.
-    pub ttl: i64,
-    /// Seconds granted.
-    pub granted_ttl: i64,
-    /// The keys attached, when asked for.
-    pub keys: Vec<bytes::Bytes>,
 }

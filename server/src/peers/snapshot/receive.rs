@@ -21,14 +21,14 @@ use super::assembly::Assembly;
 use super::send::PIECE_BYTES_MAX;
 use super::values::ArrivedValues;
 use super::window::Piece;
+use crate::consensus::input::Input;
+use crate::disk::log::LogWork;
 use crate::disk::records::Rebuild;
 use crate::env::space::Room;
 use crate::env::{Event, MessageKind, point};
 use crate::member::Member;
 use crate::peers::message;
-use crate::pipeline::apply::Staged;
-use crate::pipeline::driver::Input;
-use crate::pipeline::log::LogWork;
+use crate::state::received::Staged;
 use crate::state::values::Pin;
 
 /// A transfer without news for this long is forgotten. Its sender gives up earlier.
@@ -234,9 +234,7 @@ impl Task {
         if state.store.applied() != (meta.index.0, meta.term.0) {
             return Err("the state is not the one that was announced".into());
         }
-        if let Err(refused) =
-            crate::disk::migrate::admit(self.member.config().release, storage, state.cluster().version)
-        {
+        if let Err(refused) = crate::release::admit(self.member.config().release, storage, state.cluster().version) {
             self.member.fail(refused.to_string());
             return Err(refused.to_string());
         }

@@ -29,12 +29,12 @@ use evenkeel_storage::{Hold, Purpose};
 use tokio::sync::mpsc;
 
 use super::window::{Next, Piece, Window};
+use crate::consensus::input::Input;
 use crate::disk::records;
 use crate::env::pace::Pace;
 use crate::env::{Event, MessageKind, point};
 use crate::member::Member;
 use crate::peers::message;
-use crate::pipeline::driver::Input;
 use crate::state::State;
 
 /// Bytes of one piece at most. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be less.

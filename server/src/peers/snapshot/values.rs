@@ -8,29 +8,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
-use evenkeel_mvcc::{Revision, ValueRef};
+use evenkeel_mvcc::Revision;
 use evenkeel_raft::Mutant;
 use evenkeel_storage::Place;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::disk::log::LogWork;
+use crate::disk::records::Arrived;
 use crate::env::point;
 use crate::member::Member;
-use crate::pipeline::log::LogWork;
 use crate::state::values::Pin;
 
 /// Shorter values are stored again: to remember them takes as much memory as they take on the disk.
 const REMEMBERED_BYTES: u32 = 64;
-
-/// A value that came along, and what it is known by.
-pub struct Arrived {
-    /// The revision of the change that wrote it, and its place among the changes of that revision.
-    pub change: (Revision, u32),
-    /// Length and checksum count; where it lay in the sender's log does not.
-    pub value: ValueRef,
-    /// The value.
-    pub bytes: Bytes,
-}
 
 /// Where values lie that came with transfers, whether these have ended or not.
 pub struct ArrivedValues {

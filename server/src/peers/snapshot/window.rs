@@ -244,7 +244,7 @@ mod tests {
     #[test]
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
-            let mut draw = crate::member::SplitMix(pattern);
+            let mut draw = crate::env::random::SplitMix(pattern);
             let (mut window, mut assembly) = (Window::new(16, 1_000), Assembly::new(16, 2_000));
             let mut network: Vec<Piece> = Vec::new();
             let (mut made, mut got, mut now) = (0u64, Vec::new(), at(0));

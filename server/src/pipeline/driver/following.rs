@@ -16,14 +16,12 @@ use evenkeel_raft::ready::{Input as RaftInput, Role};
 use evenkeel_raft::{Configuration, Index, NodeId, ReplicationState, quorum};
 use futures_util::future::join_all;
 
-use super::{Input, Node};
+use super::Node;
+use crate::consensus::input::{Come, Input, Resignation};
 use crate::member::Member;
 
 /// Links to the others that carry less than this, all together, are as good as none.
 const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
-
-/// How far all have come: what is committed, and what the other voters have stored, added up.
-type Come = (Index, u64);
 
 /// What the driver remembers about who follows it.
 #[derive(Default)]
@@ -31,15 +29,6 @@ pub(super) struct Following {
     come: Come,
     /// Since how many ticks that is so although entries wait.
     ticks: u32,
-}
-
-/// Somebody else should lead.
-#[derive(Clone, Copy, Debug)]
-pub struct Resignation {
-    to: NodeId,
-    /// The term in which that was found, and how far all had come.
-    term: u64,
-    come: Come,
 }
 
 impl Node {

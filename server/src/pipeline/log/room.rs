@@ -11,7 +11,8 @@ use std::time::Duration;
 use evenkeel_raft::Body;
 use evenkeel_storage::{Batch, WalError};
 
-use super::{Halt, LogTask, LogWork};
+use super::{Halt, LogTask};
+use crate::disk::log::LogWork;
 use crate::env::space::Room;
 
 /// Between two looks for room.

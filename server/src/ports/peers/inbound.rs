@@ -19,9 +19,9 @@ use tonic::{Status, Streaming};
 use crate::env::Inbound;
 use crate::env::metrics::{PeerIn, PeerMetrics};
 use crate::env::queue::Sender;
-use crate::ports::Inspect;
 use crate::ports::http::Surface;
 use crate::ports::listen::{Answer, Stranger, is_grpc, plain, through};
+use crate::service::inspect::Inspect;
 
 /// A batch of entries, or one record of the largest size, with room to spare.
 const FRAME_BYTES_MAX: usize = 512 << 20;

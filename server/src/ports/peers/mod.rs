@@ -16,7 +16,6 @@ use evenkeel_raft::NodeId;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::Inspect;
 use super::listen::{self, BindError};
 use super::tuning::Tuning;
 use crate::config::Config;
@@ -24,6 +23,8 @@ use crate::env::files::{self, Guests};
 use crate::env::metrics::PeerMetrics;
 use crate::env::queue::Sender;
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+use crate::service::inspect::Inspect;
+
 use inbound::{Own, PeerPort, Receiver};
 use link::Link;
 

@@ -8,8 +8,7 @@
 
 use std::time::Duration;
 
-use evenkeel::leader::compaction::Keep;
-use evenkeel::leader::compaction::plan::REVISIONS_INTERVAL;
+use evenkeel::config::{Keep, REVISIONS_INTERVAL};
 
 use super::values::Values;
 use super::{Refusal, go};

@@ -1,7 +1,6 @@
 //! `--help` and `--version`.
 
-use evenkeel::cluster::version;
-use evenkeel::release::Release;
+use evenkeel::release::{EVENKEEL, Release};
 
 use super::table::{Effect, FLAGS};
 
@@ -53,6 +52,6 @@ pub(super) fn version(release: Release) -> String {
          Evenkeel Version: {own}\n",
         release.server(),
         std::env::consts::OS,
-        own = version::EVENKEEL,
+        own = EVENKEEL,
     )
 }

@@ -115,7 +115,7 @@ fn an_address_is_read_in_any_spelling_and_taken_once() {
 
 #[test]
 fn history_is_kept_as_long_as_in_etcd() {
-    use evenkeel::leader::compaction::Keep::{self, Revisions, Time};
+    use evenkeel::config::Keep::{self, Revisions, Time};
     const HOUR: u64 = 3600;
     let time = |seconds| Some(Time(Duration::from_secs(seconds)));
     let revisions = |count| Some(Revisions { count, every: Duration::from_secs(300) });

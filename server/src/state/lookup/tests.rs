@@ -10,7 +10,7 @@ use evenkeel_storage::{Batch, Wal, value_crc};
 use tempfile::TempDir;
 
 use super::*;
-use crate::member::SplitMix;
+use crate::env::random::SplitMix;
 
 const VALUES: [&str; 8] = ["", "a", "b", "aa", "ab", "b ", "much longer", "much later "];
 

@@ -1,0 +1,51 @@
+//! What probes and scrapes are shown of a member, as of the moment at which they ask.
+
+use crate::env::space::Room;
+use crate::release::Release;
+
+/// What is looked up when asked for, instead of counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct Facts {
+    pub member_id: u64,
+    /// 0 is none.
+    pub leader: u64,
+    pub raft_term: u64,
+    pub committed: u64,
+    pub applied: u64,
+    pub is_learner: bool,
+    pub release: Release,
+    /// As `major.minor.patch`; `None` until the cluster has agreed on one.
+    pub cluster_version: Option<String>,
+    /// `None` for storage that does not say.
+    pub storage_version: Option<&'static str>,
+    pub downgrade_enabled: bool,
+    /// Kinds of the active alarms, as in `etcdserverpb.AlarmType`.
+    pub alarms: Vec<i32>,
+    pub quota_bytes: Option<u64>,
+    /// What lives, as the quota counts it, and a little more: never 0. Clients and monitoring are told this as the database's
+    /// size, used and in all: they compare it with the quota, and defragment when much of it is not in use.
+    pub used_bytes: u64,
+    pub log_disk_bytes: u64,
+    /// Room on this member's disk.
+    pub room: Room,
+    pub keys: u64,
+    pub current_revision: i64,
+    pub compact_revision: i64,
+    pub watchers: u64,
+    pub slow_watchers: u64,
+    pub watch_streams: u64,
+    pub pending_events: u64,
+    pub members: Vec<MemberFacts>,
+}
+
+/// A member, as the peer port's `/members` shows it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct MemberFacts {
+    pub id: u64,
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    pub client_urls: Vec<String>,
+    pub is_learner: bool,
+}

@@ -1,0 +1,74 @@
+//! What a request in the log does to the state.
+
+use evenkeel_proto::etcdserverpb as pb;
+
+use super::{State, level, quota};
+use crate::error::RequestError;
+
+/// Whether what it touches has no bound but the number of keys.
+pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
+    pub fn deletes_many(delete: &pb::DeleteRangeRequest) -> bool {
+        !delete.range_end.is_empty()
+    }
+    pub fn has_long(txn: &pb::TxnRequest) -> bool {
+        let mut operations = txn.success.iter().chain(&txn.failure);
+        txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+            || operations.any(|op| match &op.request {
+                Some(pb::request_op::Request::RequestRange(range)) => !range.range_end.is_empty(),
+                Some(pb::request_op::Request::RequestDeleteRange(delete)) => deletes_many(delete),
+                Some(pb::request_op::Request::RequestTxn(txn)) => has_long(txn),
+                _ => false,
+            })
+    }
+    request.compaction.is_some()
+        || request.lease_revoke.is_some()
+        || request.delete_range.as_ref().is_some_and(deletes_many)
+        || request.txn.as_ref().is_some_and(has_long)
+}
+
+/// With an alarm raised, some requests are refused, on every member alike: with the space alarm what would make the
+/// store grow, with the corruption alarm everything about keys and leases.
+pub fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
+    let grows = quota::cost(request).is_some();
+    let touches = grows
+        || request.txn.is_some()
+        || request.delete_range.is_some()
+        || request.compaction.is_some()
+        || request.lease_revoke.is_some();
+    if touches && state.cluster().alarmed(pb::AlarmType::Corrupt) {
+        return Some(RequestError::Corrupt);
+    }
+    (grows && state.cluster().alarmed(pb::AlarmType::Nospace)).then_some(RequestError::NoSpace)
+}
+
+/// Requests about the cluster itself.
+pub fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
+    if let Some(set) = &request.cluster_version_set {
+        level::set_cluster_version(state, &set.ver);
+    }
+    if let Some(set) = &request.downgrade_info_set {
+        state.change_cluster(|c| c.downgrade = set.ver.parse().ok().filter(|_| set.enabled));
+    }
+    if let Some(set) = &request.cluster_member_attr_set
+        && let Some(attributes) = &set.member_attributes
+    {
+        state.change_cluster(|c| {
+            if let Some(info) = c.members.get_mut(&set.member_id) {
+                info.name.clone_from(&attributes.name);
+                info.client_urls.clone_from(&attributes.client_urls);
+            }
+        });
+    }
+    if let Some(alarm) = &request.alarm {
+        let change = (alarm.member_id, alarm.alarm);
+        match alarm.action() {
+            pb::alarm_request::AlarmAction::Activate => state.change_cluster(|c| {
+                c.alarms.insert(change);
+            }),
+            pb::alarm_request::AlarmAction::Deactivate => state.change_cluster(|c| {
+                c.alarms.remove(&change);
+            }),
+            pb::alarm_request::AlarmAction::Get => {}
+        }
+    }
+}

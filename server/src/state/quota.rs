@@ -1,0 +1,84 @@
+//! What counts against the space quota.
+//!
+//! Counted is what lives, not what lies on disk: all stored versions and leases. So compaction makes room at once; what was
+//! deleted counts until then.
+
+use evenkeel_mvcc::Store;
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_proto::etcdserverpb::request_op::Request;
+
+/// What a put costs beside its key and value (etcd's figure).
+const PUT_OVERHEAD_BYTES: u64 = 256;
+/// What a lease costs (etcd's figure).
+const LEASE_BYTES: u64 = 64;
+/// What a stored version costs beside its key and value: the least it takes in memory.
+const VERSION_BYTES: u64 = 64;
+
+/// What a request would add to the store; none for those that are always allowed.
+pub fn cost(request: &pb::InternalRaftRequest) -> Option<u64> {
+    if let Some(put) = &request.put {
+        return Some(put_cost(put));
+    }
+    if let Some(txn) = &request.txn {
+        return Some(txn_cost(txn)).filter(|cost| 0 < *cost);
+    }
+    request.lease_grant.as_ref().map(|_| LEASE_BYTES)
+}
+
+fn put_cost(put: &pb::PutRequest) -> u64 {
+    put.key.len() as u64 + put.value.len() as u64 + PUT_OVERHEAD_BYTES
+}
+
+/// The dearer branch, nested transactions included.
+fn txn_cost(txn: &pb::TxnRequest) -> u64 {
+    let branch = |ops: &[pb::RequestOp]| {
+        ops.iter()
+            .map(|op| match &op.request {
+                Some(Request::RequestPut(put)) => put_cost(put),
+                Some(Request::RequestTxn(txn)) => txn_cost(txn),
+                _ => 0,
+            })
+            .sum::<u64>()
+    };
+    branch(&txn.success).max(branch(&txn.failure))
+}
+
+/// What a store takes of the quota.
+pub fn used_bytes(store: &Store) -> u64 {
+    store.live_bytes() + VERSION_BYTES * store.usage().versions + LEASE_BYTES * store.lease_count() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn put(bytes: usize) -> pb::PutRequest {
+        pb::PutRequest { key: "k".into(), value: vec![0; bytes].into(), ..Default::default() }
+    }
+
+    fn op(request: Request) -> pb::RequestOp {
+        pb::RequestOp { request: Some(request) }
+    }
+
+    #[test]
+    fn a_transaction_costs_its_dearer_branch_with_nested_ones() {
+        let nested = pb::TxnRequest { success: vec![op(Request::RequestPut(put(1000)))], ..Default::default() };
+        let txn = pb::TxnRequest {
+            success: vec![op(Request::RequestPut(put(10)))],
+            failure: vec![op(Request::RequestTxn(nested))],
+            ..Default::default()
+        };
+        let request = pb::InternalRaftRequest { txn: Some(txn), ..Default::default() };
+        assert_eq!(cost(&request), Some(1 + 1000 + PUT_OVERHEAD_BYTES));
+    }
+
+    #[test]
+    fn deletes_compactions_and_reads_cost_nothing() {
+        let delete = pb::InternalRaftRequest { delete_range: Some(Default::default()), ..Default::default() };
+        let compact = pb::InternalRaftRequest { compaction: Some(Default::default()), ..Default::default() };
+        let txn = pb::InternalRaftRequest { txn: Some(Default::default()), ..Default::default() };
+        for request in [delete, compact, txn] {
+            assert_eq!(cost(&request), None);
+        }
+    }
+}
