@@ -17,9 +17,9 @@ use crate::cluster::join::{self, Others};
 use crate::cluster::{self, force_new, founding};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
-use crate::env::{Env, Ids, point};
+use crate::env::{Env, Event, Ids, point};
 use crate::error::ServeError;
-use crate::release::Release;
+use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
 /// A member about to run.
@@ -87,8 +87,8 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
             disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| data(&e))?;
             // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
             tidy(&**disk).await.map_err(|e| data(&e))?;
-            let storage = crate::release::admit(config.release, found.storage, found.state.cluster().version)
-                .map_err(|e| data(&e))?;
+            let storage =
+                release::admit(config.release, found.storage, found.state.cluster().version).map_err(|e| data(&e))?;
             point!(env, "boot.before_log");
             let (mut wal, mut recovered) =
                 Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| data(&e))?;
@@ -175,5 +175,26 @@ fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
         max_waiting_reads: limits.read_indexes,
         seed,
         mutants: config.mutants,
+    }
+}
+
+impl Booted {
+    /// Tells who looks on what was found.
+    pub fn announce(&self, config: &Config, env: &Env) {
+        let base = self.raft.first_index().prev().0;
+        let log: Vec<_> = (base..=self.raft.last_index().0)
+            .filter_map(|index| Some((Index(index), self.raft.term_at(Index(index))?)))
+            .collect();
+        env.observer.observe(Event::Booted {
+            hard_state: self.raft.hard_state(),
+            last_index: self.raft.last_index(),
+            last_term: self.raft.term_at(self.raft.last_index()).unwrap_or_default(),
+            applied: self.raft.applied(),
+            revision: self.state.store.revision().0,
+            state_hash: self.state.hash(),
+            storage: self.storage,
+            release: config.release,
+            log: &log,
+        });
     }
 }

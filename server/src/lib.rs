@@ -1,11 +1,11 @@
 //! The server: everything that waits, sends, stores or measures around the two cores.
 //!
 //! [`serve`] is the one way in, for `main` and for the simulator alike. It is handed its configuration and its
-//! world ([`env::Env`]) and reaches nothing else.
+//! world ([`env::Env`]) and reaches nothing else. It makes the parts of a member, joins them and starts the tasks; no other
+//! file knows them all.
 //!
-//! Three tasks of a member own one thing each, joined by bounded queues:
-//! [`node`] owns the Raft core, [`wal`] the log, [`apply`] the state. Services are thin: they translate requests
-//! and ask the [`member::Member`] handle.
+//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`], [`cluster`], [`peers`], [`watch`], [`disk`],
+//! [`consensus`], [`state`], [`mod@env`]. All may name [`config`], [`error`] and [`release`].
 
 pub mod boot;
 pub mod cluster;
@@ -15,7 +15,6 @@ pub mod disk;
 pub mod env;
 pub mod error;
 pub mod leader;
-pub mod member;
 pub mod peers;
 pub mod pipeline;
 pub mod ports;
@@ -24,17 +23,30 @@ pub mod service;
 pub mod state;
 pub mod watch;
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Config;
-use env::pulse::Pulse;
-use env::{Env, Event};
-use evenkeel_raft::{Index, NodeId};
-use member::Member;
-use tokio::sync::mpsc;
+use evenkeel_storage::ValueError;
+use futures_core::future::BoxFuture;
+
+use crate::boot::Booted;
+use crate::cluster::change::Membership;
+use crate::cluster::space_alarm::SpaceAlarm;
+use crate::cluster::version::Versions;
+use crate::config::Config;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
+use crate::env::pulse::Pulse;
+use crate::env::{Context, Env, Event};
+use crate::leader::Duties;
+use crate::leader::lease::Leases;
+use crate::leader::transfer::LeaderTransfer;
+use crate::peers::ask::Asks;
+use crate::pipeline::{Owned, Pipeline};
+use crate::ports::Listeners;
+use crate::service::{Inspector, Services};
+use crate::state::shared::Shared;
+use crate::watch::hub::Hub;
 
 pub use error::ServeError;
 
@@ -43,7 +55,9 @@ const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// A running member.
 pub struct Server {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    transfer: Arc<LeaderTransfer>,
+    services: Services,
     tasks: Vec<tokio::task::JoinHandle<()>>,
     pulses: [Arc<Pulse>; 3],
 }
@@ -52,110 +66,107 @@ pub struct Server {
 /// cluster knows this member.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     config.limits.check();
-    let mut listeners = ports::bind(&config).await.map_err(|e| ServeError::Listen(e.to_string()))?;
+    let listeners = ports::bind(&config).await.map_err(|e| ServeError::Listen(e.to_string()))?;
     let booted = boot::boot(&config, &env).await?;
-    let base = booted.raft.first_index().prev().0;
-    let log: Vec<_> = (base..=booted.raft.last_index().0)
-        .filter_map(|index| Some((Index(index), booted.raft.term_at(Index(index))?)))
-        .collect();
-    env.observer.observe(Event::Booted {
-        hard_state: booted.raft.hard_state(),
-        last_index: booted.raft.last_index(),
-        last_term: booted.raft.term_at(booted.raft.last_index()).unwrap_or_default(),
-        applied: booted.raft.applied(),
-        revision: booted.state.store.revision().0,
-        state_hash: booted.state.hash(),
-        storage: booted.storage,
-        release: config.release,
-        log: &log,
-    });
-    let limits = config.limits;
-    let (inputs, input_queue) =
-        env::queue::queue(env::queue::Limits { items: limits.inputs, bytes: limits.input_bytes });
-    let (inbox, inbox_queue) = env::queue::queue(env::queue::Limits { items: limits.inbox, bytes: limits.inbox_bytes });
-    let (log, log_queue) = mpsc::channel(limits.log_queue);
-    let (apply, apply_queue) = mpsc::channel(limits.apply_queue);
-
-    let reader = state::values::Reader::new(booted.wal.values(), &booted.state.store)
-        .map_err(|error| ServeError::Data(format!("data directory {}: {error}", config.data_dir)))?;
-    let applied = Index(booted.state.store.applied().0);
-    let member = Member::new(config, booted.ids, env, booted.state, booted.storage, reader, inputs.clone());
-    member.places().restore(booted.places.into_iter().filter(|(index, _)| applied < *index));
-    member.env().network.start(NodeId(booted.ids.member), booted.ids.cluster, inbox);
-
-    let (has_persisted, persisted) = tokio::sync::watch::channel(Default::default());
-    let log_task = pipeline::log::LogTask {
-        wal: booted.wal,
-        member: Arc::clone(&member),
-        works: log_queue,
-        persisted: has_persisted,
-        apply: apply.clone(),
-        held: pipeline::log::Held::default(),
-        marker: None,
-    };
-    let collector = disk::collect::run(Arc::clone(&member), log.downgrade());
-    let checkpointer = disk::checkpointer::Checkpointer::new(&log, applied);
-    let applier = pipeline::apply::Applier::new(Arc::clone(&member), apply_queue, checkpointer);
-    let pulses = [Pulse::steady("driver"), Pulse::of_queue("log", &log), Pulse::of_queue("apply", &apply)];
-    let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();
-    let node =
-        pipeline::driver::Node::new(booted.raft, Arc::clone(&member), input_queue, inbox_queue, log, apply, persisted);
-    listeners.serve_metrics(member.clone());
-    let services = service::Services::new(Arc::clone(&member));
-    let serving = serve_clients(Arc::clone(&member), listeners, services);
-    let watched = |name, task| tokio::spawn(watched(Arc::clone(&member), name, task));
-    let mut tasks = vec![
-        watched("log", Box::pin(log_pulse.follow(log_task.run())) as Task),
-        watched("apply", Box::pin(apply_pulse.follow(applier.run()))),
-        watched("driver", Box::pin(driver_pulse.follow(node.run()))),
-        watched("collection", Box::pin(collector)),
-        watched("lease", Box::pin(leader::lease::expiry::run(Arc::clone(&member)))),
-        watched("storage", Box::pin(crate::disk::migrate::keep(Arc::clone(&member)))),
-        watched("front", Box::pin(serving)),
-    ];
-    if let Some(keep) = member.config().auto_compaction {
-        tasks.push(watched("compaction", Box::pin(leader::compaction::run(Arc::clone(&member), keep))));
-    }
-    Ok(Server { member, tasks, pulses })
+    booted.announce(&config, &env);
+    let context = Context::new(booted.ids, config, env);
+    start(&context, booted, listeners)
+        .map_err(|error| ServeError::Data(format!("data directory {}: {error}", context.config.data_dir)))
 }
 
-/// Serves clients from the moment the cluster knows this member until it leaves.
-async fn serve_clients(member: Arc<Member>, listeners: ports::Listeners, services: service::Services) {
+/// Makes the parts from the bottom up, each of those before it, and starts the tasks.
+fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
+    let Booted { raft, wal, state, storage, places, .. } = booted;
+    let (shared, writer) = Shared::open(context, state, wal.values())?;
+    let (consensus, inputs) = Consensus::open(context, &shared);
+    let (shared, consensus) = (&shared, &consensus);
+    let stored = &Stored::new(context, shared, storage);
+    let hub = &Arc::new(Hub::new(&shared.view(), context.config.watch_limits));
+    let asks = &Arc::new(Asks::seeded(context.env.seed));
+    let membership = &Membership::new(context, shared, consensus, asks);
+    let versions = &Versions::new(context, shared, consensus, stored, asks);
+    let space_alarm = &SpaceAlarm::new(context, shared, consensus);
+    let leases = &Leases::new(context, shared, consensus);
+    let transfer = &LeaderTransfer::new(context, shared, consensus);
+    let duties = &Duties::new(context, shared, consensus, leases, membership, versions);
+
+    let services = Services::new(&service::Parts {
+        context,
+        shared,
+        consensus,
+        stored,
+        hub,
+        asks,
+        membership,
+        versions,
+        space_alarm,
+        leases,
+        transfer,
+    });
+    let peers = services.peers.clone();
+    let answer = Box::new(move |from, question| peers.answer(from, question));
+    let Pipeline { tasks, pulses, log } = Pipeline::new(
+        &pipeline::Parts { context, shared, consensus, stored, hub, asks, membership, space_alarm, leases, duties },
+        Owned { raft, wal, places, writer, inputs, answer },
+    );
+    listeners.serve_metrics(services.inspector.clone());
+    let serving = serve_clients(context.clone(), shared.clone(), consensus.clone(), listeners, services.clone());
+
+    let mut tasks = Vec::from(tasks);
+    tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log))));
+    tasks.push(("lease", Box::pin(leader::lease::expiry::run(leases.clone()))));
+    tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
+    tasks.push(("front", Box::pin(serving)));
+    if let Some(keep) = context.config.auto_compaction {
+        let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);
+        tasks.push(("compaction", Box::pin(compacting)));
+    }
+    let tasks = tasks.into_iter().map(|(name, task)| tokio::spawn(watched(context.clone(), name, task))).collect();
+    Ok(Server { context: context.clone(), transfer: transfer.clone(), services, tasks, pulses })
+}
+
+/// Serves clients from the moment the cluster knows this member until it drains.
+async fn serve_clients(
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    listeners: Listeners,
+    services: Services,
+) {
     let served = async {
         tokio::select! {
             biased;
-            () = member.leaving() => return,
-            () = cluster::attributes::attributes(&member) => {}
+            () = context.life.draining() => return,
+            () = cluster::attributes::publish(&context, &shared, &consensus) => {}
         }
-        if member.ended().is_some() {
+        if context.life.outcome().is_some() {
             return;
         }
-        member.env().observer.observe(Event::Ready);
-        member.became_ready();
+        context.observe(Event::Ready);
+        context.life.became_ready();
         tracing::info!("ready to serve client requests");
-        if let Err(error) = listeners.serve(services, member.clone()).await {
-            member.fail(format!("serving clients failed: {error}"));
+        let inspector = services.inspector.clone();
+        if let Err(error) = listeners.serve(services, inspector).await {
+            context.fail(format!("serving clients failed: {error}"));
         }
     };
     let cut = async {
-        member.stopping().await;
-        member.env().clock.sleep(LAST_WORDS).await;
+        context.life.stopped().await;
+        context.timer(LAST_WORDS).await;
     };
     tokio::select! {
         biased;
         () = served => {}
         () = cut => {}
     }
-    member.leave_taking().front_closed();
-    member.stopping().await;
+    context.life.ports_closed();
+    context.life.stopped().await;
 }
-
-type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Runs a task without which the member is not whole: when it panics, or ends before the member does, the member
 /// stops, so that whoever supervises the process notices.
-async fn watched(member: Arc<Member>, name: &'static str, task: Task) {
-    struct Fall(Arc<Member>, &'static str);
+async fn watched(context: Arc<Context>, name: &'static str, task: BoxFuture<'static, ()>) {
+    struct Fall(Arc<Context>, &'static str);
     impl Drop for Fall {
         fn drop(&mut self) {
             if std::thread::panicking() {
@@ -163,17 +174,22 @@ async fn watched(member: Arc<Member>, name: &'static str, task: Task) {
             }
         }
     }
-    let fall = Fall(member, name);
+    let fall = Fall(context, name);
     task.await;
-    if fall.0.ended().is_none() {
+    if fall.0.life.outcome().is_none() {
         fall.0.fail(format!("the {name} task has ended by itself"));
     }
 }
 
 impl Server {
-    /// The member's handle.
-    pub fn member(&self) -> &Arc<Member> {
-        &self.member
+    /// Shows the member to who looks from outside.
+    pub fn inspector(&self) -> &Arc<Inspector> {
+        &self.services.inspector
+    }
+
+    /// How long [`Server::stop`] waits for a successor and for its clients, together.
+    pub fn drain_timeout(&self) -> Duration {
+        self.context.request_timeout()
     }
 
     /// Signs of life of the tasks without which nothing goes on: driver, log and apply.
@@ -183,28 +199,34 @@ impl Server {
 
     /// Resolves when the member serves clients, or stops before it could.
     pub async fn ready(&self) {
-        self.member.ready().await;
+        self.context.life.ready().await;
     }
 
     /// Resolves when the member has ended: `Ok` after [`Server::stop`], an error when it could not go on.
     pub async fn wait(&self) -> Result<(), String> {
-        self.member.stopping().await;
-        self.member.ended().unwrap_or(Ok(()))
+        self.context.life.stopped().await;
+        self.context.life.outcome().unwrap_or(Ok(()))
     }
 
-    /// Stops the member in good order (see [`leaving`]): leadership is handed over, requests in flight are answered,
-    /// everything handed to the log is written, all tasks end.
+    /// Stops the member in good order. A leader transfers its leadership, of which clients notice nothing: their requests
+    /// wait, and go to the next leader. Then the member drains; everything handed to the log is written, and all tasks end.
     pub async fn stop(self) {
-        let member = &self.member;
+        let life = &self.context.life;
+        let in_good_order = async {
+            self.transfer.transfer_before_stop().await;
+            life.drain().await;
+            // Another member that stops may have chosen this one meanwhile.
+            self.transfer.transfer_before_stop().await;
+        };
         tokio::select! {
             biased;
-            () = member.stopping() => {}
-            () = member.leave() => {}
-            () = member.env().clock.sleep(member.request_timeout()) => {
+            () = life.stopped() => {}
+            () = in_good_order => {}
+            () = self.context.timer(self.drain_timeout()) => {
                 tracing::warn!("not everybody was served in time; stopping all the same");
             }
         }
-        member.stop();
+        life.stop(Ok(()));
         for task in self.tasks {
             let _ = task.await;
         }

@@ -93,6 +93,12 @@ impl Source {
         let lines = self.text.lines().enumerate().map(|(index, line)| (index + 1, line));
         lines.filter(|(_, line)| !line.trim_start().starts_with("//"))
     }
+
+    /// Those before the unit tests at the end of the file.
+    fn production(&self) -> impl Iterator<Item = (usize, &str)> {
+        let tests = self.text.find("\nmod tests {").map_or(usize::MAX, |offset| self.line_of(offset));
+        self.code().filter(move |(number, _)| *number < tests)
+    }
 }
 
 fn root() -> PathBuf {
@@ -174,9 +180,8 @@ fn files_are_reached_through_the_seam() {
     check(|source, report| {
         let allowed = source.is_test || TOUCH_FILES.iter().any(|seam| source.path.starts_with(seam));
         // Unit tests at the end of a file may use real files.
-        let production = source.text.find("#[cfg(test)]\nmod").map_or(usize::MAX, |offset| source.line_of(offset));
-        for (number, line) in source.code() {
-            if !allowed && number < production && line.contains(banned) {
+        for (number, line) in source.production() {
+            if !allowed && line.contains(banned) {
                 report(number, "reach files through the Disk seam (server/storage/src/disk.rs)");
             }
         }
@@ -219,4 +224,75 @@ fn every_file_belongs_to_a_crate() {
     let orphans: Vec<&String> =
         sources.iter().map(|source| &source.path).filter(|path| !reached.contains(*path)).collect();
     assert!(orphans.is_empty(), "in no module tree: {orphans:#?}");
+}
+
+/// The rooms of `server/src`, from the top. A room may import those on the floors below it, and no other.
+const FLOORS: &[&[&str]] = &[
+    &["main", "process"],
+    &["lib"],
+    &["boot"],
+    &["ports"],
+    &["service", "pipeline"],
+    &["leader"],
+    &["cluster"],
+    &["peers"],
+    &["watch", "disk"],
+    &["consensus"],
+    &["state"],
+    &["env"],
+    &["config"],
+    &["error", "release"],
+];
+
+fn floor_of(room: &str) -> Option<usize> {
+    FLOORS.iter().position(|rooms| rooms.contains(&room))
+}
+
+/// Reports every path from the crate's root that leads to no room below. Unit tests may name what they like.
+fn imports_that_do_not_run_down(source: &Source, report: &mut dyn FnMut(usize, &str)) {
+    let Some(path) = source.path.strip_prefix("server/src/").filter(|_| !source.is_test) else { return };
+    let module: Vec<&str> = path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
+    let room = module[0];
+    let Some(own) = floor_of(room) else {
+        return report(1, "this is in no room: move it into one, or give it a floor here and in ARCHITECTURE.md");
+    };
+    let roots = ["crate::".to_owned(), "super::".repeat(module.len())];
+    for (number, line) in source.production() {
+        for after in roots.iter().flat_map(|root| line.split(root.as_str()).skip(1)) {
+            // Empty for `crate::{` and `crate::*`, which hide the room.
+            let named = after.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+            if named != room && floor_of(named).is_none_or(|floor| floor <= own) {
+                report(number, &format!("`{room}` may name only rooms below it: see ARCHITECTURE.md"));
+            }
+        }
+    }
+}
+
+#[test]
+fn imports_run_down() {
+    check(imports_that_do_not_run_down);
+}
+
+#[test]
+fn an_import_that_runs_up_is_found_however_it_is_written() {
+    for (path, text, is_found) in [
+        ("disk/log.rs", "use crate::state::State;", false),
+        ("disk/log.rs", "use super::stored::Stored;", false),
+        ("disk/log.rs", "#[cfg(test)]\nmod tests {\n    use crate::serve;\n}", false),
+        ("disk/log.rs", "use crate::pipeline::Parts;", true),
+        ("disk/log.rs", "let x = crate::env::f(crate::leader::g());", true),
+        ("disk/log.rs", "use crate::{leader, state};", true),
+        ("disk/log.rs", "use crate::Server;", true),
+        ("disk/log.rs", "use super::super::leader;", true),
+        ("disk/mod.rs", "use super::leader;", true),
+        ("disk/mod.rs", "#[cfg(test)]\nmod tests;\nuse crate::leader;", true),
+        ("service/kv.rs", "use crate::pipeline::Parts;", true),
+        ("pipeline/log.rs", "use crate::service::Parts;", true),
+        ("member.rs", "", true),
+    ] {
+        let source = Source { path: format!("server/src/{path}"), text: text.into(), is_test: false };
+        let mut found = false;
+        imports_that_do_not_run_down(&source, &mut |_, _| found = true);
+        assert_eq!(found, is_found, "{path}: {text}");
+    }
 }

@@ -3,13 +3,14 @@
 //! A target is one minor version below the cluster's. While a job is enabled the cluster version does not rise; the
 //! leader lowers it to the target and ends the job when every member runs that ([`crate::leader::version`]).
 
+use evenkeel_proto::{etcdserverpb as pb, membershippb};
 use evenkeel_raft::Mutant;
 
+use super::version::Versions;
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::release::{Release, Version};
 
-impl Member {
+impl Versions {
     /// Whether a downgrade to `target` could be enabled now. The cluster version, as `3.7`.
     pub async fn downgrade_validate(&self, target: &str) -> Result<String, RequestError> {
         let (_, cluster) = self.check_downgrade(target).await?;
@@ -25,11 +26,11 @@ impl Member {
 
     /// Ends the downgrade that is enabled. Without one, releases from 3.6 on answer as if there had been.
     pub async fn downgrade_cancel(&self) -> Result<String, RequestError> {
-        self.read_barrier().await?;
-        let cluster = self.cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
-        if self.downgrade().is_some() {
+        self.consensus.read_barrier().await?;
+        let cluster = self.shared.published().cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
+        if self.shared.downgrade().is_some() {
             self.set_downgrade(None, None).await?;
-        } else if self.config().release < Release::V3_6 {
+        } else if self.context.config.release < Release::V3_6 {
             return Err(RequestError::NoInflightDowngrade);
         } else {
             tracing::warn!(error = %RequestError::NoInflightDowngrade, "failed to cancel downgrade");
@@ -39,16 +40,24 @@ impl Member {
 
     async fn check_downgrade(&self, target: &str) -> Result<(Version, Version), RequestError> {
         let target: Version = target.parse().map_err(|_| RequestError::WrongDowngradeVersionFormat)?;
-        self.read_barrier().await?;
-        let cluster = self.cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
+        self.consensus.read_barrier().await?;
+        let cluster = self.shared.published().cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
         let below = Release::turned_on_by(Some(cluster)).below().map(Release::version);
-        if below != Some(target) && !self.config().mutants.on(Mutant::DowngradeUnchecked) {
+        if below != Some(target) && !self.context.config.mutants.on(Mutant::DowngradeUnchecked) {
             return Err(RequestError::InvalidDowngradeTargetVersion);
         }
-        if self.downgrade().is_some() {
+        if self.shared.downgrade().is_some() {
             return Err(RequestError::DowngradeInProcess);
         }
         Ok((target, cluster))
+    }
+
+    /// Enables a downgrade to a version, or ends the one that is enabled.
+    pub async fn set_downgrade(&self, to: Option<Version>, term: Option<u64>) -> Result<(), RequestError> {
+        let ver = to.map(|version| version.to_string()).unwrap_or_default();
+        let set = membershippb::DowngradeInfoSetRequest { enabled: to.is_some(), ver };
+        let request = pb::InternalRaftRequest { downgrade_info_set: Some(set), ..Default::default() };
+        self.consensus.propose_in(request, term).await.map(|_| ())
     }
 }
 

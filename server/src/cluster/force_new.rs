@@ -15,9 +15,9 @@ use evenkeel_storage::{Batch, Wal};
 use prost::Message;
 
 use super::{MembershipChange, apply};
-use crate::ServeError;
 use crate::config::Config;
 use crate::env::Ids;
+use crate::error::ServeError;
 use crate::state::State;
 
 /// Makes this member the whole cluster.

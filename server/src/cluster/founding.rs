@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{cluster_id, member_id};
-use crate::ServeError;
 use crate::config::{ClusterState, Config};
 use crate::env::{Env, Ids, address};
+use crate::error::ServeError;
 use crate::state::{Cluster, MemberInfo};
 
 /// A name that a resolver does not know yet is asked for so often, once in a second: those of a new set of pods appear one by

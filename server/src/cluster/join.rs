@@ -30,9 +30,9 @@ use evenkeel_raft::Mutant;
 use futures_util::future::join_all;
 
 use super::{founding, query};
-use crate::ServeError;
 use crate::config::Config;
 use crate::env::{Env, Ids, address, point};
+use crate::error::ServeError;
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo};
 

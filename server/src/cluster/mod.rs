@@ -27,6 +27,7 @@ pub mod downgrade;
 pub mod force_new;
 pub mod founding;
 pub mod join;
+mod propose;
 pub mod query;
 pub mod removal;
 pub mod roster;

@@ -13,10 +13,11 @@ use evenkeel_raft::{Index, Payload, Raft, Term};
 use prost::Message;
 use tokio::sync::oneshot;
 
+use super::change::Membership;
 use super::{Change, apply, member_id, rules, sorted, urls_are_valid};
 use crate::env::{Ids, Network, address};
-use crate::member::Member;
 use crate::state::Cluster;
+use crate::state::shared::Shared;
 
 /// How long an answer may wait for the newest state; after that it is given as it is here.
 const FRESHNESS_PATIENCE: Duration = Duration::from_secs(1);
@@ -42,10 +43,10 @@ struct Log {
 }
 
 impl Log {
-    fn of(raft: &Raft, member: &Member) -> Log {
+    fn of(raft: &Raft, shared: &Shared) -> Log {
         // In this order: what was applied up to there is known then.
-        let applied = *member.applied().borrow();
-        let (known_upto, known) = member.known_cluster();
+        let applied = shared.applied_index();
+        let (known_upto, known) = shared.published().known_cluster();
         let last = raft.last_index();
         let entries = || (applied.next().0..=last.0).filter_map(|index| raft.entry(Index(index)));
         Log {
@@ -73,12 +74,12 @@ fn names<'a>(payloads: impl Iterator<Item = &'a Payload>) -> BTreeMap<u64, Strin
 }
 
 /// Answers in the background.
-pub fn answer(member: &Arc<Member>, raft: &Raft, bytes: Bytes, reply: oneshot::Sender<Bytes>) {
-    let member = Arc::clone(member);
-    let log = Log::of(raft, &member);
+pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: oneshot::Sender<Bytes>) {
+    let membership = membership.clone();
+    let log = Log::of(raft, &membership.shared);
     tokio::spawn(async move {
         let answer = match Query::decode(bytes) {
-            Ok(query) => respond(&member, query, log).await,
+            Ok(query) => respond(&membership, query, log).await,
             Err(error) => Err(error.to_string()),
         };
         let answer = answer.unwrap_or_else(|error| QueryAnswer { error, ..QueryAnswer::default() });
@@ -86,23 +87,23 @@ pub fn answer(member: &Arc<Member>, raft: &Raft, bytes: Bytes, reply: oneshot::S
     });
 }
 
-async fn respond(member: &Arc<Member>, query: Query, log: Log) -> Result<QueryAnswer, String> {
-    let Ids { cluster, member: own } = member.ids();
+async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result<QueryAnswer, String> {
+    let Ids { cluster, member: own } = membership.context.ids;
     if query.cluster_id != 0 && query.cluster_id != cluster {
         return Err(format!("this is a member of cluster {cluster:x}, not of {:x}", query.cluster_id));
     }
     // The newest list when there is a leader, otherwise the one that is here.
-    let mut confirmed = member.standing().leader.is_some()
+    let mut confirmed = membership.consensus.standing().leader.is_some()
         && tokio::select! {
             biased;
-            read = member.read_barrier() => read.is_ok(),
-            () = member.env().clock.sleep(FRESHNESS_PATIENCE) => false,
+            read = membership.consensus.read_barrier() => read.is_ok(),
+            () = membership.context.timer(FRESHNESS_PATIENCE) => false,
         };
     if let Some(Question::Replace(Replace { peer_urls })) = query.question {
         // What was applied for this question is in the answer, and nobody has started as the new one before it.
-        confirmed |= replace(member, &peer_urls).await?;
+        confirmed |= replace(membership, &peer_urls).await?;
     }
-    let state = member.state();
+    let state = membership.shared.state();
     let known = state.cluster();
     let mut names = log.names;
     names
@@ -138,19 +139,19 @@ fn listed(cluster: &Cluster, names: &BTreeMap<u64, String>) -> Vec<pb::Member> {
 /// never started: then this was asked before. Whether it did. (A voter without a name may have started: it votes, and
 /// holds entries, before its name is known. What its disk has lost must not be promised again under its id. The second of
 /// two voters cannot be replaced, the first alone decides nothing: it starts as who it is.)
-async fn replace(member: &Arc<Member>, urls: &[String]) -> Result<bool, String> {
+async fn replace(membership: &Arc<Membership>, urls: &[String]) -> Result<bool, String> {
     if !urls_are_valid(urls) {
         return Err("these are no peer URLs".into());
     }
     let urls = sorted(urls);
-    let state = member.state();
+    let state = membership.shared.state();
     let members = &state.cluster().members;
     let is_replaced = |id| members.values().any(|info| info.replaces == Some(id));
     let candidates = || members.iter().filter(|(id, _)| !is_replaced(**id));
     // A resolver may still lead a name to where somebody else is by now.
     let mut found = candidates().find(|(_, info)| address::same(&info.peer_urls, &urls));
     for (id, info) in candidates() {
-        if found.is_none() && address::lead_to_the_same(member.env(), &info.peer_urls, &urls).await {
+        if found.is_none() && address::lead_to_the_same(&membership.context.env, &info.peer_urls, &urls).await {
             found = Some((id, info));
         }
     }
@@ -160,7 +161,7 @@ async fn replace(member: &Arc<Member>, urls: &[String]) -> Result<bool, String> 
     if !info.has_started() && (info.is_learner || !rules::can_be_missed(state.cluster(), *old)) {
         return Ok(false);
     }
-    let id = member_id(&urls, "", Some(member.env().clock.wall()));
+    let id = member_id(&urls, "", Some(membership.context.env.clock.wall()));
     let new = pb::Member {
         id,
         peer_urls: urls,
@@ -171,25 +172,7 @@ async fn replace(member: &Arc<Member>, urls: &[String]) -> Result<bool, String> 
         ..pb::Member::default()
     };
     let change = Change::Replace(pb::Replacement { old: *old, new: Some(new) });
-    member.change_membership(change).await.map(|_| true).map_err(|error| error.to_string())
-}
-
-/// Asks one of the others whether this member still belongs to the cluster: without a leader it may be that it does
-/// not, and nobody sends it the entry that says so.
-pub fn whether_removed(member: &Arc<Member>, url: String) {
-    let member = Arc::clone(member);
-    tokio::spawn(async move {
-        let query = Query { cluster_id: member.ids().cluster, from: member.ids().member, question: None };
-        let asked = ask(&*member.env().network, &url, &query);
-        let answer = tokio::select! {
-            biased;
-            () = member.stopping() => return,
-            answer = asked => answer,
-        };
-        if answer.is_ok_and(|answer| answer.cluster_id == member.ids().cluster && answer.removed) {
-            member.was_removed();
-        }
-    });
+    membership.change(change).await.map(|_| true).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -15,9 +15,11 @@ use evenkeel_raft::{Index, NodeId, Payload, Raft};
 use prost::Message;
 
 use super::{Change, MembershipChange};
+use crate::consensus::Consensus;
 use crate::consensus::input::Health;
-use crate::env::Peer;
-use crate::member::Member;
+use crate::env::{Context, Peer};
+use crate::peers::contacts::Contacts;
+use crate::state::published::Published;
 
 /// Senders of whom neither log nor state knows, answered at one time. One more takes the place of the longest unheard,
 const GUESTS_MAX: usize = 16;
@@ -94,6 +96,7 @@ pub struct Roster {
     /// What the log and the state know.
     known: BTreeMap<NodeId, Vec<String>>,
     guests: Guests,
+    contacts: Contacts,
     /// Where members say they are, if the cluster does not know that (all of it): their machines have moved, or their flags
     /// are out of date.
     elsewhere: BTreeMap<NodeId, Vec<String>>,
@@ -106,29 +109,39 @@ pub struct Roster {
 }
 
 impl Roster {
+    /// Knows nobody yet. A member silent for `silence_max` is out of contact.
+    pub fn new(silence_max: Duration) -> Roster {
+        Roster { contacts: Contacts::new(silence_max), ..Roster::default() }
+    }
+
+    /// Since when the others have been heard.
+    pub fn contacts(&self) -> &Contacts {
+        &self.contacts
+    }
+
     /// Looks again who belongs to the cluster when the applied members, or (`reconfigured`) the log's, have changed.
-    pub fn refresh(&mut self, raft: &Raft, member: &Member, reconfigured: bool) {
-        let version = member.membership_version();
+    pub fn refresh(&mut self, raft: &Raft, context: &Context, published: &Published, reconfigured: bool) {
+        let version = published.membership_version();
         let unchanged = !reconfigured && self.version == Some(version);
         if unchanged && self.leaving.is_empty() && self.guests.0.is_empty() {
             return;
         }
-        let now = member.now();
+        let now = context.now();
         let farewells = self.leaving.len();
         self.leaving.retain(|_, (_, until)| now < *until);
         let silent = self.guests.expire(now);
-        silent.iter().for_each(|guest| member.contacts().lost(*guest));
+        silent.iter().for_each(|guest| self.contacts.lost(*guest));
         if unchanged {
             if self.leaving.len() < farewells || !silent.is_empty() {
-                self.tell(member);
+                self.tell(context);
             }
             return;
         }
         self.version = Some(version);
-        let (applied_upto, cluster) = member.known_cluster();
+        let (applied_upto, cluster) = published.known_cluster();
         self.removed.clone_from(&cluster.removed);
         let in_force = raft.configuration().members();
-        member.set_out(!in_force.is_empty() && !in_force.contains(&NodeId(member.ids().member)));
+        published.set_outside_configuration(!in_force.is_empty() && !in_force.contains(&NodeId(context.ids.member)));
         let applied = cluster.members.iter().map(|(id, info)| (NodeId(*id), info.peer_urls.clone()));
         let before = std::mem::take(&mut self.known);
         self.known = in_force.into_iter().map(|id| (id, Vec::new())).chain(applied).collect();
@@ -152,43 +165,43 @@ impl Roster {
         self.guests.0.retain(|id, _| !self.known.contains_key(id) && !self.removed.contains(&id.0));
         let known = &self.known;
         self.elsewhere.retain(|id, urls| known.get(id).is_some_and(|known| !is_part(urls, known)));
-        self.tell(member);
+        self.tell(context);
     }
 
-    fn tell(&mut self, member: &Member) {
+    fn tell(&mut self, context: &Context) {
         let leaving = self.leaving.iter().map(|(id, (urls, _))| (id, urls));
         let guests = self.guests.0.iter().map(|(id, guest)| (id, &guest.urls));
-        let others = self.known.iter().chain(guests).chain(leaving).filter(|(id, _)| id.0 != member.ids().member);
+        let others = self.known.iter().chain(guests).chain(leaving).filter(|(id, _)| id.0 != context.ids.member);
         let peer = |(id, urls): (&NodeId, &Vec<String>)| {
             let elsewhere = self.elsewhere.get(id).into_iter().flatten().filter(|url| !urls.contains(url));
             Peer { id: *id, urls: urls.iter().chain(elsewhere).cloned().collect() }
         };
         let peers: Vec<Peer> = others.map(peer).collect();
         if self.peers != peers {
-            member.env().network.set_peers(peers.clone());
+            context.env.network.set_peers(peers.clone());
             self.peers = peers;
         }
     }
 
     /// Whether to read a message of `from`, who says that it listens at `urls`.
-    pub fn admits(&mut self, member: &Member, from: NodeId, urls: &[String]) -> bool {
+    pub fn admits(&mut self, context: &Context, consensus: &Consensus, from: NodeId, urls: &[String]) -> bool {
         if self.removed.contains(&from.0) {
             // A leader that was removed has something to say still: who is to take over.
-            return member.standing().leader == Some(from);
+            return consensus.standing().leader == Some(from);
         }
         if self.known.contains_key(&from) {
             if self.moved(from, urls) {
-                self.tell(member);
+                self.tell(context);
             }
             return true;
         }
-        match self.guests.came(from, urls, member.now()) {
+        match self.guests.came(from, urls, context.now()) {
             Admission::Refused => false,
             Admission::Known => true,
             Admission::New { instead_of } => {
                 tracing::info!(peer = %from, ?urls, "hears a member that neither log nor state knows yet");
-                instead_of.into_iter().for_each(|guest| member.contacts().lost(guest));
-                self.tell(member);
+                instead_of.into_iter().for_each(|guest| self.contacts.lost(guest));
+                self.tell(context);
                 true
             }
         }
@@ -222,12 +235,12 @@ impl Roster {
     }
 
     /// What the rules of changes want to know.
-    pub fn health(&self, raft: &Raft, member: &Member) -> Health {
-        let now = member.now();
-        let heard = self.peers.iter().filter_map(|peer| Some((peer.id, member.contacts().since(peer.id, now)?)));
+    pub fn health(&self, raft: &Raft, context: &Context) -> Health {
+        let now = context.now();
+        let heard = self.peers.iter().filter_map(|peer| Some((peer.id, self.contacts.since(peer.id, now)?)));
         Health {
             term: raft.standing().term.0,
-            own: member.ids().member,
+            own: context.ids.member,
             configuration_index: raft.configuration_index(),
             persisted: raft.persisted(),
             matched: raft.progress().map(|(id, progress)| (id, progress.matched)).collect(),

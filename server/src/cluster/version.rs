@@ -12,28 +12,94 @@
 //! follows that. Going down it is the other way round: a downgrade is enabled ([`downgrade`]), the cluster version
 //! falls, every member migrates its storage, and only then do programs of the lower release start on it.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::Index;
+use evenkeel_raft::{Index, NodeId};
+use futures_util::future::join_all;
 use prost::Message as _;
 
-use crate::env::Event;
-use crate::member::Member;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
+use crate::env::{Context, Event};
+use crate::peers::ask::Asks;
+use crate::release::{self, Version};
 use crate::state::level;
+use crate::state::shared::Shared;
+
+/// What the members run, and the way down from it.
+pub struct Versions {
+    pub(super) context: Arc<Context>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) stored: Arc<Stored>,
+    pub(super) asks: Arc<Asks>,
+}
+
+impl Versions {
+    /// One for a member.
+    pub fn new(
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        consensus: &Arc<Consensus>,
+        stored: &Arc<Stored>,
+        asks: &Arc<Asks>,
+    ) -> Arc<Versions> {
+        Arc::new(Versions {
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            stored: stored.clone(),
+            asks: asks.clone(),
+        })
+    }
+
+    /// What this member is.
+    pub fn own(&self) -> evenkeel_proto::peer::VersionsTold {
+        let text = |version: Option<Version>| version.map(|version| version.to_string()).unwrap_or_default();
+        evenkeel_proto::peer::VersionsTold {
+            server: self.context.config.release.server().to_owned(),
+            cluster: text(self.shared.published().cluster_version()),
+            storage: self.stored.storage().version().unwrap_or_default().to_owned(),
+            downgrade_target: text(self.shared.downgrade()),
+            last_index: self.consensus.raft_status().last_index,
+        }
+    }
+
+    /// What the members run, as far as they answer.
+    pub async fn releases(&self) -> BTreeMap<u64, Option<Version>> {
+        let ids: Vec<u64> = self.shared.state().cluster().members.keys().copied().collect();
+        let asked = ids.into_iter().map(async |id| {
+            let told = match id == self.context.ids.member {
+                true => Ok(self.own()),
+                false => self.asks.versions(&self.context, NodeId(id)).await,
+            };
+            (id, told.ok().and_then(|told| told.server.parse().ok()))
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+}
 
 /// An entry is about to be applied. A member does not follow where its release cannot.
-pub(crate) fn arrives(member: &Member, index: Index, request: &pb::InternalRaftRequest) -> Result<(), String> {
-    member.storage().applied(index, level::needed_by(request));
+pub(crate) fn arrives(
+    context: &Context,
+    stored: &Stored,
+    index: Index,
+    request: &pb::InternalRaftRequest,
+) -> Result<(), String> {
+    stored.storage().applied(index, level::needed_by(request));
     let decided = request.cluster_version_set.as_ref().and_then(|set| set.ver.parse().ok());
-    crate::release::follow(member.config().release, decided).map_err(|refused| refused.to_string())
+    release::follow(context.config.release, decided).map_err(|refused| refused.to_string())
 }
 
 /// It was applied.
-pub(crate) fn applied(member: &Member, request: &pb::InternalRaftRequest) {
+pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::InternalRaftRequest) {
     if request.cluster_version_set.is_some() || request.downgrade_info_set.is_some() {
-        let (version, downgrade) = (member.cluster_version(), member.downgrade());
-        member.env().observer.observe(Event::ClusterVersion { version, downgrade });
-        member.storage().cluster_changed();
+        let (version, downgrade) = (shared.published().cluster_version(), shared.downgrade());
+        context.observe(Event::ClusterVersion { version, downgrade });
+        shared.published().cluster_changed();
     }
 }
 

@@ -1,4 +1,195 @@
-//! Propose and hear the outcome.
+//! Propose and hear the outcome; the barrier of reads; who leads.
+//!
+//! [`Consensus`] is all that the rest of a member knows of Raft. The driver (`pipeline/driver.rs`) has the other ends: it takes
+//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::propose_in`]; [`waiters`] says why a request
+//! survives its leader.
+//!
+//! Imports `state` and `env`.
 
 pub mod input;
+pub mod standing;
 pub mod waiters;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::{Mutant, NodeId, Standing};
+use prost::Message as _;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{oneshot, watch};
+
+use crate::env::queue::{Limits, Receiver, Sender, queue};
+use crate::env::random::SplitMix;
+use crate::env::{Context, point};
+use crate::error::RequestError;
+use crate::release::Release;
+use crate::state::level;
+use crate::state::shared::Shared;
+
+use input::Health;
+
+use input::Input;
+use waiters::{Answer, Waiters};
+
+/// The way into the log, and what is known of who leads.
+pub struct Consensus {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    inputs: Sender<Input>,
+    waiters: Waiters,
+    next_request: AtomicU64,
+    standing: watch::Sender<Standing>,
+    transferring: watch::Sender<Option<NodeId>>,
+    /// Milliseconds of [`Context::now`].
+    leaderless_since: AtomicU64,
+    committed: AtomicU64,
+    last_index: AtomicU64,
+}
+
+impl Consensus {
+    /// The handle, and the driver's end of its queue.
+    pub fn open(context: &Arc<Context>, shared: &Arc<Shared>) -> (Arc<Consensus>, Receiver<Input>) {
+        let limits = context.config.limits;
+        let (inputs, driver) = queue(Limits { items: limits.inputs, bytes: limits.input_bytes });
+        // Ids of this process life must not meet those of an earlier one that is still in the log.
+        let first_request = (context.ids.member << 48) | (SplitMix(context.env.seed).next() >> 16);
+        let consensus = Consensus {
+            context: context.clone(),
+            shared: shared.clone(),
+            inputs,
+            waiters: Waiters::default(),
+            next_request: AtomicU64::new(first_request),
+            standing: watch::Sender::default(),
+            transferring: watch::Sender::default(),
+            leaderless_since: AtomicU64::new(0),
+            committed: AtomicU64::new(shared.applied_index().0),
+            last_index: AtomicU64::new(shared.applied_index().0),
+        };
+        (Arc::new(consensus), driver)
+    }
+
+    /// Proposes a request and waits until this member has applied it.
+    pub async fn propose(&self, request: pb::InternalRaftRequest) -> Answer {
+        self.propose_in(request, None).await
+    }
+
+    /// As [`Consensus::propose`], but only while this member leads in `only_in_term`.
+    pub async fn propose_in(&self, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
+        let committed = self.committed.load(Ordering::Relaxed);
+        if committed > self.shared.applied_index().0 + self.context.config.limits.apply_backlog as u64 {
+            return Err(RequestError::TooManyRequests);
+        }
+        let id = self.next_request_id();
+        let header = request.header.get_or_insert_default();
+        header.id = id;
+        if level::PROPOSER <= Release::turned_on_by(self.shared.published().cluster_version()) {
+            header.requester_member_id = self.context.ids.member;
+        }
+        let data = request.encode_to_vec();
+        if data.len() > self.context.config.max_request_bytes {
+            return Err(RequestError::RequestTooLarge);
+        }
+        let awaited = self.await_answer(id);
+        let standing = self.standing();
+        point!(self.context, "propose.before");
+        self.hand_in(Input::Propose { data: data.into(), only_in_term, id })?;
+        let outcome = tokio::select! {
+            biased;
+            answer = awaited.answer => answer.unwrap_or(Err(RequestError::Stopped)),
+            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.timer(self.context.request_timeout()) => {
+                let lost = self.standing().leader.is_none() || self.standing().leader != standing.leader;
+                Err(if lost { RequestError::TimeoutLeaderFail } else { RequestError::Timeout })
+            }
+        };
+        point!(self.context, "propose.answered");
+        if outcome.is_err() {
+            self.context.metrics.proposal_failed();
+        }
+        outcome
+    }
+
+    /// Resolves once this member has applied everything that was acknowledged anywhere before the call.
+    pub async fn read_barrier(&self) -> Result<(), RequestError> {
+        if self.context.config.mutants.on(Mutant::ReadThroughLog) {
+            return self.propose(pb::InternalRaftRequest::default()).await.map(|_| ());
+        }
+        let (reply, index) = oneshot::channel();
+        point!(self.context, "read.before_index");
+        self.hand_in(Input::Read { reply })?;
+        let index = tokio::select! {
+            biased;
+            index = index => index.unwrap_or(Err(RequestError::Stopped))?,
+            () = self.context.life.stopped() => return Err(RequestError::Stopped),
+        };
+        point!(self.context, "read.confirmed");
+        self.shared.wait_applied(index, self.context.now() + self.context.request_timeout()).await
+    }
+
+    /// What the driver sees of the others.
+    pub async fn health(&self) -> Result<Health, RequestError> {
+        let (reply, health) = oneshot::channel();
+        self.hand_in(Input::Health { reply })?;
+        health.await.map_err(|_| RequestError::Stopped)
+    }
+
+    /// Gives the driver something to do, unless too much waits for it.
+    pub fn hand_in(&self, input: Input) -> Result<(), RequestError> {
+        self.inputs.try_send(input).map_err(|error| match error {
+            TrySendError::Full(_) => RequestError::TooManyRequests,
+            TrySendError::Closed(_) => RequestError::Stopped,
+        })
+    }
+
+    /// The driver's queue.
+    pub fn inputs(&self) -> &Sender<Input> {
+        &self.inputs
+    }
+
+    /// An id that no other request has.
+    pub fn next_request_id(&self) -> u64 {
+        self.next_request.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Begins to wait for the request `id`.
+    pub(crate) fn await_answer(&self, id: u64) -> Awaited<'_> {
+        let answer = self.waiters.add(id);
+        self.context.metrics.proposal_pending(1);
+        Awaited { answer, _waiting: Waiting { consensus: self, id } }
+    }
+
+    /// Whether somebody waits for this request.
+    pub fn awaits(&self, id: u64) -> bool {
+        self.waiters.awaits(id)
+    }
+
+    /// Answers whoever waits for a request.
+    pub fn answer(&self, id: u64, answer: Answer) {
+        self.waiters.answer(id, answer);
+    }
+
+    /// Requests that wait for their entry.
+    pub fn waiters(&self) -> &Waiters {
+        &self.waiters
+    }
+}
+
+/// A request that is waited for.
+pub(crate) struct Awaited<'a> {
+    pub(crate) answer: oneshot::Receiver<Answer>,
+    _waiting: Waiting<'a>,
+}
+
+/// Forgets a waiting request when its caller is gone, for whatever reason.
+struct Waiting<'a> {
+    consensus: &'a Consensus,
+    id: u64,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.consensus.waiters.forget(self.id);
+        self.consensus.context.metrics.proposal_pending(-1);
+    }
+}

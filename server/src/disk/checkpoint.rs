@@ -10,9 +10,9 @@ use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
 use super::records::{self, Rebuild};
+use super::stored::Stored;
 use crate::env::space::{self, lacks_room};
 use crate::env::{Ids, point};
-use crate::member::Member;
 use crate::release::{Release, Version};
 use crate::state::State;
 
@@ -67,53 +67,53 @@ pub async fn found(disk: &Arc<dyn Disk>, ids: Ids, state: &State, start: LogStar
 }
 
 /// Writes a checkpoint of `state` and removes older ones. None when one that is as new exists already.
-pub async fn write(member: &Member, state: &State) -> Result<Option<LogStart>, CheckpointError> {
+pub async fn write(stored: &Stored, state: &State) -> Result<Option<LogStart>, CheckpointError> {
     // One at a time: removing older files must not meet a file being written, nor a newer one.
-    let mut newest = member.newest_checkpoint().lock().await;
+    let mut newest = stored.newest.lock().await;
     // The one that a joining member begins with holds nothing: not even what the cluster was founded with, which a
     // snapshot of entry 0 brings.
-    let holds_nothing = *newest == Index(0) && member.state().cluster().configuration.members().is_empty();
+    let holds_nothing = *newest == Index(0) && stored.shared.state().cluster().configuration.members().is_empty();
     if Index(state.store.applied().0) <= *newest && !holds_nothing {
         return Ok(None);
     }
     // What the cluster version turned on must be in it; what a higher level turned on stays until it is migrated.
-    let level = member.storage().level().max(state.cluster().level());
-    point!(member.env(), "checkpoint.before_write");
-    let (sealed, start) = seal(member, &newest, state, level).await?;
-    point!(member.env(), "checkpoint.before_rename");
+    let level = stored.storage().level().max(state.cluster().level());
+    point!(stored.context, "checkpoint.before_write");
+    let (sealed, start) = seal(stored, &newest, state, level).await?;
+    point!(stored.context, "checkpoint.before_rename");
     sealed.publish().await.map_err(space::in_doubt)?;
-    point!(member.env(), "checkpoint.written");
-    published(member, &mut newest, start, level).await?;
-    point!(member.env(), "checkpoint.pruned");
+    point!(stored.context, "checkpoint.written");
+    published(stored, &mut newest, start, level).await?;
+    point!(stored.context, "checkpoint.pruned");
     Ok(Some(start))
 }
 
 /// Writes a checkpoint of `state` at its cluster's level in the place of `newest`, which may be of the same entry. The
 /// rename in it is the moment at which the level changes.
-pub(crate) async fn migrate(member: &Member, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
+pub(crate) async fn migrate(stored: &Stored, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
     let level = state.cluster().level();
-    point!(member.env(), "storage.migrate.before_checkpoint");
-    let (sealed, start) = seal(member, newest, state, level).await?;
-    point!(member.env(), "storage.migrate.before_commit");
+    point!(stored.context, "storage.migrate.before_checkpoint");
+    let (sealed, start) = seal(stored, newest, state, level).await?;
+    point!(stored.context, "storage.migrate.before_commit");
     sealed.publish().await.map_err(space::in_doubt)?;
-    point!(member.env(), "storage.migrate.after_commit");
-    published(member, newest, start, level).await
+    point!(stored.context, "storage.migrate.after_commit");
+    published(stored, newest, start, level).await
 }
 
 /// Writes a checkpoint that does not exist yet.
 async fn seal(
-    member: &Member,
+    stored: &Stored,
     newest: &Index,
     state: &State,
     level: Release,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
     let (index, term) = state.store.applied();
     assert!(*newest <= Index(index), "the newest checkpoint is replaced by one that is as new");
-    let start = member.values().log().log_start(Index(index), Term(term));
-    let disk = &member.env().disk;
-    let sealed = seal_at(disk, member.ids(), state, start, level).await;
+    let start = stored.shared.values().log().log_start(Index(index), Term(term));
+    let disk = &stored.context.env.disk;
+    let sealed = seal_at(disk, stored.context.ids, state, start, level).await;
     let lacking = sealed.as_ref().err().filter(|error| lacks_room(error));
-    member.space().checkpoint_lacks(lacking);
+    stored.context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {
         tidy(&**disk).await?;
     }
@@ -121,17 +121,23 @@ async fn seal(
 }
 
 /// The planted bug: the newest checkpoint is written anew with the present state, but not with its place in the log.
-pub(crate) async fn rewrite(member: &Member) -> Result<(), String> {
-    let _newest = member.newest_checkpoint().lock().await;
-    let identity = Identity { cluster_id: member.ids().cluster, member_id: member.ids().member };
-    let found = newest_file(&*member.env().disk, identity).await.map_err(|e| e.to_string())?;
+pub(crate) async fn rewrite(stored: &Stored) -> Result<(), String> {
+    let _newest = stored.newest.lock().await;
+    let identity = Identity { cluster_id: stored.context.ids.cluster, member_id: stored.context.ids.member };
+    let found = newest_file(&*stored.context.env.disk, identity).await.map_err(|e| e.to_string())?;
     let Some(start) = found.reader.map(|reader| reader.header().start) else { return Ok(()) };
-    let (mut state, _) = member.checkpoint_state();
-    if member.config().mutants.bites(Mutant::DefragSkipsCi, || state.store.applied() != (start.index.0, start.term.0)) {
+    let (mut state, _) = stored.shared.checkpoint_state();
+    if stored
+        .context
+        .config
+        .mutants
+        .bites(Mutant::DefragSkipsCi, || state.store.applied() != (start.index.0, start.term.0))
+    {
         state.store.misname(start.index.0, start.term.0);
-        let level = member.storage().level().max(state.cluster().level());
-        let sealed =
-            seal_at(&member.env().disk, member.ids(), &state, start, level).await.map_err(|e| e.to_string())?;
+        let level = stored.storage().level().max(state.cluster().level());
+        let sealed = seal_at(&stored.context.env.disk, stored.context.ids, &state, start, level)
+            .await
+            .map_err(|e| e.to_string())?;
         sealed.publish().await.map_err(|e| e.to_string())?;
     }
     Ok(())
@@ -139,14 +145,14 @@ pub(crate) async fn rewrite(member: &Member) -> Result<(), String> {
 
 /// It exists: older ones go.
 async fn published(
-    member: &Member,
+    stored: &Stored,
     newest: &mut Index,
     start: LogStart,
     level: Release,
 ) -> Result<(), CheckpointError> {
     *newest = start.index;
-    member.storage().written(level, start.index);
-    prune(&*member.env().disk, &[start.index]).await
+    stored.storage().written(level, start.index);
+    prune(&*stored.context.env.disk, &[start.index]).await
 }
 
 async fn seal_at(

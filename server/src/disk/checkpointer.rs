@@ -16,14 +16,13 @@ use std::time::Duration;
 
 use evenkeel_raft::{Index, Mutant};
 use evenkeel_storage::LogStart;
-use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use super::checkpoint;
-use super::log::LogWork;
+use super::log::{Log, WeakLog};
+use super::stored::Stored;
 use crate::env::space::{Room, lacks_room};
 use crate::env::{Event, point};
-use crate::member::Member;
 use crate::state::State;
 
 /// A checkpoint that is wanted to free segments comes after this part of the usual distance.
@@ -34,7 +33,7 @@ const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 /// Decides when a checkpoint is due, and takes it. One at a time.
 pub struct Checkpointer {
     /// Weak: the log task ends when the driver is gone, and must not wait for the task that applies.
-    log: mpsc::WeakSender<LogWork>,
+    log: WeakLog,
     last: Index,
     /// Payload bytes applied since.
     bytes: u64,
@@ -43,7 +42,7 @@ pub struct Checkpointer {
 
 impl Checkpointer {
     /// A checkpointer whose newest checkpoint holds the state after `last`.
-    pub fn new(log: &mpsc::Sender<LogWork>, last: Index) -> Checkpointer {
+    pub fn new(log: &Log, last: Index) -> Checkpointer {
         Checkpointer { log: log.downgrade(), last, bytes: 0, running: None }
     }
 
@@ -52,34 +51,29 @@ impl Checkpointer {
     pub fn installed(&mut self, index: Index, start: Option<LogStart>, unused: BTreeSet<u32>) {
         (self.last, self.bytes) = (index, 0);
         let Some(start) = start else { return };
-        let release = LogWork::Release { start, unused };
         let log = self.log.clone();
         // Not waited for: the log task may be waiting for room in our queue.
-        tokio::spawn(async move {
-            if let Some(log) = log.upgrade() {
-                let _ = log.send(release).await;
-            }
-        });
+        tokio::spawn(async move { log.release(start, unused).await });
     }
 
     /// Told after each batch of entries with so many payload bytes, by the task that applies.
-    pub fn applied(&mut self, member: &Arc<Member>, index: Index, bytes: u64) {
+    pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
         self.bytes += bytes;
-        let config = member.config();
+        let config = &stored.context.config;
         let many = self.last.0.saturating_add(config.snapshot_count) <= index.0;
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
-        let wanted = soon && member.checkpoint_wanted().load(Ordering::Relaxed);
+        let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // A compaction may have made room, and little else is written by now.
-        let pressed = Room::Low <= member.space().room() && self.last < index;
+        let pressed = Room::Low <= stored.context.space.room() && self.last < index;
         if !(many || large || wanted || pressed) || self.running.as_ref().is_some_and(|running| !running.is_finished())
         {
             return;
         }
         (self.last, self.bytes) = (index, 0);
-        member.checkpoint_wanted().store(false, Ordering::Relaxed);
-        let (state, unused) = member.checkpoint_state();
-        self.running = Some(tokio::spawn(take(Arc::clone(member), self.log.clone(), state, unused)));
+        stored.wanted.store(false, Ordering::Relaxed);
+        let (state, unused) = stored.shared.checkpoint_state();
+        self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
     }
 
     /// Ends what still runs, and waits until it has: a checkpoint that is not there yet will not come.
@@ -99,58 +93,54 @@ impl Drop for Checkpointer {
     }
 }
 
-async fn take(member: Arc<Member>, log: mpsc::WeakSender<LogWork>, mut state: State, mut unused: BTreeSet<u32>) {
-    misname(&member, &mut state).await;
+async fn take(stored: Arc<Stored>, log: WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
+    misname(&stored, &mut state).await;
     loop {
         let (index, _) = state.store.applied();
-        save(&member, &log, state, unused).await;
+        save(&stored, &log, state, unused).await;
         // While the log has hardly any room, the next entry may be the compaction that makes some, and the last for long.
         loop {
-            if member.space().room() < Room::Low {
+            if stored.context.space.room() < Room::Low {
                 return;
             }
-            member.env().clock.sleep(ROOM_INTERVAL).await;
-            if index < member.raft_status().applied {
+            stored.context.timer(ROOM_INTERVAL).await;
+            if index < stored.shared.applied_index().0 {
                 break;
             }
         }
-        (state, unused) = member.checkpoint_state();
+        (state, unused) = stored.shared.checkpoint_state();
     }
 }
 
 /// Saves the state, or a later one when the disk had no room before.
-async fn save(member: &Member, log: &mpsc::WeakSender<LogWork>, mut state: State, mut unused: BTreeSet<u32>) {
-    let mut written = checkpoint::write(member, &state).await;
+async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
+    let mut written = checkpoint::write(stored, &state).await;
     while written.as_ref().is_err_and(lacks_room) {
         drop(state);
-        if let Some(log) = log.upgrade() {
-            let _ = log.send(LogWork::GiveRoom).await;
-        }
-        member.env().clock.sleep(ROOM_INTERVAL).await;
-        (state, unused) = member.checkpoint_state();
-        written = checkpoint::write(member, &state).await;
+        log.give_room().await;
+        stored.context.timer(ROOM_INTERVAL).await;
+        (state, unused) = stored.shared.checkpoint_state();
+        written = checkpoint::write(stored, &state).await;
     }
     match written {
         Ok(None) => {}
         Ok(Some(start)) => {
             let index = start.index;
-            member.env().observer.observe(Event::Checkpoint { index, storage: member.storage().level() });
+            stored.context.observe(Event::Checkpoint { index, storage: stored.storage().level() });
             tracing::info!(index = index.0, "saved snapshot");
-            point!(member.env(), "checkpoint.before_release");
-            if let Some(log) = log.upgrade() {
-                let _ = log.send(LogWork::Release { start, unused }).await;
-            }
+            point!(stored.context, "checkpoint.before_release");
+            log.release(start, unused).await;
         }
-        Err(error) => member.fail(format!("a checkpoint could not be written: {error}")),
+        Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
     }
 }
 
 /// The planted bug: the checkpoint is named after what is applied by the time its records could be durable.
-async fn misname(member: &Member, state: &mut State) {
-    if member.config().mutants.has(Mutant::CiAhead) {
-        let _ = member.env().disk.sync_dir("").await;
-        let (index, term) = member.view().applied();
-        if member.config().mutants.bites(Mutant::CiAhead, || (index, term) != state.store.applied()) {
+async fn misname(stored: &Stored, state: &mut State) {
+    if stored.context.config.mutants.has(Mutant::CiAhead) {
+        let _ = stored.context.env.disk.sync_dir("").await;
+        let (index, term) = stored.shared.view().applied();
+        if stored.context.config.mutants.bites(Mutant::CiAhead, || (index, term) != state.store.applied()) {
             state.store.misname(index, term);
         }
     }

@@ -21,16 +21,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Store, ValueRef, VersionRow};
+use evenkeel_mvcc::{Store, ValueRef};
 use evenkeel_raft::{Mutant, Term};
 use evenkeel_storage::{Purpose, SegmentUse, ValueError};
-use tokio::sync::{mpsc, oneshot};
 
-use super::log::LogWork;
+use super::log::{Log, WeakLog};
+use super::stored::Stored;
 use crate::env::pace::Pace;
 use crate::env::space::Room;
 use crate::env::{Event, point};
-use crate::member::Member;
+use crate::state::shared::Move;
 use crate::state::values::values_of;
 
 /// After a walk that found nothing worth moving, this many looks are left out.
@@ -47,35 +47,31 @@ const SHARE_WHEN_FULL: u64 = 4;
 const VERSIONS_PER_TURN: usize = 4_096;
 
 /// Collects for as long as the member lives.
-pub async fn run(member: Arc<Member>, log: mpsc::WeakSender<LogWork>) {
+pub async fn run(stored: Arc<Stored>, log: WeakLog) {
     let (mut skip, pace, mut unreadable) = (0, Pace::default(), BTreeSet::new());
     loop {
-        tokio::select! {
-            biased;
-            () = member.stopping() => return,
-            () = member.env().clock.sleep(member.config().limits.collect_look) => {}
-        }
-        if 0 < skip || member.config().mutants.on(Mutant::NoCollection) {
+        let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look).await else { return };
+        if 0 < skip || stored.context.config.mutants.on(Mutant::NoCollection) {
             skip = u32::saturating_sub(skip, 1);
             continue;
         }
         let Some(log) = log.upgrade() else { return };
-        let round = Round { member: &member, log, pace: &pace, unreadable: &unreadable };
+        let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable };
         tokio::select! {
             biased;
-            () = member.stopping() => return,
+            () = stored.context.life.stopped() => return,
             outcome = round.run() => match outcome {
                 Ok(Found::Nothing) | Err(Stuck::Stops) => {}
                 // (On a full disk anything that frees a segment is worth another look.)
-                Ok(Found::Vain) => skip = if is_full(&member) { 0 } else { LOOKS_SKIPPED },
+                Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
                 Ok(Found::Moved { values, bytes }) => {
                     tracing::info!(values, bytes, "moved values out of log segments that are mostly garbage");
-                    member.want_checkpoint();
+                    stored.want_checkpoint();
                 }
                 // Nobody may ever ask for that value, and the rest of the segment is fine.
                 Err(Stuck::Unreadable(segment, error)) => {
                     tracing::error!(segment, %error, "a value cannot be read; its segment stays as it is");
-                    member.env().observer.observe(Event::Distrusted { reason: &error.to_string() });
+                    stored.context.observe(Event::Distrusted { reason: &error.to_string() });
                     unreadable.insert(segment);
                 }
             }
@@ -83,8 +79,8 @@ pub async fn run(member: Arc<Member>, log: mpsc::WeakSender<LogWork>) {
     }
 }
 
-fn is_full(member: &Member) -> bool {
-    member.space().room() != Room::Enough
+fn is_full(stored: &Stored) -> bool {
+    stored.context.space.room() != Room::Enough
 }
 
 enum Found {
@@ -96,15 +92,9 @@ enum Found {
     Moved { values: u64, bytes: u64 },
 }
 
-/// A value to be moved.
-struct Move {
-    row: VersionRow,
-    from: ValueRef,
-}
-
 struct Round<'a> {
-    member: &'a Member,
-    log: mpsc::Sender<LogWork>,
+    stored: &'a Stored,
+    log: Log,
     pace: &'a Pace,
     /// Segments with values that could not be read.
     unreadable: &'a BTreeSet<u32>,
@@ -121,26 +111,26 @@ enum Stuck {
 impl Round<'_> {
     async fn run(self) -> Result<Found, Stuck> {
         // While a checkpoint is written, it will free something by itself.
-        let Ok(newest) = self.member.newest_checkpoint().try_lock().map(|newest| *newest) else {
+        let Ok(newest) = self.stored.newest.try_lock().map(|newest| *newest) else {
             return Ok(Found::Nothing);
         };
-        let values = self.member.values().log();
+        let values = self.stored.shared.values().log();
         let needed_from = values.log_start(newest, Term(0)).segment;
-        let config = self.member.config();
-        let slack = if is_full(self.member) { 0 } else { config.limits.collect_slack as u64 };
+        let config = &self.stored.context.config;
+        let slack = if is_full(self.stored) { 0 } else { config.limits.collect_slack as u64 };
         let segments = values.segments();
         let mut candidates = candidates(&segments, needed_from, slack * u64::from(config.wal_segment_bytes));
         candidates.retain(|segment, _| !self.unreadable.contains(segment));
         if candidates.is_empty() {
             return Ok(Found::Nothing);
         }
-        let store = self.member.view();
+        let store = self.stored.shared.view();
         let left = segments.last().map_or(0, |current| u64::from(current.file_bytes - current.used_bytes));
         let victims = self.worthwhile(&store, candidates, left).await;
         if victims.is_empty() {
             return Ok(Found::Vain);
         }
-        point!(self.member.env(), "collect.before_moves");
+        point!(self.stored.context, "collect.before_moves");
         let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
         for (count, (row, from)) in values_of(&store).enumerate() {
             if victims.contains(&from.segment) {
@@ -155,10 +145,8 @@ impl Round<'_> {
             turn(count).await;
         }
         moved += self.relocate(batch, batch_bytes).await?;
-        if self.member.config().mutants.on(Mutant::CollectWithoutCheckpoint) {
-            let release =
-                LogWork::Release { start: values.log_start(newest, Term(0)), unused: values.unused_segments() };
-            let _ = self.log.send(release).await;
+        if self.stored.context.config.mutants.on(Mutant::CollectWithoutCheckpoint) {
+            self.log.downgrade().release(values.log_start(newest, Term(0)), values.unused_segments()).await;
         }
         Ok(Found::Moved { values: moved, bytes })
     }
@@ -174,7 +162,7 @@ impl Round<'_> {
             turn(count).await;
         }
         needs.retain(|segment, needs| 2 * *needs < candidates[segment]);
-        if is_full(self.member) {
+        if is_full(self.stored) {
             let least = needs.into_iter().min_by_key(|(_, needs)| *needs);
             return least
                 .filter(|(_, needs)| *needs < left / SHARE_WHEN_FULL)
@@ -185,15 +173,15 @@ impl Round<'_> {
         let mut gains: Vec<(u64, u32)> =
             needs.into_iter().map(|(segment, needs)| (candidates[&segment] - needs, segment)).collect();
         gains.sort_unstable_by(|a, b| b.cmp(a));
-        gains.into_iter().take(self.member.config().limits.collect_segments).map(|(_, segment)| segment).collect()
+        gains.into_iter().take(self.stored.context.config.limits.collect_segments).map(|(_, segment)| segment).collect()
     }
 
     /// Writes values to the end of the log, and points the index there. Says how many were still in use.
     async fn relocate(&self, batch: Vec<Move>, batch_bytes: usize) -> Result<u64, Stuck> {
-        let clock = &self.member.env().clock;
+        let clock = &self.stored.context.env.clock;
         let turn = self.pace.book(batch_bytes, BYTES_PER_SECOND, clock.monotonic());
         clock.sleep(turn.saturating_sub(clock.monotonic())).await;
-        let reader = self.member.values();
+        let reader = self.stored.shared.values();
         let (mut moves, mut values): (Vec<Move>, Vec<Bytes>) = Default::default();
         let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
         for (one, value) in batch.into_iter().zip(reader.read(&places, Purpose::PassOn).await) {
@@ -210,24 +198,10 @@ impl Round<'_> {
         if moves.is_empty() {
             return Ok(0);
         }
-        let (reply, answer) = oneshot::channel();
-        self.log.send(LogWork::Carry { values, patient: false, reply }).await.map_err(|_| Stuck::Stops)?;
-        let (places, pin) = answer.await.map_err(|_| Stuck::Stops)?;
-        point!(self.member.env(), "collect.carried");
-        let moved = self.member.change(|state| {
-            let mut moved = 0;
-            for (Move { row, from }, place) in moves.iter().zip(&places) {
-                let to = ValueRef { segment: place.segment, offset: place.offset, ..*from };
-                if state.store.relocate(&row.key, row.main, row.sub, *from, to) {
-                    // Under the state's lock: whoever pins the state sees counts that fit.
-                    reader.written(&to);
-                    reader.freed([from]);
-                    moved += 1;
-                }
-            }
-            moved
-        });
-        point!(self.member.env(), "collect.moved");
+        let (places, pin) = self.log.store(values, false).await.ok_or(Stuck::Stops)?;
+        point!(self.stored.context, "collect.carried");
+        let moved = self.stored.shared.relocate(&moves, &places);
+        point!(self.stored.context, "collect.moved");
         drop(pin);
         Ok(moved)
     }

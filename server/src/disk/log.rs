@@ -6,8 +6,9 @@ use bytes::Bytes;
 use evenkeel_raft::Entry;
 use evenkeel_raft::ready::Write;
 use evenkeel_storage::{LogStart, Place};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
+use crate::env::life::Stopped;
 use crate::state::received::Staged;
 use crate::state::values::Pin;
 
@@ -43,4 +44,60 @@ pub enum LogWork {
 /// The payloads of these.
 pub(crate) fn size_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(|e| e.payload.size_bytes()).sum()
+}
+
+/// The queue of the log task, which ends when the last of these is gone.
+#[derive(Clone)]
+pub struct Log(mpsc::Sender<LogWork>);
+
+/// The same, for a task that the log task must not wait for to end.
+#[derive(Clone)]
+pub struct WeakLog(mpsc::WeakSender<LogWork>);
+
+impl Log {
+    /// Sends through `queue`.
+    pub fn new(queue: mpsc::Sender<LogWork>) -> Log {
+        Log(queue)
+    }
+
+    /// Queues a hand-over of the core, as soon as there is room. Does not wait for the disk.
+    pub async fn write(&self, write: Write, staged: Option<Box<Staged>>) -> Result<(), Stopped> {
+        self.0.send(LogWork::Write { write, staged }).await.map_err(|_| Stopped)
+    }
+
+    /// Makes values durable, and says where they lie for as long as the pin lives. None when the member stops, or when the
+    /// disk is full and the caller is not `patient`.
+    pub async fn store(&self, values: Vec<Bytes>, patient: bool) -> Option<(Vec<Place>, Pin)> {
+        let (reply, answer) = oneshot::channel();
+        self.0.send(LogWork::Carry { values, patient, reply }).await.ok()?;
+        answer.await.ok()
+    }
+
+    /// A handle that does not keep the log task.
+    pub fn downgrade(&self) -> WeakLog {
+        WeakLog(self.0.downgrade())
+    }
+}
+
+impl WeakLog {
+    /// The queue, unless the log task ends.
+    pub fn upgrade(&self) -> Option<Log> {
+        self.0.upgrade().map(Log)
+    }
+
+    /// Lets segments go: see [`LogWork::Release`].
+    pub async fn release(&self, start: LogStart, unused: BTreeSet<u32>) {
+        self.send(LogWork::Release { start, unused }).await;
+    }
+
+    /// Asks for room: see [`LogWork::GiveRoom`].
+    pub async fn give_room(&self) {
+        self.send(LogWork::GiveRoom).await;
+    }
+
+    async fn send(&self, work: LogWork) {
+        if let Some(log) = self.0.upgrade() {
+            let _ = log.send(work).await;
+        }
+    }
 }

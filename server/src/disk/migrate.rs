@@ -19,9 +19,9 @@ use evenkeel_raft::Index;
 use evenkeel_storage::checkpoint::CheckpointError;
 
 use super::checkpoint;
+use super::stored::Stored;
 use crate::env::Event;
 use crate::env::space::lacks_room;
-use crate::member::Member;
 use crate::release::Release;
 
 /// A migration that was refused is tried again after this (etcd's interval).
@@ -35,31 +35,31 @@ enum Refused {
 }
 
 /// Follows the cluster version with the stored data, for as long as the member runs.
-pub async fn keep(member: Arc<Member>) {
-    let mut changes = member.storage().cluster_changes();
+pub async fn keep(stored: Arc<Stored>) {
+    let mut changes = stored.shared.published().cluster_changes();
     changes.mark_changed();
     loop {
-        let settled = member.storage().level() == member.state().cluster().level();
+        let settled = stored.storage().level() == stored.shared.state().cluster().level();
         tokio::select! {
             biased;
-            () = member.stopping() => return,
+            () = stored.context.life.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },
-            () = member.env().clock.sleep(RETRY), if !settled => {}
+            () = stored.context.timer(RETRY), if !settled => {}
         }
-        if let Err(error) = look(&member).await
+        if let Err(error) = look(&stored).await
             && !lacks_room(&error)
         {
-            member.fail(format!("the storage could not be migrated: {error}"));
+            stored.context.fail(format!("the storage could not be migrated: {error}"));
             return;
         }
     }
 }
 
 /// Migrates, if there is something to do; after a refusal by the log, a second time behind a forced checkpoint.
-async fn look(member: &Member) -> Result<(), CheckpointError> {
+async fn look(stored: &Stored) -> Result<(), CheckpointError> {
     for _ in 0..2 {
-        let state = member.state();
-        match migrate(member).await {
+        let state = stored.shared.state();
+        match migrate(stored).await {
             Ok(()) => return Ok(()),
             Err(Refused::Disk(error)) => return Err(error),
             Err(Refused::NewerEntries { target, needed }) => {
@@ -73,7 +73,7 @@ async fn look(member: &Member) -> Result<(), CheckpointError> {
                     ),
                     "failed to update storage version"
                 );
-                checkpoint::write(member, &state).await?;
+                checkpoint::write(stored, &state).await?;
             }
         }
     }
@@ -81,15 +81,15 @@ async fn look(member: &Member) -> Result<(), CheckpointError> {
 }
 
 /// One attempt.
-async fn migrate(member: &Member) -> Result<(), Refused> {
-    let mut newest = member.newest_checkpoint().lock().await;
-    let state = member.state();
-    let (from, target) = (member.storage().level(), state.cluster().level());
+async fn migrate(stored: &Stored) -> Result<(), Refused> {
+    let mut newest = stored.newest.lock().await;
+    let state = stored.shared.state();
+    let (from, target) = (stored.storage().level(), state.cluster().level());
     // A received snapshot whose checkpoint is written, but which is not the state yet, is newer than the state.
     if from == target || Index(state.store.applied().0) < *newest {
         return Ok(());
     }
-    let needed = member.storage().needed();
+    let needed = stored.storage().needed();
     if target < from && target < needed {
         return Err(Refused::NewerEntries { target, needed });
     }
@@ -98,11 +98,11 @@ async fn migrate(member: &Member) -> Result<(), Refused> {
         storage_version = from.cluster(),
         "cluster version differs from storage version."
     );
-    member.env().observer.observe(Event::Migrating { from, to: target });
-    checkpoint::migrate(member, &mut newest, &state).await.map_err(Refused::Disk)?;
-    member.env().observer.observe(Event::Migrated { to: target });
+    stored.context.observe(Event::Migrating { from, to: target });
+    checkpoint::migrate(stored, &mut newest, &state).await.map_err(Refused::Disk)?;
+    stored.context.observe(Event::Migrated { to: target });
     if let Some(target) = state.cluster().downgrade {
-        let server_version = member.config().release.server();
+        let server_version = stored.context.config.release.server();
         tracing::info!(target_version = %target, server_version, "The server is ready to downgrade");
     }
     Ok(())

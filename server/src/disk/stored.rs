@@ -1,16 +1,57 @@
-//! What a member knows about its stored data.
+//! What a member knows about its stored data: its newest checkpoint, the level of that, and whether another one is wanted.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 
 use evenkeel_raft::Index;
-use tokio::sync::watch;
 
+use crate::env::Context;
 use crate::release::Release;
+use crate::state::shared::Shared;
 
-/// What a member knows about its stored data.
-pub struct Storage {
+/// The checkpoints of one member.
+pub struct Stored {
+    pub(super) context: Arc<Context>,
+    pub(super) shared: Arc<Shared>,
+    /// The entry after which the newest durable checkpoint was taken; held while one is written.
+    pub(super) newest: tokio::sync::Mutex<Index>,
+    /// A checkpoint would let log segments go.
+    pub(super) wanted: AtomicBool,
+    level: StorageLevel,
+}
+
+impl Stored {
+    /// Of a member that has just read the shared state from a checkpoint at `level`.
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, level: Release) -> Arc<Stored> {
+        let newest = shared.applied_index();
+        Arc::new(Stored {
+            context: context.clone(),
+            shared: shared.clone(),
+            newest: tokio::sync::Mutex::new(newest),
+            wanted: AtomicBool::new(false),
+            level: StorageLevel::new(level, newest),
+        })
+    }
+
+    /// The level of the stored data.
+    pub fn storage(&self) -> &StorageLevel {
+        &self.level
+    }
+
+    /// A checkpoint would let log segments go: the next one comes early.
+    pub fn want_checkpoint(&self) {
+        self.wanted.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a checkpoint is being written.
+    pub fn is_writing(&self) -> bool {
+        self.newest.try_lock().is_err()
+    }
+}
+
+/// The level of the newest checkpoint, and what the log behind it needs.
+pub struct StorageLevel {
     inner: Mutex<Inner>,
-    changed: watch::Sender<()>,
 }
 
 struct Inner {
@@ -30,11 +71,11 @@ impl Inner {
     }
 }
 
-impl Storage {
+impl StorageLevel {
     /// Of a member whose newest checkpoint is of `checkpoint`, at `level`.
-    pub fn new(level: Release, checkpoint: Index) -> Storage {
+    pub fn new(level: Release, checkpoint: Index) -> StorageLevel {
         let inner = Inner { level, checkpoint, needed: Default::default() };
-        Storage { inner: Mutex::new(inner), changed: watch::Sender::new(()) }
+        StorageLevel { inner: Mutex::new(inner) }
     }
 
     fn inner(&self) -> std::sync::MutexGuard<'_, Inner> {
@@ -73,16 +114,6 @@ impl Storage {
             tracing::info!(new_storage_version = level.cluster(), from = before.cluster(), "updated storage version");
         }
     }
-
-    /// The cluster version, or whether a downgrade is enabled, may have changed.
-    pub(crate) fn cluster_changed(&self) {
-        self.changed.send_replace(());
-    }
-
-    /// Follows [`Storage::cluster_changed`].
-    pub(crate) fn cluster_changes(&self) -> watch::Receiver<()> {
-        self.changed.subscribe()
-    }
 }
 
 #[cfg(test)]
@@ -91,7 +122,7 @@ mod tests {
 
     #[test]
     fn only_entries_behind_the_newest_checkpoint_stand_against_a_downgrade() {
-        let storage = Storage::new(Release::V3_7, Index(10));
+        let storage = StorageLevel::new(Release::V3_7, Index(10));
         let needed = || storage.inner().needed();
         assert_eq!(needed(), Release::V3_5);
         storage.applied(Index(11), Release::V3_7);

@@ -1,4 +1,18 @@
-//! What every part of a member has.
+//! What every part of a member has: who it is, what it was told, its world, and whether it still runs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_core::future::BoxFuture;
+
+use super::life::{Life, Stopped};
+use super::metrics::Metrics;
+use super::space::Space;
+use super::{Env, Event};
+use crate::config::Config;
+
+/// etcd's base for the time a request may take.
+const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
 /// Who we are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -7,4 +21,64 @@ pub struct Ids {
     pub cluster: u64,
     /// This member.
     pub member: u64,
+}
+
+/// The same for all parts of one member, for one process life. Nothing replicated is in it.
+pub struct Context {
+    /// Who it is.
+    pub ids: Ids,
+    /// What it was told at its start.
+    pub config: Config,
+    /// Its world.
+    pub env: Env,
+    /// Its counters.
+    pub metrics: Metrics,
+    /// How far it has come from start to stop.
+    pub life: Life,
+    /// Room on its disk.
+    pub space: Space,
+}
+
+impl Context {
+    /// Of a member that starts.
+    pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
+        Arc::new(Context { ids, config, env, metrics: Metrics::new(), life: Life::default(), space: Space::default() })
+    }
+
+    /// Monotonic time.
+    pub fn now(&self) -> Duration {
+        self.env.clock.monotonic()
+    }
+
+    /// How long a request may take: 5 s and two election timeouts.
+    pub fn request_timeout(&self) -> Duration {
+        REQUEST_TIMEOUT_BASE + 2 * self.config.election_timeout
+    }
+
+    /// Resolves after `time`, whether or not the member stops.
+    pub fn timer(&self, time: Duration) -> BoxFuture<'static, ()> {
+        self.env.clock.sleep(time)
+    }
+
+    /// Waits for `time`, unless the member stops first.
+    pub async fn sleep(&self, time: Duration) -> Result<(), Stopped> {
+        tokio::select! {
+            biased;
+            () = self.life.stopped() => Err(Stopped),
+            () = self.timer(time) => Ok(()),
+        }
+    }
+
+    /// Tells who looks on.
+    pub fn observe(&self, event: Event<'_>) {
+        self.env.observer.observe(event);
+    }
+
+    /// Stops the member because it cannot go on: its disk or its state cannot be trusted.
+    pub fn fail(&self, reason: String) {
+        if self.life.stop(Err(reason.clone())) {
+            tracing::error!(%reason, "the member stops");
+            self.observe(Event::Fatal { reason: &reason });
+        }
+    }
 }

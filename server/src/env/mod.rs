@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use evenkeel_storage::Disk;
 
-pub use context::Ids;
+pub use context::{Context, Ids};
 pub use event::{Event, Nobody, Observer};
 pub use network::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub(crate) use points::point;

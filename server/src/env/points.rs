@@ -2,25 +2,35 @@
 //!
 //! A point stands where being interrupted is worth a story: just before or after something becomes durable, or between
 //! looking and acting. The task that comes to one waits there until the scenario has done what it wants (cut a link,
-//! taken the power), and goes on if it still exists. A call is one line, `point!(env, "NAME");`, and is nothing at all in a
+//! taken the power), and goes on if it still exists. A call is one line, `point!(context, "NAME");`, and is nothing at all in a
 //! server release.
 
 /// A named place in the code ([`crate::env::points::POINTS`]) at which a scenario may stop this task, and perhaps the whole
-/// member: `point!(env, "NAME");`. Without the feature `mutants` it expands to nothing, and not even the name is left.
+/// member: `point!(context, "NAME");`. Without the feature `mutants` it expands to nothing, and not even the name is left.
 macro_rules! point {
-    ($env:expr, $name:literal) => {
+    ($context:expr, $name:literal) => {
         #[cfg(feature = "mutants")]
-        $crate::env::points::stand_at($env, $name).await;
+        $context.stand_at($name).await;
     };
 }
 
 pub(crate) use point;
 
-/// Waits for as long as a scenario wants this task to stand here; see `point`.
 #[cfg(feature = "mutants")]
-pub async fn stand_at(env: &super::Env, name: &'static str) {
-    if let Some(pause) = env.observer.point(name) {
-        pause.await;
+impl super::Env {
+    /// Waits for as long as a scenario wants this task to stand here; see `point`.
+    pub(crate) async fn stand_at(&self, name: &'static str) {
+        if let Some(pause) = self.observer.point(name) {
+            pause.await;
+        }
+    }
+}
+
+#[cfg(feature = "mutants")]
+impl super::Context {
+    /// The same, once the member has booted.
+    pub(crate) async fn stand_at(&self, name: &'static str) {
+        self.env.stand_at(name).await;
     }
 }
 

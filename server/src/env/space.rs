@@ -24,7 +24,6 @@ use evenkeel_storage::is_out_of_space;
 use tokio::sync::watch;
 
 use super::Clock;
-use crate::service::relay::Way;
 
 /// How much room there is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,18 +54,12 @@ pub struct Space {
     refuses: AtomicBool,
     /// There was no room, and this member may lack what was stored meanwhile.
     behind: AtomicBool,
-    way: Way,
 }
 
 impl Space {
     /// How much there is.
     pub fn room(&self) -> Room {
         *self.room.borrow()
-    }
-
-    /// How calls get to the leader that this member cannot do.
-    pub(crate) fn way(&self) -> &Way {
-        &self.way
     }
 
     /// Whether this member may lack what was stored while it had no room.

@@ -10,41 +10,39 @@ use std::sync::Arc;
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 
+use super::reign::Reign;
 use crate::config::Keep;
-use crate::env::{Event, point};
+use crate::consensus::Consensus;
+use crate::env::{Context, Event, point};
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
 
 pub mod plan;
 
 use plan::Plan;
 
 /// Compacts for as long as the member runs.
-pub async fn run(member: Arc<Member>, keep: Keep) {
-    let mut plan = Plan::new(keep, member.now(), history(&member).0.0);
+pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Consensus>, keep: Keep) {
+    let mut plan = Plan::new(keep, context.now(), history(&shared).0.0);
     loop {
-        tokio::select! {
-            biased;
-            () = member.stopping() => return,
-            () = member.env().clock.sleep(plan.pause()) => {}
-        }
-        let (newest, compacted) = history(&member);
-        plan.note(member.now(), newest.0);
-        let Some(term) = member.reign() else { continue };
-        let Some(revision) = plan.due(member.now(), compacted.0) else { continue };
+        let Ok(()) = context.sleep(plan.pause()).await else { return };
+        let (newest, compacted) = history(&shared);
+        plan.note(context.now(), newest.0);
+        let Some(reign) = Reign::current(&consensus) else { continue };
+        let Some(revision) = plan.due(context.now(), compacted.0) else { continue };
         tracing::info!(revision, ?keep, "starting auto {} compaction", keep.mode());
-        let began = member.now();
+        let began = context.now();
         let outcome = tokio::select! {
             biased;
-            outcome = compact(&member, keep, revision, term) => outcome,
-            () = member.reign_ended(term) => Err(RequestError::LeaderChanged),
-            () = member.stopping() => return,
+            outcome = compact(&context, &reign, keep, revision) => outcome,
+            () = reign.ended() => Err(RequestError::LeaderChanged),
+            () = context.life.stopped() => return,
         };
         match outcome {
             // Or somebody else was faster.
             Ok(()) | Err(RequestError::Compacted) => {
-                plan.done(member.now(), revision);
-                let took = member.now() - began;
+                plan.done(context.now(), revision);
+                let took = context.now() - began;
                 tracing::info!(revision, ?took, "completed auto {} compaction", keep.mode());
             }
             Err(error) => {
@@ -56,16 +54,16 @@ pub async fn run(member: Arc<Member>, keep: Keep) {
 }
 
 /// The newest revision, and the oldest that can be read.
-fn history(member: &Member) -> (Revision, Revision) {
-    let state = member.state();
+fn history(shared: &Shared) -> (Revision, Revision) {
+    let state = shared.state();
     (state.store.revision(), state.store.compacted())
 }
 
-async fn compact(member: &Member, keep: Keep, revision: i64, term: u64) -> Result<(), RequestError> {
-    member.env().observer.observe(Event::Compacting { revision, keep });
+async fn compact(context: &Context, reign: &Reign, keep: Keep, revision: i64) -> Result<(), RequestError> {
+    context.observe(Event::Compacting { revision, keep });
     let compaction = Some(pb::CompactionRequest { revision, physical: false });
     let request = pb::InternalRaftRequest { compaction, ..Default::default() };
-    point!(member.env(), "compaction.before_propose");
-    let reply = member.propose_in(request, Some(term)).await?;
+    point!(context, "compaction.before_propose");
+    let reply = reign.propose(request).await?;
     reply.result.map(|_| ()).map_err(RequestError::from)
 }

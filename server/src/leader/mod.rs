@@ -1,7 +1,69 @@
-//! What a leader does unasked.
+//! What a leader does unasked, until its reign ends.
+//!
+//! [`Duties::begin`] starts it all: the clock of [`lease`]s, the cluster's version (`version`), the promotion of learners
+//! (`promote`). Each acts through a [`Reign`]. [`compaction`] takes notes on every member and acts on the one that leads;
+//! [`transfer`] ends a reign on purpose.
+//!
+//! Imports `cluster`, `peers`, `disk`, `consensus`, `state` and `env`.
 
 pub mod compaction;
 pub mod lease;
-pub mod promote;
+mod promote;
+pub mod reign;
 pub mod transfer;
-pub mod version;
+mod version;
+
+use std::sync::Arc;
+
+use crate::cluster::change::Membership;
+use crate::cluster::version::Versions;
+use crate::consensus::Consensus;
+use crate::env::Context;
+use crate::state::shared::Shared;
+use lease::Leases;
+use reign::Reign;
+
+/// What begins and ends with each reign of this member.
+pub struct Duties {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    leases: Arc<Leases>,
+    membership: Arc<Membership>,
+    versions: Arc<Versions>,
+}
+
+impl Duties {
+    /// One for a member.
+    pub fn new(
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        consensus: &Arc<Consensus>,
+        leases: &Arc<Leases>,
+        membership: &Arc<Membership>,
+        versions: &Arc<Versions>,
+    ) -> Arc<Duties> {
+        Arc::new(Duties {
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            leases: leases.clone(),
+            membership: membership.clone(),
+            versions: versions.clone(),
+        })
+    }
+
+    /// This member has begun to lead. The tasks end with its reign.
+    pub fn begin(self: &Arc<Self>) {
+        let reign = Reign::current(&self.consensus).expect("the driver has published that it leads");
+        self.leases.reign_began(&reign);
+        tokio::spawn(version::agree(self.clone(), reign.clone()));
+        tokio::spawn(version::complete(self.clone(), reign.clone()));
+        tokio::spawn(promote::learners(self.clone(), reign));
+    }
+
+    /// It does not lead.
+    pub fn end(&self) {
+        self.leases.deadlines().deposed();
+    }
+}

@@ -4,19 +4,16 @@ use std::sync::Arc;
 
 use evenkeel_raft::Term;
 
+use super::Duties;
+use super::reign::Reign;
 use crate::cluster::{Change, MembershipChange, rules};
-use crate::member::Member;
 
-/// As the leader of `term`, promotes learners that have caught up. Ends with the reign.
-pub async fn learners(member: Arc<Member>, term: u64) {
-    while member.reign() == Some(term) {
-        tokio::select! {
-            biased;
-            () = member.stopping() => return,
-            () = member.env().clock.sleep(member.config().limits.promote_look) => {}
-        }
-        let state = member.state();
-        let all = member.config().auto_promote_learners;
+/// Promotes learners that have caught up. Ends with the reign.
+pub async fn learners(duties: Arc<Duties>, reign: Reign) {
+    while reign.lasts() {
+        let Ok(()) = duties.context.sleep(duties.context.config.limits.promote_look).await else { return };
+        let state = duties.shared.state();
+        let all = duties.context.config.auto_promote_learners;
         let waiting = state
             .cluster()
             .members
@@ -27,10 +24,11 @@ pub async fn learners(member: Arc<Member>, term: u64) {
             continue;
         }
         // Too busy to say so now: there is another look.
-        let Ok(health) = member.health().await else { continue };
+        let Ok(health) = duties.consensus.health().await else { continue };
         if let Some(id) = waiting.into_iter().find(|id| rules::may_promote_unasked(&health, *id)) {
-            let change = MembershipChange { request_id: member.next_request_id(), change: Some(Change::Promote(id)) };
-            if let Err(error) = member.change_as_leader(change, Term(term)).await {
+            let change =
+                MembershipChange { request_id: duties.consensus.next_request_id(), change: Some(Change::Promote(id)) };
+            if let Err(error) = duties.membership.change_as_leader(change, Term(reign.term())).await {
                 tracing::debug!(learner = format!("{id:x}"), %error, "a learner could not be promoted yet");
             }
         }

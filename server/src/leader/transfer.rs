@@ -6,16 +6,18 @@
 //!
 //! With no other voter in contact, a leader that stops just stops: waiting would not make a successor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::{Mutant, NodeId, Raft, Standing};
 use tokio::sync::oneshot;
 
+use crate::consensus::Consensus;
 use crate::consensus::input::Input;
-use crate::env::point;
+use crate::env::{Context, point};
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::peers::contacts::Contacts;
+use crate::state::shared::Shared;
 
 /// A voter that lacks no more entries than this counts as up to date: under load everybody lacks some, and the core sends
 /// them before the voter campaigns.
@@ -37,17 +39,29 @@ pub fn successor(raft: &Raft, contacts: &Contacts, now: Duration, unfit: impl Fn
         .map(|(.., peer)| peer)
 }
 
-impl Member {
+/// Gives leadership away.
+pub struct LeaderTransfer {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+}
+
+impl LeaderTransfer {
+    /// One for a member.
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<LeaderTransfer> {
+        Arc::new(LeaderTransfer { context: context.clone(), shared: shared.clone(), consensus: consensus.clone() })
+    }
+
     /// Moves leadership from this member to another voter. Resolves when that one leads.
-    pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), RequestError> {
-        if self.reign().is_none() {
+    pub async fn transfer_to(&self, to: NodeId) -> Result<(), RequestError> {
+        if self.consensus.reign().is_none() {
             return Err(RequestError::NotLeader);
         }
-        let can_vote = self.state().cluster().members.get(&to.0).is_some_and(|member| !member.is_learner);
+        let can_vote = self.shared.state().cluster().members.get(&to.0).is_some_and(|member| !member.is_learner);
         if !can_vote {
             return Err(RequestError::BadLeaderTransferee);
         }
-        if to.0 == self.ids().member {
+        if to.0 == self.context.ids.member {
             return Ok(());
         }
         self.transfer(Some(to)).await.map(|_| ())
@@ -55,8 +69,8 @@ impl Member {
 
     /// Before this member stops: hands leadership over, if it leads and there is somebody to take it. A transfer that
     /// is given up is tried again, with whoever is the best choice by then.
-    pub(crate) async fn hand_over(&self) {
-        while self.reign().is_some() && !self.config().mutants.on(Mutant::NoHandover) {
+    pub async fn transfer_before_stop(&self) {
+        while self.consensus.reign().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
             match self.transfer(None).await {
                 Ok(to) => tracing::info!(to = %to, "handed leadership over"),
                 Err(RequestError::TimeoutLeaderTransfer) => tracing::warn!("leadership could not be handed over yet"),
@@ -67,32 +81,32 @@ impl Member {
 
     /// Transfers leadership to `to`, or to the [`successor`], and names it once it leads.
     async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, RequestError> {
-        let reign = self.reign();
-        let mut standing = self.follow_standing();
+        let reign = self.consensus.reign();
+        let mut standing = self.consensus.follow_standing();
         let (began, chosen) = oneshot::channel();
-        point!(self.env(), "transfer.before");
-        self.hand_in(Input::Transfer { to, began })?;
+        point!(self.context, "transfer.before");
+        self.consensus.hand_in(Input::Transfer { to, began })?;
         let Ok(Some(to)) = chosen.await else {
-            return Err(if self.reign().is_some() {
+            return Err(if self.consensus.reign().is_some() {
                 RequestError::BadLeaderTransferee
             } else {
                 RequestError::NotLeader
             });
         };
-        point!(self.env(), "transfer.begun");
+        point!(self.context, "transfer.begun");
         tracing::info!(%to, "leadership transfer starting");
         let given_up = async {
             // When it ends without a new standing, this member leads on.
-            let mut transferring = self.transferring().subscribe();
+            let mut transferring = self.consensus.transferring().subscribe();
             let _ = transferring.wait_for(|now| *now != Some(to)).await;
-            if self.reign() != reign {
+            if self.consensus.reign() != reign {
                 std::future::pending().await
             }
         };
         let decided = |now: &Standing| now.leader == Some(to) || (now.leader.is_some() && reign < Some(now.term.0));
         tokio::select! {
             biased;
-            () = self.stopping() => Err(RequestError::Stopped),
+            () = self.context.life.stopped() => Err(RequestError::Stopped),
             // Somebody else may have won the election that this began.
             led_by = async { standing.wait_for(decided).await.map(|standing| standing.leader) } => match led_by {
                 Ok(leader) if leader == Some(to) => Ok(to),
@@ -100,7 +114,7 @@ impl Member {
                 Err(_) => Err(RequestError::Stopped),
             },
             () = given_up => Err(RequestError::TimeoutLeaderTransfer),
-            () = self.env().clock.sleep(self.request_timeout()) => Err(RequestError::TimeoutLeaderTransfer),
+            () = self.context.timer(self.context.request_timeout()) => Err(RequestError::TimeoutLeaderTransfer),
         }
     }
 }

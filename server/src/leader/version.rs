@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
-use evenkeel_raft::{Mutant, NodeId};
-use futures_util::future::join_all;
+use evenkeel_raft::Mutant;
 
+use super::Duties;
+use super::reign::Reign;
 use crate::env::point;
-use crate::error::RequestError;
-use crate::member::Member;
 use crate::release::{Release, Version};
 
 /// What the cluster version should become, if anything. `lowest` is the lowest release among the members, when all
@@ -31,39 +30,33 @@ fn decide(agreed: Option<Version>, downgrade: Option<Version>, lowest: Option<Ve
     }
 }
 
-/// Watches over the versions as the leader of `term`, until it leads no more.
-pub fn spawn(member: &Arc<Member>, term: u64) {
-    let watchers = [tokio::spawn(agree(Arc::clone(member), term)), tokio::spawn(complete(Arc::clone(member), term))];
-    drop(watchers); // they end with the reign
-}
-
 /// Keeps the cluster version.
-async fn agree(member: Arc<Member>, term: u64) {
-    let mut changes = member.storage().cluster_changes();
+pub async fn agree(duties: Arc<Duties>, reign: Reign) {
+    let mut changes = duties.shared.published().cluster_changes();
     // A leader that has not applied what was agreed before its reign would decide on old facts.
-    while let Err(error) = member.read_barrier().await {
+    while let Err(error) = duties.consensus.read_barrier().await {
         tracing::debug!(%error, "a new leader cannot look at the versions yet");
         tokio::select! {
             biased;
-            () = member.stopping() => return,
-            () = member.reign_ended(term) => return,
-            () = member.env().clock.sleep(member.config().heartbeat_interval) => {}
+            () = duties.context.life.stopped() => return,
+            () = reign.ended() => return,
+            () = duties.context.timer(duties.context.config.heartbeat_interval) => {}
         }
     }
-    while member.reign() == Some(term) {
+    while reign.lasts() {
         changes.borrow_and_update();
-        let decided = match open(&member) {
+        let decided = match open(&duties) {
             true => {
-                let mut releases = releases(&member).await;
-                if member.config().mutants.on(Mutant::VersionWithoutAll) {
+                let mut releases = duties.versions.releases().await;
+                if duties.context.config.mutants.on(Mutant::VersionWithoutAll) {
                     releases.retain(|_, release| release.is_some());
                 }
-                decide(member.cluster_version(), member.downgrade(), lowest(&releases))
+                decide(duties.shared.published().cluster_version(), duties.shared.downgrade(), lowest(&releases))
             }
             false => None,
         };
         if let Some(version) = decided {
-            match member.cluster_version() {
+            match duties.shared.published().cluster_version() {
                 None => tracing::info!(cluster_version = %version, "setting up initial cluster version"),
                 Some(from) => tracing::info!(%from, to = %version, "updating cluster version"),
             }
@@ -72,49 +65,49 @@ async fn agree(member: Arc<Member>, term: u64) {
                 cluster_version_set: Some(membershippb::ClusterVersionSetRequest { ver }),
                 ..Default::default()
             };
-            point!(member.env(), "version.before_propose");
-            if let Err(error) = member.propose_in(request, Some(term)).await {
+            point!(duties.context, "version.before_propose");
+            if let Err(error) = reign.propose(request).await {
                 tracing::warn!(%error, cluster_version = %version, "failed to update cluster version");
             }
         }
-        let open = open(&member);
+        let open = open(&duties);
         tokio::select! {
             biased;
-            () = member.stopping() => return,
-            () = member.reign_ended(term) => return,
+            () = duties.context.life.stopped() => return,
+            () = reign.ended() => return,
             changed = changes.changed() => if changed.is_err() { return },
-            () = member.env().clock.sleep(member.config().limits.version_look), if open => {}
+            () = duties.context.timer(duties.context.config.limits.version_look), if open => {}
         }
     }
 }
 
 /// Whether there may be something to decide: the version cannot rise above what we are.
-fn open(member: &Member) -> bool {
-    match (member.cluster_version(), member.downgrade()) {
+fn open(duties: &Duties) -> bool {
+    match (duties.shared.published().cluster_version(), duties.shared.downgrade()) {
         (None, _) => true,
         (Some(agreed), Some(target)) => target < agreed,
-        (Some(agreed), None) => agreed < member.config().release.version(),
+        (Some(agreed), None) => agreed < duties.context.config.release.version(),
     }
 }
 
 /// Ends a downgrade when every member runs its target.
-async fn complete(member: Arc<Member>, term: u64) {
-    let mut changes = member.storage().cluster_changes();
+pub async fn complete(duties: Arc<Duties>, reign: Reign) {
+    let mut changes = duties.shared.published().cluster_changes();
     loop {
         changes.borrow_and_update();
-        let enabled = member.downgrade().is_some();
+        let enabled = duties.shared.downgrade().is_some();
         tokio::select! {
             biased;
-            () = member.stopping() => return,
-            () = member.reign_ended(term) => return,
+            () = duties.context.life.stopped() => return,
+            () = reign.ended() => return,
             changed = changes.changed(), if !enabled => match changed {
                 Ok(()) => continue,
                 Err(_) => return,
             },
-            () = member.env().clock.sleep(member.config().downgrade_check_time), if enabled => {}
+            () = duties.context.timer(duties.context.config.downgrade_check_time), if enabled => {}
         }
-        let Some(target) = member.downgrade() else { continue };
-        let releases = releases(&member).await;
+        let Some(target) = duties.shared.downgrade() else { continue };
+        let releases = duties.versions.releases().await;
         let differs = releases.iter().find(|(_, release)| **release != Some(target));
         if let Some((id, release)) = differs {
             let current = release.map_or_else(|| "unknown".to_owned(), |release| release.to_string());
@@ -127,50 +120,15 @@ async fn complete(member: Arc<Member>, term: u64) {
             continue;
         }
         tracing::info!(cluster_version = %target, "the cluster has been downgraded");
-        if let Err(error) = member.set_downgrade(None, Some(term)).await {
+        if let Err(error) = duties.versions.set_downgrade(None, Some(reign.term())).await {
             tracing::warn!(%error, "failed to cancel downgrade");
         }
     }
 }
 
-/// What the members run, as far as they answer.
-async fn releases(member: &Member) -> BTreeMap<u64, Option<Version>> {
-    let ids: Vec<u64> = member.state().cluster().members.keys().copied().collect();
-    let asked = ids.into_iter().map(async |id| {
-        let told = match id == member.ids().member {
-            true => Ok(member.versions()),
-            false => member.asks().versions(member, NodeId(id)).await,
-        };
-        (id, told.ok().and_then(|told| told.server.parse().ok()))
-    });
-    join_all(asked).await.into_iter().collect()
-}
-
 /// The lowest of them, if all are known.
 fn lowest(releases: &BTreeMap<u64, Option<Version>>) -> Option<Version> {
     releases.values().copied().min().flatten()
-}
-
-impl Member {
-    /// What this member is.
-    pub(crate) fn versions(&self) -> evenkeel_proto::peer::VersionsTold {
-        let text = |version: Option<Version>| version.map(|version| version.to_string()).unwrap_or_default();
-        evenkeel_proto::peer::VersionsTold {
-            server: self.config().release.server().to_owned(),
-            cluster: text(self.cluster_version()),
-            storage: self.storage().version().unwrap_or_default().to_owned(),
-            downgrade_target: text(self.downgrade()),
-            last_index: self.raft_status().last_index,
-        }
-    }
-
-    /// Enables a downgrade to a version, or ends the one that is enabled.
-    pub(crate) async fn set_downgrade(&self, to: Option<Version>, term: Option<u64>) -> Result<(), RequestError> {
-        let ver = to.map(|version| version.to_string()).unwrap_or_default();
-        let set = membershippb::DowngradeInfoSetRequest { enabled: to.is_some(), ver };
-        let request = pb::InternalRaftRequest { downgrade_info_set: Some(set), ..Default::default() };
-        self.propose_in(request, term).await.map(|_| ())
-    }
 }
 
 #[cfg(test)]

@@ -4,21 +4,20 @@
 //! A question is one message and its answer another; either may be lost, so the asker waits a bounded time.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use evenkeel_proto::peer as pb;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::store::MembershipChange;
 use evenkeel_raft::{NodeId, Term};
 use tokio::sync::oneshot;
 
 use super::message;
-use crate::cluster::MembershipChange;
-use crate::env::MessageKind;
 use crate::env::random::SplitMix;
+use crate::env::{Context, MessageKind};
 use crate::error::RequestError;
-use crate::member::Member;
 
 /// What a member answers that does not lead.
 const NOT_LEADER: &str = "not leader";
@@ -50,27 +49,27 @@ impl Asks {
         Asks { next: AtomicU64::new(SplitMix(seed ^ ASKS_SALT).next()), open: Mutex::default() }
     }
 
-    async fn ask(&self, member: &Member, to: NodeId, question: Question) -> Result<Said, RequestError> {
+    async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         {
             let mut open = self.open.lock().expect("not poisoned");
-            if open.len() >= member.config().limits.open_asks {
+            if open.len() >= context.config.limits.open_asks {
                 return Err(RequestError::TooManyRequests);
             }
             open.insert(id, (to, reply));
         }
         let _open = Open { asks: self, id };
-        let bytes = message::encode_ask(member.ids(), to, pb::Ask { id, question: Some(question) });
-        member.env().network.send(to, MessageKind::Ask, bytes);
+        let bytes = message::encode_ask(context.ids, to, pb::Ask { id, question: Some(question) });
+        context.env.network.send(to, MessageKind::Ask, bytes);
         // Shorter than the whole request may take: an answer that is lost must leave time for another question.
-        let patience = 2 * member.config().election_timeout;
+        let patience = 2 * context.config.election_timeout;
         let answer = tokio::select! {
             biased;
             // Without an answer when the one asked is gone.
             answer = answer => answer.map_err(|_| RequestError::LeaderChanged),
-            () = member.stopping() => Err(RequestError::Stopped),
-            () = member.env().clock.sleep(patience) => Err(RequestError::LeaderChanged),
+            () = context.life.stopped() => Err(RequestError::Stopped),
+            () = context.timer(patience) => Err(RequestError::LeaderChanged),
         };
         let answer = answer?;
         match answer.answer {
@@ -81,16 +80,16 @@ impl Asks {
     }
 
     /// Asks the leader to renew a lease.
-    pub async fn lease_renew(&self, member: &Member, leader: NodeId, lease: i64) -> Result<i64, RequestError> {
-        match self.ask(member, leader, Question::LeaseRenew(pb::LeaseRenew { id: lease })).await? {
+    pub async fn lease_renew(&self, context: &Context, leader: NodeId, lease: i64) -> Result<i64, RequestError> {
+        match self.ask(context, leader, Question::LeaseRenew(pb::LeaseRenew { id: lease })).await? {
             Said::LeaseRenewed(renewed) => Ok(renewed.ttl),
             _ => Err(RequestError::LeaderChanged),
         }
     }
 
     /// Asks a member what it is.
-    pub async fn versions(&self, member: &Member, of: NodeId) -> Result<pb::VersionsTold, RequestError> {
-        match self.ask(member, of, Question::Versions(pb::Versions {})).await? {
+    pub async fn versions(&self, context: &Context, of: NodeId) -> Result<pb::VersionsTold, RequestError> {
+        match self.ask(context, of, Question::Versions(pb::Versions {})).await? {
             Said::VersionsTold(told) => Ok(told),
             _ => Err(RequestError::LeaderChanged),
         }
@@ -100,13 +99,13 @@ impl Asks {
     /// came, [`RequestError::NotLeader`] when it is certain that nothing has come of it, and never will.
     pub async fn change_membership(
         &self,
-        member: &Member,
+        context: &Context,
         leader: NodeId,
         term: Term,
         change: MembershipChange,
     ) -> Result<pb::MembershipChanged, RequestError> {
         let question = pb::ChangeMembership { change: Some(change), term: term.0 };
-        match self.ask(member, leader, Question::ChangeMembership(question)).await? {
+        match self.ask(context, leader, Question::ChangeMembership(question)).await? {
             Said::MembershipChanged(done) => Ok(done),
             _ => Err(RequestError::LeaderChanged),
         }
@@ -115,13 +114,13 @@ impl Asks {
     /// Asks the leader for the time left of a lease.
     pub async fn lease_time_to_live(
         &self,
-        member: &Member,
+        context: &Context,
         leader: NodeId,
         lease: i64,
         keys: bool,
     ) -> Result<LeaseTtl, RequestError> {
         let question = Question::LeaseTimeToLive(pb::LeaseTimeToLive { id: lease, keys });
-        match self.ask(member, leader, question).await? {
+        match self.ask(context, leader, question).await? {
             Said::LeaseTtl(said) => Ok(LeaseTtl { ttl: said.ttl, granted_ttl: said.granted_ttl, keys: said.keys }),
             _ => Err(RequestError::LeaderChanged),
         }
@@ -143,33 +142,6 @@ impl Asks {
     }
 }
 
-/// Answers another member's question.
-pub fn answer(member: &Arc<Member>, from: NodeId, ask: pb::Ask) {
-    let member = Arc::clone(member);
-    tokio::spawn(async move {
-        let said = match ask.question {
-            Some(Question::LeaseRenew(q)) => {
-                member.lease_renew_here(q.id).await.map(|ttl| Said::LeaseRenewed(pb::LeaseRenewed { ttl }))
-            }
-            Some(Question::LeaseTimeToLive(q)) => member.lease_time_to_live_here(q.id, q.keys).await.map(|found| {
-                Said::LeaseTtl(pb::LeaseTtl { ttl: found.ttl, granted_ttl: found.granted_ttl, keys: found.keys })
-            }),
-            Some(Question::Versions(_)) => Ok(Said::VersionsTold(member.versions())),
-            Some(Question::ChangeMembership(pb::ChangeMembership { change, term })) => {
-                member.change_as_leader(change.unwrap_or_default(), Term(term)).await.map(Said::MembershipChanged)
-            }
-            None => return,
-        };
-        let (error, answer) = match said {
-            Ok(said) => (String::new(), Some(said)),
-            Err(RequestError::NotLeader) => (NOT_LEADER.to_owned(), None),
-            Err(error) => (error.to_string(), None),
-        };
-        let bytes = message::encode_answer(member.ids(), from, pb::Answer { id: ask.id, error, answer });
-        member.env().network.send(from, MessageKind::Ask, bytes);
-    });
-}
-
 /// The answer to a question about a lease's time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseTtl {
@@ -179,6 +151,17 @@ pub struct LeaseTtl {
     pub granted_ttl: i64,
     /// The keys attached, when asked for.
     pub keys: Vec<bytes::Bytes>,
+}
+
+/// Answers the question `id` of another member.
+pub fn reply(context: &Context, to: NodeId, id: u64, said: Result<Said, RequestError>) {
+    let (error, answer) = match said {
+        Ok(said) => (String::new(), Some(said)),
+        Err(RequestError::NotLeader) => (NOT_LEADER.to_owned(), None),
+        Err(error) => (error.to_string(), None),
+    };
+    let bytes = message::encode_answer(context.ids, to, pb::Answer { id, error, answer });
+    context.env.network.send(to, MessageKind::Ask, bytes);
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ struct Contact {
 }
 
 /// See the module's text. Times are the member's monotonic ones.
+#[derive(Default)]
 pub struct Contacts {
     silence_max: Duration,
     peers: Mutex<BTreeMap<NodeId, Contact>>,

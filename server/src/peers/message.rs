@@ -12,7 +12,8 @@ use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term};
 use prost::Message as _;
 
-use crate::env::{Ids, MessageKind};
+use crate::env::{Context, Ids, MessageKind};
+use crate::state::published::Published;
 
 /// Entries in one message, above which it is refused before anything is built from it.
 const ENTRIES_MAX: usize = 65_536;
@@ -256,6 +257,15 @@ pub fn meta_from_proto(meta: &pb::SnapshotMeta) -> SnapshotMeta {
         index: Index(meta.index),
         term: Term(meta.term),
         configuration: meta.configuration.as_ref().map(configuration_from_proto).unwrap_or_default(),
+    }
+}
+
+/// Encodes and sends messages of the core.
+pub fn send_all(context: &Context, published: &Published, messages: Vec<(NodeId, Message)>) {
+    let urls = published.peer_urls();
+    for (to, message) in messages {
+        let (kind, bytes) = encode_raft(context.ids, &urls, to, message);
+        context.env.network.send(to, kind, bytes);
     }
 }
 

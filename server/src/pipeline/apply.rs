@@ -16,19 +16,26 @@ use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
 use prost::Message;
 use tokio::sync::mpsc;
 
-use crate::cluster::{self, version};
+use super::Parts;
+use super::places::Places;
+use crate::cluster::space_alarm::SpaceAlarm;
+use crate::cluster::{self, removal, version};
+use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
 use crate::disk::checkpointer::Checkpointer;
-use crate::disk::log::size_bytes;
-use crate::env::{Event, apart, point};
+use crate::disk::log::{Log, size_bytes};
+use crate::disk::stored::Stored;
+use crate::env::{Context, Event, apart, point};
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::leader::lease::Leases;
 use crate::release::Release;
 use crate::state::entry::{alarmed, apply_cluster, may_take_long};
 use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::Staged;
+use crate::state::shared::{Shared, Writer};
 use crate::state::values::Pin;
 use crate::state::{State, from_wire, level};
+use crate::watch::hub::Hub;
 
 /// Values read before their entries are applied; a single entry may look at more.
 const READ_AHEAD_MAX: usize = 1_024;
@@ -48,7 +55,15 @@ pub enum ApplyWork {
 
 /// The apply task's state.
 pub struct Applier {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    stored: Arc<Stored>,
+    hub: Arc<Hub>,
+    space_alarm: Arc<SpaceAlarm>,
+    leases: Arc<Leases>,
+    places: Arc<Places>,
+    writer: Writer,
     works: mpsc::Receiver<ApplyWork>,
     checkpointer: Checkpointer,
 }
@@ -69,8 +84,26 @@ struct Arrived {
 
 impl Applier {
     /// An apply task that takes its work from `works`.
-    pub fn new(member: Arc<Member>, works: mpsc::Receiver<ApplyWork>, checkpointer: Checkpointer) -> Applier {
-        Applier { member, works, checkpointer }
+    pub fn new(
+        parts: &Parts<'_>,
+        writer: Writer,
+        places: &Arc<Places>,
+        works: mpsc::Receiver<ApplyWork>,
+        log: &Log,
+    ) -> Applier {
+        Applier {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            stored: parts.stored.clone(),
+            hub: parts.hub.clone(),
+            space_alarm: parts.space_alarm.clone(),
+            leases: parts.leases.clone(),
+            places: places.clone(),
+            writer,
+            works,
+            checkpointer: Checkpointer::new(log, parts.shared.applied_index()),
+        }
     }
 
     /// Runs until the member stops.
@@ -79,7 +112,7 @@ impl Applier {
             match work {
                 ApplyWork::Entries(entries) => {
                     if let Err(reason) = self.apply_all(entries).await {
-                        self.member.fail(reason);
+                        self.context.fail(reason);
                         break;
                     }
                 }
@@ -90,41 +123,46 @@ impl Applier {
     }
 
     async fn install(&mut self, staged: Staged, start: Option<LogStart>) {
-        point!(self.member.env(), "apply.before_install");
+        point!(self.context, "apply.before_install");
         let Staged { meta, state, pins, .. } = staged;
         let (index, revision, state_hash) = (meta.index, state.store.revision().0, state.hash());
         pins.into_iter().for_each(Pin::keep);
-        self.member.places().forget_upto(meta.index);
-        let unused = self.member.install(state);
-        self.member.env().observer.observe(Event::StateReplaced { index, revision, state_hash });
+        self.places.forget_upto(meta.index);
+        let unused = self.writer.replace(state, |store| {
+            self.hub.reset(store, self.context.config.mutants);
+            self.leases.deadlines().replaced(store, self.leases.now());
+        });
+        self.members_changed();
+        self.writer.publish_applied(index);
+        self.context.observe(Event::StateReplaced { index, revision, state_hash });
         self.checkpointer.installed(meta.index, start, unused);
-        self.member.storage().cluster_changed();
-        point!(self.member.env(), "apply.installed");
+        self.shared.published().cluster_changed();
+        point!(self.context, "apply.installed");
         tracing::info!(index = meta.index.0, revision, "applied snapshot");
     }
 
     async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
-        point!(self.member.env(), "apply.before_batch");
-        if self.member.config().mutants.on(Mutant::BenignYield) {
+        point!(self.context, "apply.before_batch");
+        if self.context.config.mutants.on(Mutant::BenignYield) {
             tokio::task::yield_now().await;
         }
         let last = entries.last().map(|e| e.index);
         let bytes = size_bytes(&entries) as u64;
-        let member = Arc::clone(&self.member);
-        let mut memory = Memory::new(member.values(), Purpose::Apply);
+        let shared = self.shared.clone();
+        let mut memory = Memory::new(shared.values(), Purpose::Apply);
         let mut answers = Vec::new();
         let mut entries = entries.into_iter();
         while let Some(entry) = entries.next() {
             match entry.payload {
                 Payload::Empty => {
-                    self.member.places().take(entry.index);
+                    self.places.take(entry.index);
                     self.apply_unseen(entry.index, entry.term, |_| {});
                 }
                 Payload::Config(config) => {
-                    point!(self.member.env(), "apply.before_config");
-                    self.member.places().take(entry.index);
+                    point!(self.context, "apply.before_config");
+                    self.places.take(entry.index);
                     answers.extend(self.configure(entry.index, entry.term, &config)?);
-                    point!(self.member.env(), "apply.configured");
+                    point!(self.context, "apply.configured");
                 }
                 Payload::Data(data) => {
                     let Some(place) = self.place(entry.index).await else { return Ok(()) };
@@ -141,28 +179,28 @@ impl Applier {
                         let read = self.read_for(&mut arrived, absent, rest, &mut memory).await;
                         read.map_err(|e| format!("entry {} needs a value that cannot be read: {e}", entry.index))?;
                     };
-                    if self.member.awaits(arrived.id) {
+                    if self.consensus.awaits(arrived.id) {
                         answers.push((arrived.id, answer));
                     }
                 }
             }
         }
-        point!(self.member.env(), "apply.batch_applied");
+        point!(self.context, "apply.batch_applied");
         if let Some(index) = last {
             self.tell(&mut answers, index);
-            self.member.watch_quota();
-            self.checkpointer.applied(&self.member, index, bytes);
+            self.space_alarm.applied();
+            self.checkpointer.applied(&self.stored, index, bytes);
         }
-        point!(self.member.env(), "apply.answered");
+        point!(self.context, "apply.answered");
         Ok(())
     }
 
     /// Tells everybody that the entries up to this one are applied.
     fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: evenkeel_raft::Index) {
         for (id, answer) in answers.drain(..) {
-            self.member.answer(id, answer);
+            self.consensus.answer(id, answer);
         }
-        self.member.publish_applied(upto);
+        self.writer.publish_applied(upto);
     }
 
     /// Applies a configuration, and what it says about the members.
@@ -177,39 +215,44 @@ impl Applier {
             state.change_cluster(|cluster| outcome = cluster::apply::apply(cluster, config));
         });
         let outcome = outcome.map_err(|error| format!("entry {index} cannot be decoded: {error}"))?;
-        self.member.membership_changed();
-        let revision = self.member.view().revision().0;
+        self.members_changed();
+        let revision = self.shared.view().revision().0;
         let answer = outcome.result.map(|()| Reply::done(revision));
-        Ok(self.member.awaits(outcome.request_id).then_some((outcome.request_id, answer)))
+        Ok(self.consensus.awaits(outcome.request_id).then_some((outcome.request_id, answer)))
+    }
+
+    fn members_changed(&self) {
+        self.writer.publish_members();
+        removal::stop_if_removed(&self.context, &self.shared);
     }
 
     /// Where the entry's payload lies; none when the member stops first.
     async fn place(&self, index: evenkeel_raft::Index) -> Option<Place> {
         loop {
-            if let Some(place) = self.member.places().take(index) {
+            if let Some(place) = self.places.take(index) {
                 return Some(place);
             }
             tokio::select! {
                 biased;
-                () = self.member.stopping() => return None,
-                () = self.member.places().filled() => {}
+                () = self.context.life.stopped() => return None,
+                () = self.places.filled() => {}
             }
         }
     }
 
     /// Applies an entry that touches no key.
     fn apply_unseen(&self, index: evenkeel_raft::Index, term: Term, change: impl FnOnce(&mut State)) {
-        let (revision, state_hash) = self.member.change(|state| {
+        let (revision, state_hash) = self.writer.change(|state| {
             change(state);
             state.store.note_applied(index.0, term.0);
             // Each term's first entry is of this kind.
             let use_remaining = level::LEASE_TIME <= state.cluster().level();
-            self.member.leases().caught_up(term.0, &state.store, use_remaining, self.member.lease_now());
+            self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
             (state.store.revision().0, state.hash())
         });
         let event =
             Event::Applied { index, term, revision, state_hash, request: 0, lease_revoked: None, changes: None };
-        self.member.env().observer.observe(event);
+        self.context.observe(event);
     }
 
     /// Reads an entry. An error means that this member's copy of the data cannot be trusted.
@@ -224,17 +267,17 @@ impl Applier {
             Ok(request) => request,
             Err(error) => return Err(format!("entry {index} cannot be decoded: {error}")),
         };
-        let (id, member) = (request.header.as_ref().map_or(0, |h| h.id), &self.member);
-        version::arrives(member, index, &request)?;
-        let began = member.env().clock.monotonic();
+        let id = request.header.as_ref().map_or(0, |h| h.id);
+        version::arrives(&self.context, &self.stored, index, &request)?;
+        let began = self.context.now();
         let mut command = from_wire::command(&request, |value| {
             let at = from_wire::value_ref(place, payload, value);
-            member.values().remember(&at, value);
+            self.shared.values().remember(&at, value);
             at
         });
         if let Some(Command::Txn(txn)) = &mut command
-            && !member.awaits(id)
-            && member.config().mutants.bites(Mutant::TxnStrip, || txn.reads_and_writes())
+            && !self.consensus.awaits(id)
+            && self.context.config.mutants.bites(Mutant::TxnStrip, || txn.reads_and_writes())
         {
             txn.strip_reads();
         }
@@ -244,7 +287,6 @@ impl Applier {
     /// Applies one request. When it lacks a value, nothing has changed.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
         let &Arrived { index, term, id, ref request, ref command, began } = arrived;
-        let member = &self.member;
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
             let answer = if let Some(refusal) = alarmed(state, request) {
@@ -257,10 +299,10 @@ impl Applier {
                 if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
                     level::compacted(state, self.level(state));
                     let drops = || 0 < state.store.drop_tombstones_of_floor();
-                    member.config().mutants.bites(Mutant::CompactDropsTombstone, drops);
+                    self.context.config.mutants.bites(Mutant::CompactDropsTombstone, drops);
                 }
                 changes.clone_from(&outcome.events);
-                Ok(self.effects(command, outcome, &state.store, member.awaits(id)))
+                Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
             } else {
                 apply_cluster(state, request);
                 state.store.note_applied(index.0, term.0);
@@ -269,17 +311,17 @@ impl Applier {
             Ok((answer, state.store.revision().0, state.hash()))
         };
         // Among those who wait for this thread may be who sends heartbeats.
-        let clock = &*member.env().clock;
-        let (answer, revision, state_hash) = apart(clock, may_take_long(request), || member.change(change))?;
-        version::applied(member, request);
+        let clock = &*self.context.env.clock;
+        let (answer, revision, state_hash) = apart(clock, may_take_long(request), || self.writer.change(change))?;
+        version::applied(&self.context, &self.shared, request);
         let lease_revoked = request.lease_revoke.as_ref().filter(|_| succeeded(&answer)).map(|revoke| revoke.id);
         let changes = changes.as_deref();
         let event = Event::Applied { index, term, revision, state_hash, request: id, lease_revoked, changes };
-        member.env().observer.observe(event);
-        let took = member.env().clock.monotonic().saturating_sub(began);
-        member.metrics().applied(index.0, took);
-        if took > member.config().warning_apply_duration {
-            member.metrics().slow_apply.inc();
+        self.context.observe(event);
+        let took = self.context.now().saturating_sub(began);
+        self.context.metrics.applied(index.0, took);
+        if took > self.context.config.warning_apply_duration {
+            self.context.metrics.slow_apply.inc();
             tracing::warn!(index = index.0, took_ms = took.as_millis() as u64, "apply request took too long");
         }
         Ok(answer)
@@ -295,7 +337,7 @@ impl Applier {
         memory: &mut Memory<'_>,
     ) -> Result<(), ValueError> {
         // Only this task changes keys: when the request is tried again, the state says the same.
-        let (store, _hold) = self.member.held_view();
+        let (store, _hold) = self.shared.held_view();
         match (rest, &mut arrived.command) {
             (None, Some(Command::Txn(txn))) => lookup::prepare(&store, txn, absent, memory).await,
             (rest, command) => {
@@ -308,33 +350,32 @@ impl Applier {
 
     /// The level that decides what an entry does: that of the cluster version in the state, but for a planted bug.
     fn level(&self, state: &State) -> Release {
-        let config = self.member.config();
+        let config = &self.context.config;
         if config.mutants.on(Mutant::GateByRelease) { config.release } else { state.cluster().level() }
     }
 
     /// Watch events, lease deadlines and value accounting of one applied command.
     fn effects(&self, command: &Command, outcome: evenkeel_mvcc::Outcome, store: &Store, awaited: bool) -> Reply {
-        let member = &self.member;
         // Before anything is freed: who asked reads the values later, and the log may shrink until then.
         let shown = outcome.result.as_ref().ok().filter(|_| awaited);
-        let pin = shown.and_then(|response| member.values().pin_shown(response));
+        let pin = shown.and_then(|response| self.shared.values().pin_shown(response));
         if let Some(events) = &outcome.events {
             for event in &events.events {
                 // A put that keeps the value refers to the bytes that were there before.
                 let before = event.prev.as_ref().map(|prev| &prev.value);
                 if before != Some(&event.row.value) {
-                    member.values().written(&event.row.value);
-                    before.into_iter().for_each(|before| member.values().outdated(before));
+                    self.shared.values().written(&event.row.value);
+                    before.into_iter().for_each(|before| self.shared.values().outdated(before));
                 }
             }
-            member.watches().publish(events);
+            self.hub.publish(events);
         }
-        member.values().freed(&outcome.freed);
-        member.leases().applied(command, store, member.lease_now());
+        self.shared.values().freed(&outcome.freed);
+        self.leases.deadlines().applied(command, store, self.leases.now());
         if let Ok(response) = &outcome.result {
-            member.metrics().applied_command(response);
+            self.context.metrics.applied_command(response);
         }
-        let misread = matches!(command, Command::Put(_)) && member.config().mutants.on(Mutant::Canary);
+        let misread = matches!(command, Command::Put(_)) && self.context.config.mutants.on(Mutant::Canary);
         Reply { result: outcome.result, revision: outcome.revision.0 - i64::from(misread), pin }
     }
 }

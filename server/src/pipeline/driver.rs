@@ -22,19 +22,25 @@ use super::first_ticks::{self, FirstTicks};
 use super::parking::{Parked, Parking};
 use super::reads::Reads;
 use super::retention::{self, Retention};
+use super::{AnswerPeer, Parts};
+use crate::cluster::change::Membership;
 use crate::cluster::roster::Roster;
-use crate::cluster::{query, version};
+use crate::cluster::{query, removal, version};
+use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
-use crate::disk::log::{LogWork, size_bytes};
+use crate::disk::log::{Log, size_bytes};
 use crate::env::queue::Receiver;
 use crate::env::random::SplitMix;
 use crate::env::space::Room;
-use crate::env::{Event, Inbound, point};
+use crate::env::{Context, Event, Inbound, point};
 use crate::error::RequestError;
-use crate::member::Member;
-use crate::peers::snapshot::{receive, send};
-use crate::peers::{ask, message};
+use crate::leader::Duties;
+use crate::peers::ask::Asks;
+use crate::peers::message;
+use crate::peers::snapshot::receive;
+use crate::peers::snapshot::send::Transfers;
 use crate::state::received::Staged;
+use crate::state::shared::Shared;
 
 mod following;
 mod leadership;
@@ -45,13 +51,34 @@ const STAGED_MAX: usize = 2;
 /// Keeps read contexts apart from other numbers drawn from the seed.
 const READS_SALT: u64 = 0x7265_6164;
 
+/// The driver's ends of the queues.
+pub struct Queues {
+    /// From the rest of this member.
+    pub inputs: Receiver<Input>,
+    /// From the network.
+    pub inbox: Receiver<Inbound>,
+    /// To the log task.
+    pub log: Log,
+    /// To the apply task.
+    pub apply: mpsc::Sender<ApplyWork>,
+    /// What the log task has made durable.
+    pub persisted: watch::Receiver<WriteSeq>,
+}
+
 /// The driver's own state.
 pub struct Node {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    asks: Arc<Asks>,
+    membership: Arc<Membership>,
+    duties: Arc<Duties>,
+    transfers: Arc<Transfers>,
+    answer: AnswerPeer,
     raft: Raft,
-    member: Arc<Member>,
     inputs: Receiver<Input>,
     inbox: Receiver<Inbound>,
-    log: mpsc::Sender<LogWork>,
+    log: Log,
     apply: mpsc::Sender<ApplyWork>,
     reads: Reads,
     parking: Parking,
@@ -80,20 +107,14 @@ pub struct Node {
 
 impl Node {
     /// A driver for `raft`.
-    pub fn new(
-        raft: Raft,
-        member: Arc<Member>,
-        inputs: Receiver<Input>,
-        inbox: Receiver<Inbound>,
-        log: mpsc::Sender<LogWork>,
-        apply: mpsc::Sender<ApplyWork>,
-        persisted: watch::Receiver<WriteSeq>,
-    ) -> Node {
-        let receiver = receive::Receiver::new(Arc::clone(&member), log.clone());
+    pub fn new(parts: &Parts<'_>, raft: Raft, queues: Queues, answer: AnswerPeer) -> Node {
+        let Parts { context, shared, consensus, .. } = *parts;
+        let Queues { inputs, inbox, log, apply, persisted } = queues;
+        let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
         let last_term = raft.standing().term.0;
-        let reads_base = SplitMix(member.env().seed ^ READS_SALT).next();
+        let reads_base = SplitMix(context.env.seed ^ READS_SALT).next();
         let handed = raft.last_index();
-        let limits = member.config().limits;
+        let limits = context.config.limits;
         Node {
             handed,
             persisted,
@@ -106,7 +127,14 @@ impl Node {
             scarcity: space::Scarcity::default(),
             following: following::Following::default(),
             raft,
-            member,
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            asks: parts.asks.clone(),
+            membership: parts.membership.clone(),
+            duties: parts.duties.clone(),
+            transfers: Transfers::new(context, shared, consensus),
+            answer,
             inputs,
             inbox,
             log,
@@ -117,28 +145,29 @@ impl Node {
             receiver,
             retention: Retention::default(),
             last_term,
-            roster: Roster::default(),
+            roster: Roster::new(context.config.election_timeout),
         }
     }
 
     /// Runs until the member stops.
     pub async fn run(mut self) {
-        let mut applied = self.member.applied();
+        let mut applied = self.shared.applied();
         let apply = self.apply.clone();
-        let tick = self.member.config().heartbeat_interval;
-        let clock = Arc::clone(&self.member.env().clock);
-        let mut next_tick = clock.sleep(first_ticks::first(self.member.env().seed, tick));
-        let network = Arc::clone(&self.member.env().network);
+        let tick = self.context.config.heartbeat_interval;
+        let clock = Arc::clone(&self.context.env.clock);
+        let mut next_tick = clock.sleep(first_ticks::first(self.context.env.seed, tick));
+        let network = Arc::clone(&self.context.env.network);
         let members = self.raft.configuration();
         let members = members.voters.len() + members.learners.len();
-        let mut first_ticks = FirstTicks::new(self.member.config(), Arc::clone(&clock), members);
-        let mut stopping = std::pin::pin!(self.member.clone().stopping_owned());
-        self.member.publish_standing(self.raft.standing());
-        self.roster.refresh(&self.raft, &self.member, true);
+        let mut first_ticks = FirstTicks::new(&self.context.config, Arc::clone(&clock), members);
+        let context = self.context.clone();
+        let mut stopped = std::pin::pin!(context.life.stopped());
+        self.consensus.publish_standing(self.raft.standing());
+        self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
         loop {
             tokio::select! {
                 biased;
-                () = &mut stopping => return,
+                () = &mut stopped => return,
                 () = &mut next_tick => {
                     next_tick = clock.sleep(tick);
                     self.tick();
@@ -167,7 +196,7 @@ impl Node {
             let index = *applied.borrow_and_update();
             self.applied(index);
             self.forget(index);
-            self.roster.refresh(&self.raft, &self.member, false);
+            self.roster.refresh(&self.raft, &self.context, self.shared.published(), false);
             self.take_more();
             if !self.discharge().await {
                 return;
@@ -178,23 +207,23 @@ impl Node {
 
     /// Lets go of entries in memory that no follower is waited for with.
     fn forget(&mut self, applied: Index) {
-        let config = self.member.config();
+        let config = &self.context.config;
         let limits = retention::Limits {
             entries: config.snapshot_catchup_entries,
             bytes: config.raft_log_bytes,
             retained_bytes: config.limits.retained_bytes,
         };
-        let upto = self.retention.forgettable(&self.raft, applied, limits, self.member.now());
+        let upto = self.retention.forgettable(&self.raft, applied, limits, self.context.now());
         if self.raft.first_index() <= upto {
             self.raft.step(RaftInput::Compact { upto });
         }
         let entries = self.raft.last_index().0 + 1 - self.raft.first_index().0;
-        self.member.env().observer.observe(Event::LogHeld { entries, bytes: self.raft.log_bytes() as u64 });
+        self.context.observe(Event::LogHeld { entries, bytes: self.raft.log_bytes() as u64 });
     }
 
     /// Takes what else waits, so that one message and one write serve the whole burst.
     fn take_more(&mut self) {
-        for _ in 0..self.member.config().limits.burst {
+        for _ in 0..self.context.config.limits.burst {
             // One of each: clients must not keep the members' messages waiting.
             let inbound = self.inbox.try_recv();
             let input = self.inputs.try_recv();
@@ -211,22 +240,22 @@ impl Node {
         let write = *self.persisted.borrow_and_update();
         if self.told < write {
             self.told = write;
-            self.silent_since = (write < self.writing).then(|| self.member.now());
+            self.silent_since = (write < self.writing).then(|| self.context.now());
             self.raft.step(RaftInput::Persisted { write });
         }
     }
 
     fn tick(&mut self) {
         self.raft.step(RaftInput::Tick);
-        let now = self.member.env().clock.monotonic();
-        self.reads.expire(now, self.member.request_timeout());
-        for id in self.parking.expire(now, self.member.request_timeout()) {
-            self.member.answer(id, Err(RequestError::TimeoutLeaderFail));
+        let now = self.context.now();
+        self.reads.expire(now, self.context.request_timeout());
+        for id in self.parking.expire(now, self.context.request_timeout()) {
+            self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
         if self.raft.standing().leader.is_some() && self.raft.transferring().is_none() {
             self.unpark(); // What was parked while a leader was lost and found again within one turn.
         }
-        let patience = READ_RETRY.max(self.member.config().election_timeout);
+        let patience = READ_RETRY.max(self.context.config.election_timeout);
         if let Some(context) = self.reads.retry(now, patience) {
             self.raft.step(RaftInput::Read { context });
         }
@@ -243,15 +272,15 @@ impl Node {
             Input::Transfer { to, began } => self.transfer(to, began),
             Input::Resign(resignation) => self.resign(resignation),
             Input::Read { reply } => {
-                let now = self.member.env().clock.monotonic();
+                let now = self.context.now();
                 self.reads.add(reply, now);
             }
             Input::Change(proposal) => self.change(proposal),
             Input::Health { reply } => {
-                let _ = reply.send(self.roster.health(&self.raft, &self.member));
+                let _ = reply.send(self.roster.health(&self.raft, &self.context));
             }
             Input::SnapshotDone { peer } => {
-                self.retention.ended(peer, self.member.now());
+                self.retention.ended(peer, self.context.now());
                 self.raft.step(RaftInput::SnapshotDone { peer });
             }
             Input::SnapshotArrived(staged) => {
@@ -274,7 +303,7 @@ impl Node {
             self.raft.propose_change(&proposal.changes, proposal.data)
         };
         if outcome.is_ok() {
-            self.member.waiters().proposed(proposal.id, standing.term, None);
+            self.consensus.waiters().proposed(proposal.id, standing.term, None);
         }
         let _ = proposal.reply.send(outcome);
     }
@@ -282,13 +311,13 @@ impl Node {
     /// Without a leader for long, a member asks whether it still belongs to the cluster: who was removed is sent
     /// nothing, not even the entry that says so.
     fn wonder_whether_removed(&mut self) {
-        let (silent, timeout) = (self.raft.elapsed_since_leader_ticks(), self.member.config().election_ticks());
+        let (silent, timeout) = (self.raft.elapsed_since_leader_ticks(), self.context.config.election_ticks());
         let members = self.raft.configuration().members();
-        let alone = !members.is_empty() && members.iter().all(|id| id.0 == self.member.ids().member);
+        let alone = !members.is_empty() && members.iter().all(|id| id.0 == self.context.ids.member);
         if !alone && 2 * timeout <= silent && silent.is_multiple_of(timeout) {
             let turn = (silent / timeout) as usize;
             if let Some(url) = self.roster.somebody(turn) {
-                query::whether_removed(&self.member, url);
+                removal::ask_if_removed(&self.context, url);
             }
         }
     }
@@ -298,30 +327,30 @@ impl Node {
         if let Some(term) = only_in_term
             && (standing.role != Role::Leader || standing.term.0 != term)
         {
-            self.member.answer(id, Err(RequestError::NotLeader));
+            self.consensus.answer(id, Err(RequestError::NotLeader));
             return;
         }
         if self.refuses_writes() {
-            self.member.answer(id, Err(RequestError::NoSpace));
+            self.consensus.answer(id, Err(RequestError::NoSpace));
             return;
         }
         match self.raft.propose(Arc::clone(&data), only_in_term.is_none()) {
             Ok(()) => {
                 let again = only_in_term.is_none().then_some(data);
-                self.member.waiters().proposed(id, standing.term, again);
+                self.consensus.waiters().proposed(id, standing.term, again);
             }
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
                 // An election is under way: the request waits for its outcome, as a client would.
-                let now = self.member.env().clock.monotonic();
+                let now = self.context.now();
                 if !self.parking.park(data, Parked::Own { id, only_in_term }, now) {
-                    self.member.answer(id, Err(RequestError::TooManyRequests));
+                    self.consensus.answer(id, Err(RequestError::TooManyRequests));
                 }
             }
             Err(ProposeError::NotLeader { .. }) => {
-                self.member.answer(id, Err(RequestError::NotLeader));
+                self.consensus.answer(id, Err(RequestError::NotLeader));
             }
             Err(ProposeError::Busy) => {
-                self.member.answer(id, Err(RequestError::TooManyRequests));
+                self.consensus.answer(id, Err(RequestError::TooManyRequests));
             }
         }
     }
@@ -333,14 +362,14 @@ impl Node {
             Inbound::Message { from, bytes } => {
                 self.message(from, &bytes);
             }
-            Inbound::Query { bytes, reply } => query::answer(&self.member, &self.raft, bytes, reply),
+            Inbound::Query { bytes, reply } => query::answer(&self.membership, &self.raft, bytes, reply),
         }
     }
 
     fn message(&mut self, from: NodeId, bytes: &Bytes) {
-        let now = self.member.now();
-        let content = match message::decode(bytes, self.member.ids(), from) {
-            Ok((urls, content)) if self.roster.admits(&self.member, from, &urls) => content,
+        let now = self.context.now();
+        let content = match message::decode(bytes, self.context.ids, from) {
+            Ok((urls, content)) if self.roster.admits(&self.context, &self.consensus, from, &urls) => content,
             refused => {
                 if self.roster.may_log_refusal(now) {
                     let reason =
@@ -350,7 +379,7 @@ impl Node {
                 return;
             }
         };
-        self.member.contacts().heard(from, now);
+        self.roster.contacts().heard(from, now);
         match content {
             // Applying has fallen too far behind. The others go on without this member, or at its pace.
             message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
@@ -369,17 +398,17 @@ impl Node {
             }
             message::Content::Raft(message) => self.raft.step(RaftInput::Message { from, message }),
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
-            message::Content::SnapshotAck(ack) => self.member.transfers().acknowledged(from, ack),
-            message::Content::Ask(question) => ask::answer(&self.member, from, question),
-            message::Content::Answer(answer) => self.member.asks().answered(from, answer),
+            message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
+            message::Content::Ask(question) => (self.answer)(from, question),
+            message::Content::Answer(answer) => self.asks.answered(from, answer),
         }
     }
 
     /// Committed entries that are not applied yet, or entries that wait for room on the disk, take enough memory.
     fn has_enough_to_do(&self) -> bool {
-        let waits = self.member.space().room() == Room::None;
-        let most = self.member.config().limits.unapplied_bytes;
-        most < self.unapplied_bytes || waits && most + self.member.config().raft_log_bytes < self.raft.log_bytes()
+        let waits = self.context.space.room() == Room::None;
+        let most = self.context.config.limits.unapplied_bytes;
+        most < self.unapplied_bytes || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }
 
     /// Carries out everything the core owes. False when the member is going down.
@@ -391,17 +420,17 @@ impl Node {
             }
             if let Some(Configuration { voters, outgoing, learners }) = configuration {
                 tracing::info!(?voters, ?outgoing, ?learners, "raft configuration in force");
-                self.roster.refresh(&self.raft, &self.member, true);
+                self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
             }
-            self.member.send_all(messages);
-            point!(self.member.env(), "node.sent");
+            message::send_all(&self.context, self.shared.published(), messages);
+            point!(self.context, "node.sent");
             if let Some(write) = write {
                 if let Some(meta) = &write.snapshot {
                     self.handed = meta.index;
                     // The snapshot stands for them; after it they would come too late.
                     self.unapplied.clear();
                     self.unapplied_bytes = 0;
-                    self.member.waiters().in_doubt_until(meta.term);
+                    self.consensus.waiters().in_doubt_until(meta.term);
                 }
                 let staged = match &write.snapshot {
                     Some(meta) => match self.staged.iter().position(|staged| staged.meta == *meta) {
@@ -409,7 +438,7 @@ impl Node {
                             let staged = self.staged.swap_remove(place);
                             self.staged.clear();
                             self.receiver.installs();
-                            self.member.env().observer.observe(Event::SnapshotInstalled {
+                            self.context.observe(Event::SnapshotInstalled {
                                 index: meta.index,
                                 term: meta.term,
                                 revision: staged.state.store.revision().0,
@@ -417,7 +446,7 @@ impl Node {
                             Some(staged)
                         }
                         None => {
-                            self.member.fail("the core installed a snapshot that has not arrived".into());
+                            self.context.fail("the core installed a snapshot that has not arrived".into());
                             return false;
                         }
                     },
@@ -426,38 +455,38 @@ impl Node {
                 // Behind the snapshot, when one write holds both.
                 if let Some(last) = write.entries.last() {
                     self.handed = last.index;
-                    self.member.env().observer.observe(Event::Appended { entries: &write.entries });
+                    self.context.observe(Event::Appended { entries: &write.entries });
                 }
                 let seq = write.seq;
                 self.writing = seq;
-                self.silent_since.get_or_insert_with(|| self.member.now());
-                if self.log.send(LogWork::Write { write, staged }).await.is_err() {
+                self.silent_since.get_or_insert_with(|| self.context.now());
+                if self.log.write(write, staged).await.is_err() {
                     return false;
                 }
-                point!(self.member.env(), "node.handed_to_log");
-                if self.member.config().mutants.on(Mutant::SyncInDriver) {
+                point!(self.context, "node.handed_to_log");
+                if self.context.config.mutants.on(Mutant::SyncInDriver) {
                     self.wait_for_disk(seq).await;
                 }
             }
             if !committed.is_empty() {
-                point!(self.member.env(), "node.committed");
+                point!(self.context, "node.committed");
                 self.hand_to_apply(committed);
             }
             for state in reads {
                 self.reads.resolve(state);
             }
             for peer in snapshots_wanted {
-                if self.member.config().mutants.on(Mutant::NoSnapshots) {
+                if self.context.config.mutants.on(Mutant::NoSnapshots) {
                     continue;
                 }
-                let index = send::begin(&self.member, peer, self.raft.first_index());
-                if !self.member.config().mutants.on(Mutant::SnapshotNoRetention) {
+                let index = self.transfers.begin(peer, self.raft.first_index());
+                if !self.context.config.mutants.on(Mutant::SnapshotNoRetention) {
                     self.retention.began(peer, index);
                 }
             }
             // An entry the log task has not been given yet is not known outside the core.
             let committed = self.raft.committed().min(self.handed);
-            self.member.publish_progress(committed, self.raft.last_index());
+            self.consensus.publish_progress(committed, self.raft.last_index());
         }
         // What the core has moved past it will never take.
         let committed = self.raft.committed();
@@ -466,7 +495,7 @@ impl Node {
         if STAGED_MAX < self.staged.len() {
             self.staged.remove(0);
         }
-        if let Some(context) = self.reads.next_batch(self.member.now()) {
+        if let Some(context) = self.reads.next_batch(self.context.now()) {
             self.raft.step(RaftInput::Read { context });
             return Box::pin(self.discharge()).await;
         }
@@ -505,14 +534,16 @@ impl Node {
         if standing.role == Role::Leader {
             self.last_term = standing.term.0;
         }
-        self.member.publish_standing(standing);
+        self.consensus.publish_standing(standing);
         if reign_began {
-            self.member.reign_began(standing.term.0);
+            self.duties.begin();
+        } else if standing.role != Role::Leader {
+            self.duties.end();
         }
         if standing.leader.is_some() {
             self.unpark();
             self.reads.leader_known();
-            if self.member.config().mutants.on(Mutant::RetryInDoubt) {
+            if self.context.config.mutants.on(Mutant::RetryInDoubt) {
                 self.propose_again(standing.term);
             }
         }

@@ -11,36 +11,38 @@ use evenkeel_raft::{Entry, Index, Mutant, Term};
 use evenkeel_storage::{Batch, Committed, Place, Release, Wal, WalError};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::Parts;
 use super::apply::ApplyWork;
+use super::places::Places;
 use crate::config::limits::Limits;
 use crate::disk::checkpoint;
 use crate::disk::log::{LogWork, size_bytes};
-use crate::env::{Event, point, space};
-use crate::member::Member;
+use crate::disk::stored::Stored;
+use crate::env::{Context, Event, point, space};
+use crate::peers::message;
 use crate::state::received::Staged;
+use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
 mod room;
 
-pub use room::Held;
-use room::Turn;
+use room::{Held, Turn};
 
 /// The log task's state.
 pub struct LogTask {
-    /// The log.
-    pub wal: Wal,
-    /// Whose log it is.
-    pub member: Arc<Member>,
-    /// Its queue.
-    pub works: mpsc::Receiver<LogWork>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    stored: Arc<Stored>,
+    places: Arc<Places>,
+    wal: Wal,
+    works: mpsc::Receiver<LogWork>,
     /// What is durable, for the driver.
-    pub persisted: watch::Sender<WriteSeq>,
-    /// The apply task.
-    pub apply: mpsc::Sender<ApplyWork>,
+    persisted: watch::Sender<WriteSeq>,
+    apply: mpsc::Sender<ApplyWork>,
     /// What waits for room on the disk.
-    pub held: Held,
+    held: Held,
     /// A snapshot was installed, and the log does not say so yet.
-    pub marker: Option<(Index, Term)>,
+    marker: Option<(Index, Term)>,
 }
 
 /// Why a piece of work was not done.
@@ -58,6 +60,29 @@ impl From<WalError> for Halt {
 }
 
 impl LogTask {
+    /// A log task that takes its work from `works`.
+    pub fn new(
+        parts: &Parts<'_>,
+        wal: Wal,
+        places: &Arc<Places>,
+        works: mpsc::Receiver<LogWork>,
+        persisted: watch::Sender<WriteSeq>,
+        apply: mpsc::Sender<ApplyWork>,
+    ) -> LogTask {
+        LogTask {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            stored: parts.stored.clone(),
+            places: places.clone(),
+            wal,
+            works,
+            persisted,
+            apply,
+            held: Held::default(),
+            marker: None,
+        }
+    }
+
     /// Runs until the member stops or the disk fails. A failed write or sync is final: nothing is retried, for
     /// after it nobody knows what the disk holds. A full disk is no such failure: see `wal/room.rs`.
     pub async fn run(mut self) {
@@ -73,7 +98,7 @@ impl LogTask {
                 Ok(()) => {}
                 Err(Halt::NoRoom { left, reason }) => self.out_of_room(left, reason),
                 Err(Halt::Failed(reason)) => {
-                    self.member.fail(reason);
+                    self.context.fail(reason);
                     return;
                 }
             }
@@ -82,14 +107,14 @@ impl LogTask {
     }
 
     async fn carry_out(&mut self, work: LogWork) -> Result<(), Halt> {
-        let Limits { group_commit, group_commit_bytes, .. } = self.member.config().limits;
+        let Limits { group_commit, group_commit_bytes, .. } = self.context.config.limits;
         match work {
             LogWork::Write { write, staged: None } => {
                 let mut writes = vec![write];
                 let mut bytes = size_bytes(&writes[0].entries);
                 // Only while one waits behind it: with more, a slow disk would fall behind for ever.
                 let one_waits = || self.works.len() == 1;
-                let small = self.member.config().mutants.bites(Mutant::BenignSmallBatches, one_waits);
+                let small = self.context.config.mutants.bites(Mutant::BenignSmallBatches, one_waits);
                 while !small && writes.len() < group_commit && bytes < group_commit_bytes {
                     match self.held.next().or_else(|| self.works.try_recv().ok()) {
                         Some(LogWork::Write { write, staged: None }) => {
@@ -108,16 +133,16 @@ impl LogTask {
             LogWork::Write { write, staged: Some(staged) } => self.install(write, staged).await,
             LogWork::Carry { values, patient, reply } => self.carry(values, patient, reply).await,
             LogWork::Release { start, unused } => {
-                point!(self.member.env(), "wal.before_release");
+                point!(self.context, "wal.before_release");
                 let released =
                     self.wal.release(Release { keep_from: start.index.next(), start, unused: &unused }).await;
-                point!(self.member.env(), "wal.released");
-                self.held.look_at(self.member.now());
+                point!(self.context, "wal.released");
+                self.held.look_at(self.context.now());
                 released?;
                 Ok(())
             }
             LogWork::GiveRoom => {
-                self.held.look_at(self.member.now() + room::GIVEN_FOR);
+                self.held.look_at(self.context.now() + room::GIVEN_FOR);
                 self.wal.give_room().await?;
                 Ok(())
             }
@@ -139,21 +164,21 @@ impl LogTask {
             self.marker = None;
         }
         self.finished(writes);
-        point!(self.member.env(), "wal.told");
+        point!(self.context, "wal.told");
         Ok(())
     }
 
     /// Makes a batch durable, and everybody who asks for its places or counts its bytes know.
     async fn store(&mut self, batch: Batch<'_>) -> Result<(), WalError> {
-        let env = self.member.env();
+        let env = &self.context.env;
         point!(env, "wal.before_write");
         let began = env.clock.monotonic();
-        let early = self.member.config().mutants.on(Mutant::SingleNodeAck);
+        let early = self.context.config.mutants.on(Mutant::SingleNodeAck);
         let committed = match early {
-            true => write_planted(&mut self.wal, &self.member, batch).await?,
+            true => write_planted(&mut self.wal, &self.places, batch).await?,
             false => self.wal.commit(batch).await?,
         };
-        let metrics = self.member.metrics();
+        let metrics = &self.context.metrics;
         metrics.wal_synced(env.clock.monotonic().saturating_sub(began), committed.bytes_written);
         for placed in &committed.batches {
             env.observer.observe(Event::Placed {
@@ -167,7 +192,7 @@ impl LogTask {
         }
         point!(env, "wal.synced");
         if !early {
-            self.member.places().put(batch.entries.iter().map(|e| e.index), &committed.places);
+            self.places.put(batch.entries.iter().map(|e| e.index), &committed.places);
         }
         Ok(())
     }
@@ -175,7 +200,7 @@ impl LogTask {
     fn finished(&mut self, writes: Vec<Write>) {
         let newest = writes.last().expect("a batch is not empty").seq;
         for write in writes {
-            self.member.send_all(write.messages);
+            message::send_all(&self.context, self.shared.published(), write.messages);
         }
         self.persisted.send_replace(newest);
     }
@@ -190,15 +215,15 @@ impl LogTask {
             if let Err(error) = self.wal.commit(batch).await {
                 return Err(room::held(error, LogWork::Write { write, staged: Some(staged) }));
             }
-            point!(self.member.env(), "snapshot.term_written");
+            point!(self.context, "snapshot.term_written");
         }
-        let swapped = self.member.config().mutants.on(Mutant::SnapWalOrder);
+        let swapped = self.context.config.mutants.on(Mutant::SnapWalOrder);
         if swapped {
             let batch = Batch { snapshot: Some(marker), ..Batch::default() };
             self.wal.commit(batch).await?;
         }
-        point!(self.member.env(), "snapshot.before_install");
-        let start = match checkpoint::write(&self.member, &staged.state).await {
+        point!(self.context, "snapshot.before_install");
+        let start = match checkpoint::write(&self.stored, &staged.state).await {
             Ok(start) => start,
             Err(error) if space::lacks_room(&error) => {
                 let left = vec![LogWork::Write { write, staged: Some(staged) }];
@@ -206,11 +231,11 @@ impl LogTask {
             }
             Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
         };
-        point!(self.member.env(), "snapshot.installed");
+        point!(self.context, "snapshot.installed");
         if self.apply.send(ApplyWork::Install { staged, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
-        point!(self.member.env(), "snapshot.handed_over");
+        point!(self.context, "snapshot.handed_over");
         self.marker = (!swapped).then_some(marker);
         self.commit(vec![write]).await
     }
@@ -221,7 +246,7 @@ impl LogTask {
         patient: bool,
         reply: oneshot::Sender<(Vec<Place>, Pin)>,
     ) -> Result<(), Halt> {
-        point!(self.member.env(), "wal.before_carry");
+        point!(self.context, "wal.before_carry");
         if reply.is_closed() {
             return Ok(()); // It has waited for room, and nobody wants it any more.
         }
@@ -230,18 +255,18 @@ impl LogTask {
             Err(WalError::NoRoom { .. }) if !patient => return Ok(()),
             Err(error) => return Err(room::held(error, LogWork::Carry { values, patient, reply })),
         };
-        point!(self.member.env(), "wal.carried");
+        point!(self.context, "wal.carried");
         // Here, for the next work may free segments that nobody uses.
-        let pin = self.member.values().pin(&committed.carry_places);
+        let pin = self.shared.values().pin(&committed.carry_places);
         let _ = reply.send((committed.carry_places, pin));
         Ok(())
     }
 }
 
 /// Planted: whoever votes alone applies entries as soon as their places are known.
-async fn write_planted(wal: &mut Wal, member: &Member, batch: Batch<'_>) -> Result<Committed, WalError> {
+async fn write_planted(wal: &mut Wal, places: &Places, batch: Batch<'_>) -> Result<Committed, WalError> {
     let committed = wal.write_planted(batch).await?;
-    member.places().put(batch.entries.iter().map(|e| e.index), &committed.places);
+    places.put(batch.entries.iter().map(|e| e.index), &committed.places);
     wal.sync_planted().await?;
     Ok(committed)
 }

@@ -152,12 +152,12 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         server = start.follow(evenkeel::serve(config, env)) => server.map_err(|error| error.to_string())?,
     };
     watchdog.runs(&server);
-    network.show(server.member().clone());
+    network.show(server.inspector().clone());
     let end = until_the_end(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
     if let End::Told(signal) = &end {
         tracing::info!(signal = signal.as_raw_value(), "received signal; shutting down");
     }
-    let patience = server.member().request_timeout() + STOP_TIMEOUT;
+    let patience = server.drain_timeout() + STOP_TIMEOUT;
     watchdog.stops(patience + log_lines::END_PATIENCE);
     let stopping = async {
         server.stop().await;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel::Server;
 use evenkeel::env::pulse::Pulse;
-use evenkeel::member::Member;
+use evenkeel::service::Inspector;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 
@@ -43,8 +43,8 @@ struct Shared {
 enum Stage {
     Starting(Arc<Pulse>),
     /// It runs, and may wait for the others.
-    Running(Arc<Member>, Vec<Arc<Pulse>>),
-    Serving(Arc<Member>, Vec<Arc<Pulse>>),
+    Running(Arc<Inspector>, Vec<Arc<Pulse>>),
+    Serving(Arc<Inspector>, Vec<Arc<Pulse>>),
     Stopping,
 }
 
@@ -60,12 +60,12 @@ impl Watchdog {
 
     /// The member runs.
     pub fn runs(&self, server: &Server) {
-        self.enter(Stage::Running(Arc::clone(server.member()), server.pulses().to_vec()));
+        self.enter(Stage::Running(Arc::clone(server.inspector()), server.pulses().to_vec()));
     }
 
     /// It serves clients.
     pub fn serves(&self, server: &Server) {
-        self.enter(Stage::Serving(Arc::clone(server.member()), server.pulses().to_vec()));
+        self.enter(Stage::Serving(Arc::clone(server.inspector()), server.pulses().to_vec()));
     }
 
     /// The process will have ended after `patience`. That is said from here: it may be gone before the thread's next turn.
@@ -102,7 +102,7 @@ impl Stage {
     /// A checkpoint is being written.
     fn is_at_checkpoint(&self) -> bool {
         match self {
-            Stage::Running(member, _) | Stage::Serving(member, _) => member.newest_checkpoint().try_lock().is_err(),
+            Stage::Running(member, _) | Stage::Serving(member, _) => member.writes_checkpoint(),
             Stage::Starting(_) | Stage::Stopping => false,
         }
     }

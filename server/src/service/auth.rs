@@ -7,9 +7,11 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Method};
+use super::Parts;
+use super::rpc::{self, Gate, Method};
+use crate::consensus::Consensus;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
 
 const SERVICE: &str = "etcdserverpb.Auth";
 
@@ -21,18 +23,19 @@ const FIRST_AUTH_REVISION: u64 = 1;
 /// `etcdserverpb.Auth`.
 #[derive(Clone)]
 pub struct AuthService {
-    member: Arc<Member>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    gate: Arc<Gate>,
 }
 
 impl AuthService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> AuthService {
-        AuthService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> AuthService {
+        AuthService { shared: parts.shared.clone(), consensus: parts.consensus.clone(), gate: gate.clone() }
     }
 
     async fn header(&self) -> Result<Option<pb::ResponseHeader>, Status> {
-        self.member.read_barrier().await?;
-        Ok(Some(self.member.header(self.member.view().revision().0)))
+        self.consensus.read_barrier().await?;
+        Ok(Some(self.consensus.header(self.shared.view().revision().0)))
     }
 }
 
@@ -49,7 +52,7 @@ macro_rules! auth {
             ) -> Result<Response<pb::$response>, Status> {
                 let method = Method::unary(SERVICE, $name);
                 let answer: fn(Option<pb::ResponseHeader>) -> Result<pb::$response, RequestError> = $answer;
-                rpc::unary(&self.member, method, request, |_| async { Ok(answer(self.header().await?)?) }).await
+                rpc::unary(&self.gate, method, request, |_| async { Ok(answer(self.header().await?)?) }).await
             })*
 
             $(async fn $refused(
@@ -57,7 +60,7 @@ macro_rules! auth {
                 request: Request<pb::$refused_request>,
             ) -> Result<Response<pb::$refused_response>, Status> {
                 let method = Method::unary(SERVICE, $refused_name);
-                rpc::unary(&self.member, method, request, |_| async { Err(UNSUPPORTED.into()) }).await
+                rpc::unary(&self.gate, method, request, |_| async { Err(UNSUPPORTED.into()) }).await
             })*
         }
     };

@@ -7,30 +7,43 @@ use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Method};
+use super::Parts;
+use super::rpc::{self, Gate, Method};
+use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
+use crate::consensus::Consensus;
+use crate::env::Context;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
 
 const SERVICE: &str = "etcdserverpb.Cluster";
 
 /// `etcdserverpb.Cluster`.
 #[derive(Clone)]
 pub struct ClusterService {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    membership: Arc<Membership>,
+    gate: Arc<Gate>,
 }
 
 impl ClusterService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> ClusterService {
-        ClusterService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> ClusterService {
+        ClusterService {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            membership: parts.membership.clone(),
+            gate: gate.clone(),
+        }
     }
 
     async fn list(&self, request: pb::MemberListRequest) -> Result<pb::MemberListResponse, Status> {
         if request.linearizable {
-            self.member.read_barrier().await?;
+            self.consensus.read_barrier().await?;
         }
-        Ok(pb::MemberListResponse { header: self.header(), members: self.member.members() })
+        Ok(pb::MemberListResponse { header: self.header(), members: self.shared.members() })
     }
 
     async fn add(&self, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse, Status> {
@@ -39,16 +52,16 @@ impl ClusterService {
         }
         let peer_urls = sorted(&request.peer_urls);
         // The time is this member's and travels in the entry. The token is not part of a later member's id.
-        let id = member_id(&peer_urls, "", Some(self.member.env().clock.wall()));
+        let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
         let new = Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() };
         let member =
             pb::Member { id, peer_urls: new.peer_urls.clone(), is_learner: new.is_learner, ..pb::Member::default() };
-        let members = self.member.change_membership(Change::Add(new)).await?;
+        let members = self.membership.change(Change::Add(new)).await?;
         Ok(pb::MemberAddResponse { header: self.header(), member: Some(member), members })
     }
 
     async fn remove(&self, request: pb::MemberRemoveRequest) -> Result<pb::MemberRemoveResponse, Status> {
-        let members = self.member.change_membership(Change::Remove(request.id)).await?;
+        let members = self.membership.change(Change::Remove(request.id)).await?;
         Ok(pb::MemberRemoveResponse { header: self.header(), members })
     }
 
@@ -57,18 +70,18 @@ impl ClusterService {
             return Err(RequestError::MemberBadUrls.into());
         }
         let new = Record { id: request.id, peer_urls: sorted(&request.peer_urls), ..Record::default() };
-        let members = self.member.change_membership(Change::Update(new)).await?;
+        let members = self.membership.change(Change::Update(new)).await?;
         Ok(pb::MemberUpdateResponse { header: self.header(), members })
     }
 
     async fn promote(&self, request: pb::MemberPromoteRequest) -> Result<pb::MemberPromoteResponse, Status> {
-        let members = self.member.change_membership(Change::Promote(request.id)).await?;
+        let members = self.membership.change(Change::Promote(request.id)).await?;
         Ok(pb::MemberPromoteResponse { header: self.header(), members })
     }
 
     // Headers of this service carry no revision.
     fn header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.member.header(0))
+        Some(self.consensus.header(0))
     }
 }
 
@@ -79,7 +92,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberList");
-        rpc::unary(&self.member, method, request, |request| self.list(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.list(request)).await
     }
 
     async fn member_add(
@@ -87,7 +100,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberAdd");
-        rpc::unary(&self.member, method, request, |request| self.add(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.add(request)).await
     }
 
     async fn member_remove(
@@ -95,7 +108,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberRemove");
-        rpc::unary(&self.member, method, request, |request| self.remove(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.remove(request)).await
     }
 
     async fn member_update(
@@ -103,7 +116,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberUpdate");
-        rpc::unary(&self.member, method, request, |request| self.update(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.update(request)).await
     }
 
     async fn member_promote(
@@ -111,6 +124,6 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberPromote");
-        rpc::unary(&self.member, method, request, |request| self.promote(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.promote(request)).await
     }
 }

@@ -7,21 +7,19 @@ use evenkeel_proto::health::health_check_response::ServingStatus;
 use evenkeel_proto::health::health_server::Health;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Answers, Ending, Method, Source};
-use crate::member::Member;
+use super::rpc::{self, Answers, Ending, Gate, Method, Source};
 
 const SERVICE: &str = "grpc.health.v1.Health";
 
 /// `grpc.health.v1.Health`.
 #[derive(Clone)]
 pub struct HealthService {
-    member: Arc<Member>,
+    gate: Arc<Gate>,
 }
 
 impl HealthService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> HealthService {
-        HealthService { member }
+    pub(super) fn new(gate: &Arc<Gate>) -> HealthService {
+        HealthService { gate: gate.clone() }
     }
 }
 
@@ -36,7 +34,7 @@ impl Health for HealthService {
         request: Request<pb::HealthCheckRequest>,
     ) -> Result<Response<pb::HealthCheckResponse>, Status> {
         let method = Method::unary(SERVICE, "Check");
-        rpc::unary(&self.member, method, request, |request| async move {
+        rpc::unary(&self.gate, method, request, |request| async move {
             match request.service.as_str() {
                 "" => Ok(answer(ServingStatus::Serving)),
                 _ => Err(Status::not_found("unknown service")),
@@ -47,7 +45,7 @@ impl Health for HealthService {
 
     async fn list(&self, request: Request<pb::HealthListRequest>) -> Result<Response<pb::HealthListResponse>, Status> {
         let method = Method::unary(SERVICE, "List");
-        rpc::unary(&self.member, method, request, |_| async {
+        rpc::unary(&self.gate, method, request, |_| async {
             Ok(pb::HealthListResponse { statuses: [(String::new(), answer(ServingStatus::Serving))].into() })
         })
         .await
@@ -57,7 +55,7 @@ impl Health for HealthService {
 
     async fn watch(&self, request: Request<pb::HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::server_stream(SERVICE, "Watch");
-        rpc::streaming(&self.member, method, request, |request, ending| async move {
+        rpc::streaming(&self.gate, method, request, |request, ending| async move {
             let known = request.service.is_empty();
             let status = if known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
             Ok(HealthWatch { news: Some(status), ending })

@@ -1,11 +1,19 @@
 //! The member as its HTTP side sees it.
 
+use std::sync::Arc;
+
+use evenkeel_raft::Standing;
 use futures_core::future::BoxFuture;
 
+use super::Parts;
 use super::maintenance::database_bytes;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
+use crate::env::Context;
 use crate::env::metrics::Metrics;
 use crate::env::metrics::facts::{Facts, MemberFacts};
-use crate::member::Member;
+use crate::state::shared::Shared;
+use crate::watch::hub::Hub;
 
 /// What the HTTP side shows of a member.
 pub trait Inspect: Send + Sync + 'static {
@@ -15,36 +23,67 @@ pub trait Inspect: Send + Sync + 'static {
     fn facts(&self) -> Facts;
     /// Reads a key as a client would. The error is the text that a client would get.
     fn read(&self, serializable: bool) -> BoxFuture<'_, Result<(), String>>;
-    /// Resolves when clients are to go elsewhere: the member leaves, or stops at once.
-    fn leaving(&self) -> BoxFuture<'_, ()>;
+    /// Resolves when clients are to go elsewhere: the member drains, or stops at once.
+    fn draining(&self) -> BoxFuture<'_, ()>;
 }
 
-impl Inspect for Member {
+/// Shows a running member to probes, scrapes and the process's watchdog.
+pub struct Inspector {
+    pub(super) context: Arc<Context>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) consensus: Arc<Consensus>,
+    pub(super) stored: Arc<Stored>,
+    pub(super) hub: Arc<Hub>,
+}
+
+impl Inspector {
+    pub(super) fn new(parts: &Parts<'_>) -> Inspector {
+        Inspector {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            stored: parts.stored.clone(),
+            hub: parts.hub.clone(),
+        }
+    }
+
+    /// Term, role and leader. Waits for nothing.
+    pub fn standing(&self) -> Standing {
+        self.consensus.standing()
+    }
+
+    /// Whether a checkpoint is being written. Waits for nothing.
+    pub fn writes_checkpoint(&self) -> bool {
+        self.stored.is_writing()
+    }
+}
+
+impl Inspect for Inspector {
     fn metrics(&self) -> &Metrics {
-        Member::metrics(self)
+        &self.context.metrics
     }
 
     fn facts(&self) -> Facts {
-        let state = self.state();
-        let status = self.raft_status();
-        let watching = self.watches().figures();
+        let state = self.shared.state();
+        let status = self.consensus.raft_status();
+        let watching = self.hub.figures();
         let cluster = state.cluster();
         Facts {
-            member_id: self.ids().member,
+            member_id: self.context.ids.member,
             leader: status.leader,
             raft_term: status.term,
             committed: status.committed,
             applied: status.applied,
             is_learner: status.is_learner,
-            release: self.config().release,
+            release: self.context.config.release,
             cluster_version: cluster.version.map(|version| version.to_string()),
-            storage_version: self.storage().version(),
+            storage_version: self.stored.storage().version(),
             downgrade_enabled: cluster.downgrade.is_some(),
             alarms: cluster.alarms.iter().map(|(_, kind)| *kind).collect(),
-            quota_bytes: self.config().quota_backend_bytes,
+            quota_bytes: self.context.config.quota_backend_bytes,
             used_bytes: database_bytes(&state),
-            log_disk_bytes: self.values().disk_bytes(),
-            room: self.space().room(),
+            log_disk_bytes: self.shared.values().disk_bytes(),
+            room: self.context.space.room(),
             keys: state.store.key_count(),
             current_revision: state.store.revision().0,
             compact_revision: state.store.compacted().0,
@@ -71,11 +110,11 @@ impl Inspect for Member {
             if serializable {
                 return Ok(());
             }
-            self.read_barrier().await.map_err(|error| error.to_string())
+            self.consensus.read_barrier().await.map_err(|error| error.to_string())
         })
     }
 
-    fn leaving(&self) -> BoxFuture<'_, ()> {
-        Box::pin(Member::leaving(self))
+    fn draining(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.context.life.draining())
     }
 }

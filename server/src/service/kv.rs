@@ -10,14 +10,17 @@ use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
 
+use super::Parts;
 use super::range_stream::RangeStream;
-use super::relay::hand_on;
-use super::rpc::{self, Answers, Method};
+use super::relay::{Relay, hand_on};
+use super::rpc::{self, Answers, Gate, Method};
+use crate::cluster::space_alarm::SpaceAlarm;
+use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
-use crate::env::point;
+use crate::env::{Context, point};
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::release::Release;
+use crate::state::shared::Shared;
 use crate::state::values::Pin;
 use crate::state::{from_wire, lookup, to_wire};
 
@@ -28,27 +31,38 @@ type Written = (Applied, pb::ResponseHeader, Option<Pin>);
 /// `etcdserverpb.KV`.
 #[derive(Clone)]
 pub struct KvService {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    space_alarm: Arc<SpaceAlarm>,
+    gate: Arc<Gate>,
+    relay: Arc<Relay>,
 }
 
 impl KvService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> KvService {
-        KvService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> KvService {
+        KvService {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            space_alarm: parts.space_alarm.clone(),
+            gate: gate.clone(),
+            relay: relay.clone(),
+        }
     }
 
     /// Waits until a read of the asked kind may be answered here.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
-        if serializable { Ok(()) } else { self.member.read_barrier().await }
+        if serializable { Ok(()) } else { self.consensus.read_barrier().await }
     }
 
     async fn ranged(&self, store: Store, query: &RangeQuery) -> Result<pb::RangeResponse, RequestError> {
-        let result = lookup::range(&store, query, self.member.values()).await;
+        let result = lookup::range(&store, query, self.shared.values()).await;
         drop(store);
         let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         Ok(pb::RangeResponse {
-            header: Some(self.member.header(result.revision.0)),
-            kvs: to_wire::key_values(&result.rows, &self.member).await?,
+            header: Some(self.consensus.header(result.revision.0)),
+            kvs: to_wire::key_values(&result.rows, &self.shared).await?,
             more: result.more,
             count: result.count,
         })
@@ -58,16 +72,16 @@ impl KvService {
     /// held: so `Compacted` is the answer only where the request names a revision that is.
     pub(super) async fn answer_range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
-        if !request.serializable && self.member.raft_status().is_learner {
+        if !request.serializable && self.consensus.raft_status().is_learner {
             return Err(RequestError::NotSupportedForLearner.into());
         }
         self.barrier(request.serializable).await?;
-        self.member.metrics().ranges.inc();
-        let first = self.ranged(self.member.view(), &query).await;
+        self.context.metrics.ranges.inc();
+        let first = self.ranged(self.shared.view(), &query).await;
         if !matches!(first, Err(RequestError::Compacted)) {
             return Ok(first?);
         }
-        let (store, _hold) = self.member.held_view();
+        let (store, _hold) = self.shared.held_view();
         Ok(self.ranged(store, &query).await?)
     }
 
@@ -75,21 +89,22 @@ impl KvService {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         RangeStream::check(&query)?;
         self.barrier(request.serializable).await?;
-        self.member.metrics().ranges.inc();
-        Ok(RangeStream::new(Arc::clone(&self.member), query))
+        self.context.metrics.ranges.inc();
+        Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, query))
     }
 
     /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
     async fn write(&self, request: pb::InternalRaftRequest) -> Result<Written, RequestError> {
-        let Reply { result, revision, pin } = self.member.propose(request).await?;
-        Ok((result?, self.member.header(revision), pin))
+        self.space_alarm.admit(&request)?;
+        let Reply { result, revision, pin } = self.consensus.propose(request).await?;
+        Ok((result?, self.consensus.header(revision), pin))
     }
 
     pub(super) async fn answer_put(&self, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
         Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
         let request = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
         match self.write(request).await? {
-            (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.member).await?),
+            (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?),
             (other, ..) => unreachable!("{other:?} does not answer a put"),
         }
     }
@@ -102,7 +117,7 @@ impl KvService {
         let request = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         match self.write(request).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
-                Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.member).await?)
+                Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
             }
             (other, ..) => unreachable!("{other:?} does not answer a deletion"),
         }
@@ -112,11 +127,11 @@ impl KvService {
         let txn = self.checked_txn(&request).map_err(RequestError::from)?;
         if txn.is_read_only() {
             self.barrier(from_wire::is_serializable(&request)).await?;
-            let first = self.looked_up(&self.member.view(), &txn).await;
+            let first = self.looked_up(&self.shared.view(), &txn).await;
             if !matches!(first, Err(RequestError::Compacted)) {
                 return Ok(first?);
             }
-            let (store, _hold) = self.member.held_view();
+            let (store, _hold) = self.shared.held_view();
             return Ok(self.looked_up(&store, &txn).await?);
         }
         self.warm_up(&txn).await;
@@ -130,17 +145,17 @@ impl KvService {
     /// entries are applied after it.
     async fn warm_up(&self, txn: &Txn) {
         if lookup::compares_values(txn) {
-            let values = lookup::looks_at(&self.member.view(), txn);
-            self.member.values().read(&values, Purpose::Serve).await;
+            let values = lookup::looks_at(&self.shared.view(), txn);
+            self.shared.values().read(&values, Purpose::Serve).await;
         }
     }
 
     /// The present state's answer to a transaction that writes nothing.
     async fn looked_up(&self, store: &Store, txn: &Txn) -> Result<pb::TxnResponse, RequestError> {
-        let result = lookup::read_only_txn(store, txn, self.member.values()).await;
+        let result = lookup::read_only_txn(store, txn, self.shared.values()).await;
         let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
-        self.member.metrics().applied_command(&response);
-        self.answered_txn(&response, self.member.header(store.revision().0)).await
+        self.context.metrics.applied_command(&response);
+        self.answered_txn(&response, self.consensus.header(store.revision().0)).await
     }
 
     async fn answered_txn(
@@ -150,14 +165,14 @@ impl KvService {
     ) -> Result<pb::TxnResponse, RequestError> {
         match response {
             Applied::Txn { succeeded, responses } => {
-                to_wire::txn(*succeeded, responses, Some(header), &self.member).await
+                to_wire::txn(*succeeded, responses, Some(header), &self.shared).await
             }
             other => unreachable!("{other:?} does not answer a transaction"),
         }
     }
 
     fn checked_txn(&self, request: &pb::TxnRequest) -> Result<Txn, Error> {
-        let max_ops = self.member.config().max_txn_ops;
+        let max_ops = self.context.config.max_txn_ops;
         // Before any operation is looked at, as in etcd.
         if max_ops < request.compare.len().max(request.success.len()).max(request.failure.len()) {
             return Err(Error::TooManyOps);
@@ -173,7 +188,7 @@ impl KvService {
         request: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
         let request = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        point!(self.member.env(), "compaction.before_propose");
+        point!(self.context, "compaction.before_propose");
         let (_, header, _) = self.write(request).await?;
         Ok(pb::CompactionResponse { header: Some(header) })
     }
@@ -183,10 +198,10 @@ impl KvService {
 impl Kv for KvService {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         if !request.get_ref().serializable {
-            hand_on!(&self.member, request, KvClient::range);
+            hand_on!(&self.relay, request, KvClient::range);
         }
         let method = Method::unary(SERVICE, "Range").on_learners();
-        rpc::unary(&self.member, method, request, |request| self.answer_range(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_range(request)).await
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
@@ -197,36 +212,36 @@ impl Kv for KvService {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let method = Method::server_stream(SERVICE, "RangeStream")
             .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
-        rpc::streaming(&self.member, method, request, |request, _| self.open_range(request)).await
+        rpc::streaming(&self.gate, method, request, |request, _| self.open_range(request)).await
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        hand_on!(&self.member, request, KvClient::put);
+        hand_on!(&self.relay, request, KvClient::put);
         let method = Method::unary(SERVICE, "Put");
-        rpc::unary(&self.member, method, request, |request| self.answer_put(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_put(request)).await
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        hand_on!(&self.member, request, KvClient::delete_range);
+        hand_on!(&self.relay, request, KvClient::delete_range);
         let method = Method::unary(SERVICE, "DeleteRange");
-        rpc::unary(&self.member, method, request, |request| self.answer_delete(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_delete(request)).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        hand_on!(&self.member, request, KvClient::txn);
+        hand_on!(&self.relay, request, KvClient::txn);
         let method = Method::unary(SERVICE, "Txn");
-        rpc::unary(&self.member, method, request, |request| self.answer_txn(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_txn(request)).await
     }
 
     async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        hand_on!(&self.member, request, KvClient::compact);
+        hand_on!(&self.relay, request, KvClient::compact);
         let method = Method::unary(SERVICE, "Compact");
-        rpc::unary(&self.member, method, request, |request| self.answer_compact(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_compact(request)).await
     }
 }

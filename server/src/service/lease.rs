@@ -1,23 +1,33 @@
 //! The Lease service. Grants and revocations go through the log; renewals go to the leader's clock.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::lease_client::LeaseClient;
 use evenkeel_proto::etcdserverpb::lease_server::Lease;
+use evenkeel_raft::NodeId;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::Parts;
 use super::intake::{Intake, Shelf};
-use super::relay::hand_on;
-use super::rpc::{self, Answers, Ending, Method, Source};
+use super::relay::{Relay, hand_on};
+use super::rpc::{self, Answers, Ending, Gate, Method, Source};
+use crate::cluster::space_alarm::SpaceAlarm;
+use crate::consensus::Consensus;
+use crate::env::Context;
+use crate::env::random::SplitMix;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::leader::lease::Leases;
+use crate::peers::ask::{Asks, LeaseTtl};
+use crate::state::shared::Shared;
 
 const SERVICE: &str = "etcdserverpb.Lease";
 
@@ -35,17 +45,36 @@ pub fn lease_ttl_min_seconds(election_timeout: Duration) -> i64 {
 /// `etcdserverpb.Lease`.
 #[derive(Clone)]
 pub struct LeaseService {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    asks: Arc<Asks>,
+    space_alarm: Arc<SpaceAlarm>,
+    leases: Arc<Leases>,
+    gate: Arc<Gate>,
+    relay: Arc<Relay>,
+    next_lease: Arc<AtomicU64>,
 }
 
 impl LeaseService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> LeaseService {
-        LeaseService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> LeaseService {
+        let mut seeds = SplitMix(parts.context.env.seed);
+        seeds.next(); // The ids of requests begin with the first.
+        LeaseService {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            asks: parts.asks.clone(),
+            space_alarm: parts.space_alarm.clone(),
+            leases: parts.leases.clone(),
+            gate: gate.clone(),
+            relay: relay.clone(),
+            next_lease: Arc::new(AtomicU64::new(seeds.next())),
+        }
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.member.header(self.member.view().revision().0))
+        Some(self.consensus.header(self.shared.view().revision().0))
     }
 
     async fn grant(&self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Status> {
@@ -53,31 +82,37 @@ impl LeaseService {
             return Err(RequestError::LeaseTtlTooLarge.into());
         }
         // Chosen before the request enters the log: applying must not depend on a member's configuration.
-        let ttl = request.ttl.max(lease_ttl_min_seconds(self.member.config().election_timeout));
-        let id = if request.id == 0 { self.member.next_lease_id() } else { request.id };
+        let ttl = request.ttl.max(lease_ttl_min_seconds(self.context.config.election_timeout));
+        let id = if request.id == 0 { self.next_lease_id() } else { request.id };
         let granted = pb::LeaseGrantRequest { ttl, id };
         let request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
-        let reply = self.member.propose(request).await?;
+        self.space_alarm.admit(&request)?;
+        let reply = self.consensus.propose(request).await?;
         reply.result.map_err(RequestError::from)?;
-        Ok(pb::LeaseGrantResponse { header: Some(self.member.header(reply.revision)), id, ttl, error: String::new() })
+        Ok(pb::LeaseGrantResponse {
+            header: Some(self.consensus.header(reply.revision)),
+            id,
+            ttl,
+            error: String::new(),
+        })
     }
 
     async fn revoke(&self, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse, Status> {
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        let reply = self.member.propose(request).await?;
+        let reply = self.consensus.propose(request).await?;
         reply.result.map_err(RequestError::from)?;
-        Ok(pb::LeaseRevokeResponse { header: Some(self.member.header(reply.revision)) })
+        Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }
 
-    async fn renew(self, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    async fn renew(self: Arc<Self>, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
         // Filled before renewing: a lease revoked at revision 3 must not seem alive at revision 4.
         let header = self.header();
-        let ttl = self.member.lease_renew(id).await?;
+        let ttl = self.renew_at_leader(id).await?;
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 
     async fn time_to_live(&self, request: pb::LeaseTimeToLiveRequest) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let lease = self.member.lease_time_to_live(request.id, request.keys).await?;
+        let lease = self.time_to_live_at_leader(request.id, request.keys).await?;
         Ok(pb::LeaseTimeToLiveResponse {
             header: self.header(),
             id: request.id,
@@ -87,10 +122,63 @@ impl LeaseService {
         })
     }
 
-    async fn leases(&self) -> Result<pb::LeaseLeasesResponse, Status> {
-        let store = self.member.view();
+    async fn list(&self) -> Result<pb::LeaseLeasesResponse, Status> {
+        let store = self.shared.view();
         let leases = store.leases().map(|(id, _)| pb::LeaseStatus { id: id.0 }).collect();
-        Ok(pb::LeaseLeasesResponse { header: Some(self.member.header(store.revision().0)), leases })
+        Ok(pb::LeaseLeasesResponse { header: Some(self.consensus.header(store.revision().0)), leases })
+    }
+
+    /// An id for a lease whose client left the choice to us: positive, 63 bits.
+    fn next_lease_id(&self) -> i64 {
+        let drawn = self.next_lease.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
+        let id = (SplitMix(drawn).next() >> 1) as i64;
+        if id == 0 { 1 } else { id }
+    }
+
+    /// Renews a lease, here or on the leader. Gives its time to live, or 0 when there is no such lease.
+    async fn renew_at_leader(&self, lease: i64) -> Result<i64, RequestError> {
+        self.of_the_leader(|leader| async move {
+            match leader {
+                None => self.leases.renew(lease).await,
+                Some(leader) => self.asks.lease_renew(&self.context, leader, lease).await,
+            }
+        })
+        .await
+    }
+
+    /// Time left of a lease, from the leader. A `ttl` of -1 means that there is no such lease.
+    async fn time_to_live_at_leader(&self, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
+        self.of_the_leader(|leader| async move {
+            match leader {
+                None => self.leases.time_to_live(lease, keys).await,
+                Some(leader) => self.asks.lease_time_to_live(&self.context, leader, lease, keys).await,
+            }
+        })
+        .await
+    }
+
+    /// Asks the leader, or answers as the leader (`None`), until an answer comes or time is up. While leadership
+    /// changes hands nobody can answer; a client gets an error that tells it to try again.
+    async fn of_the_leader<T, F>(&self, ask: impl Fn(Option<NodeId>) -> F) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let deadline = self.context.now() + self.context.request_timeout();
+        loop {
+            let outcome = match self.consensus.standing().leader {
+                Some(leader) if leader.0 == self.context.ids.member => ask(None).await,
+                Some(leader) => ask(Some(leader)).await,
+                None => Err(RequestError::NoLeader),
+            };
+            match outcome {
+                Err(RequestError::NotLeader | RequestError::NoLeader | RequestError::LeaderChanged) => {}
+                outcome => return outcome,
+            }
+            if deadline <= self.context.now() {
+                return Err(RequestError::Timeout);
+            }
+            self.context.sleep(self.context.config.heartbeat_interval).await?;
+        }
     }
 }
 
@@ -100,18 +188,18 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        hand_on!(&self.member, request, LeaseClient::lease_grant);
+        hand_on!(&self.relay, request, LeaseClient::lease_grant);
         let method = Method::unary(SERVICE, "LeaseGrant");
-        rpc::unary(&self.member, method, request, |request| self.grant(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.grant(request)).await
     }
 
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        hand_on!(&self.member, request, LeaseClient::lease_revoke);
+        hand_on!(&self.relay, request, LeaseClient::lease_revoke);
         let method = Method::unary(SERVICE, "LeaseRevoke");
-        rpc::unary(&self.member, method, request, |request| self.revoke(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.revoke(request)).await
     }
 
     type LeaseKeepAliveStream = Answers<pb::LeaseKeepAliveResponse>;
@@ -121,7 +209,7 @@ impl Lease for LeaseService {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
-        rpc::streaming(&self.member, method, request, |requests, ending| async move {
+        rpc::streaming(&self.gate, method, request, |requests, ending| async move {
             Ok(KeepAlive::new(self.clone(), requests, ending))
         })
         .await
@@ -132,7 +220,7 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let method = Method::unary(SERVICE, "LeaseTimeToLive");
-        rpc::unary(&self.member, method, request, |request| self.time_to_live(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.time_to_live(request)).await
     }
 
     async fn lease_leases(
@@ -140,7 +228,7 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let method = Method::unary(SERVICE, "LeaseLeases");
-        rpc::unary(&self.member, method, request, |_| self.leases()).await
+        rpc::unary(&self.gate, method, request, |_| self.list()).await
     }
 }
 
@@ -179,7 +267,7 @@ impl Shelf for Asked {
 /// Renews leases as the client asks, and answers every request. Renewals of one stream wait together: the confirmation of
 /// leadership that one needs serves all.
 struct KeepAlive {
-    service: LeaseService,
+    service: Arc<LeaseService>,
     /// `None` once the client asks nothing more.
     requests: Option<Intake<Asked>>,
     renewals: FuturesOrdered<BoxFuture<'static, Result<(pb::LeaseKeepAliveResponse, usize), Status>>>,
@@ -194,7 +282,7 @@ impl KeepAlive {
         R: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
     {
         let requests = Some(Intake::new(requests));
-        KeepAlive { service, requests, renewals: FuturesOrdered::new(), owed: None, ending }
+        KeepAlive { service: Arc::new(service), requests, renewals: FuturesOrdered::new(), owed: None, ending }
     }
 }
 
@@ -211,7 +299,7 @@ impl Source for KeepAlive {
             if requests.is_none() && renewals.is_empty() {
                 return Ok(None);
             }
-            let asks = requests.is_some() && renewals.len() < service.member.config().limits.stream_renewals;
+            let asks = requests.is_some() && renewals.len() < service.context.config.limits.stream_renewals;
             tokio::select! {
                 biased;
                 ended = ending.reached() => return Err(ended.into()),

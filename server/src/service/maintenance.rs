@@ -9,12 +9,18 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Answers, Method};
+use super::Parts;
+use super::rpc::{self, Answers, Gate, Method};
+use crate::cluster::version::Versions;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
 use crate::disk::{checkpoint, records};
+use crate::env::Context;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::leader::transfer::LeaderTransfer;
 use crate::release::Release;
 use crate::state::quota::used_bytes;
+use crate::state::shared::Shared;
 use crate::state::{State, hash_kv};
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
@@ -27,27 +33,39 @@ const NO_QUOTA: i64 = -1;
 /// `etcdserverpb.Maintenance`.
 #[derive(Clone)]
 pub struct MaintenanceService {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    stored: Arc<Stored>,
+    versions: Arc<Versions>,
+    transfer: Arc<LeaderTransfer>,
+    gate: Arc<Gate>,
 }
 
 impl MaintenanceService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> MaintenanceService {
-        MaintenanceService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> MaintenanceService {
+        MaintenanceService {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            stored: parts.stored.clone(),
+            versions: parts.versions.clone(),
+            transfer: parts.transfer.clone(),
+            gate: gate.clone(),
+        }
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.member.header(self.member.view().revision().0))
+        Some(self.consensus.header(self.shared.view().revision().0))
     }
 
     /// Answered without a leader, and by learners.
     async fn answer_status(&self) -> Result<pb::StatusResponse, Status> {
-        let member = &self.member;
-        let raft = member.raft_status();
+        let raft = self.consensus.raft_status();
         let no_leader = (raft.leader == 0).then(|| RequestError::NoLeader.text().to_owned());
         let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-        let used = signed(database_bytes(&member.state()));
-        let release = member.config().release;
+        let used = signed(database_bytes(&self.shared.state()));
+        let release = self.context.config.release;
         let told = Release::V3_6 <= release;
         Ok(pb::StatusResponse {
             header: self.header(),
@@ -57,14 +75,14 @@ impl MaintenanceService {
             raft_index: raft.committed,
             raft_term: raft.term,
             raft_applied_index: raft.applied,
-            errors: no_leader.into_iter().chain(member.alarms().iter().map(alarm_text)).collect(),
+            errors: no_leader.into_iter().chain(self.shared.alarms().iter().map(alarm_text)).collect(),
             db_size_in_use: used,
             is_learner: raft.is_learner,
-            storage_version: member.storage().version().filter(|_| told).unwrap_or_default().to_owned(),
-            db_size_quota: if told { member.config().quota_backend_bytes.map_or(NO_QUOTA, signed) } else { 0 },
+            storage_version: self.stored.storage().version().filter(|_| told).unwrap_or_default().to_owned(),
+            db_size_quota: if told { self.context.config.quota_backend_bytes.map_or(NO_QUOTA, signed) } else { 0 },
             downgrade_info: told.then(|| pb::DowngradeInfo {
-                enabled: member.downgrade().is_some(),
-                target_version: member.downgrade().map(|target| target.to_string()).unwrap_or_default(),
+                enabled: self.shared.downgrade().is_some(),
+                target_version: self.shared.downgrade().map(|target| target.to_string()).unwrap_or_default(),
             }),
         })
     }
@@ -74,15 +92,15 @@ impl MaintenanceService {
         let kind = pb::AlarmType::try_from(request.alarm).map_err(unknown)?;
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
             AlarmAction::Get => {
-                self.member.read_barrier().await?;
+                self.consensus.read_barrier().await?;
                 // Of any member: etcd does not look at the member's id here.
                 let of_kind = |alarm: &pb::AlarmMember| kind == pb::AlarmType::None || alarm.alarm == kind as i32;
-                self.member.alarms().into_iter().filter(of_kind).collect()
+                self.shared.alarms().into_iter().filter(of_kind).collect()
             }
             AlarmAction::Activate => self.change_alarm(request, kind, true).await?,
             AlarmAction::Deactivate => {
                 let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
-                let was_active = self.member.alarms().contains(&named);
+                let was_active = self.shared.alarms().contains(&named);
                 self.change_alarm(request, kind, was_active).await?
             }
         };
@@ -99,25 +117,25 @@ impl MaintenanceService {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if kind != pb::AlarmType::None {
             let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            self.member.propose(request).await?.result.map_err(RequestError::from)?;
+            self.consensus.propose(request).await?.result.map_err(RequestError::from)?;
         }
         Ok(Some(named).filter(|_| means_something && kind != pb::AlarmType::None).into_iter().collect())
     }
 
     async fn answer_hash(&self) -> Result<pb::HashResponse, Status> {
-        let state = self.member.state();
+        let state = self.shared.state();
         let hash = state.hash();
         // Folded: the answer has room for 32 bits.
         let hash = (0..4).fold(0, |folded, word| folded ^ (hash >> (32 * word)) as u32);
-        Ok(pb::HashResponse { header: Some(self.member.header(state.store.revision().0)), hash })
+        Ok(pb::HashResponse { header: Some(self.consensus.header(state.store.revision().0)), hash })
     }
 
     async fn answer_hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
         // It takes turns: meanwhile a compaction must not free what it has still to read.
-        let (store, _hold) = self.member.held_view();
-        let found = hash_kv::hash_kv(&store, request.revision, &*self.member).await?;
+        let (store, _hold) = self.shared.held_view();
+        let found = hash_kv::hash_kv(&store, request.revision, &*self.shared).await?;
         Ok(pb::HashKvResponse {
-            header: Some(self.member.header(store.revision().0)),
+            header: Some(self.consensus.header(store.revision().0)),
             hash: found.hash,
             compact_revision: found.compacted.0,
             hash_revision: found.revision.0,
@@ -125,11 +143,10 @@ impl MaintenanceService {
     }
 
     async fn answer_downgrade(&self, request: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Status> {
-        let member = &self.member;
         let version = match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Validate) => member.downgrade_validate(&request.version).await,
-            Ok(DowngradeAction::Enable) => member.downgrade_enable(&request.version).await,
-            Ok(DowngradeAction::Cancel) => member.downgrade_cancel().await,
+            Ok(DowngradeAction::Validate) => self.versions.downgrade_validate(&request.version).await,
+            Ok(DowngradeAction::Enable) => self.versions.downgrade_enable(&request.version).await,
+            Ok(DowngradeAction::Cancel) => self.versions.downgrade_cancel().await,
             Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
         };
         let version = version.inspect_err(|error| tracing::warn!(%error, "reject downgrade request"))?;
@@ -143,7 +160,7 @@ impl MaintenanceService {
         why: &'static str,
     ) -> Result<Response<R>, Status> {
         let refused = RequestError::Unsupported(why);
-        rpc::unary(&self.member, method, request, |_| async { Err(refused.into()) }).await
+        rpc::unary(&self.gate, method, request, |_| async { Err(refused.into()) }).await
     }
 }
 
@@ -171,12 +188,12 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 impl Maintenance for MaintenanceService {
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         let method = Method::unary(SERVICE, "Alarm");
-        rpc::unary(&self.member, method, request, |request| self.answer_alarm(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_alarm(request)).await
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
         let method = Method::unary(SERVICE, "Status").on_learners();
-        rpc::unary(&self.member, method, request, |_| self.answer_status()).await
+        rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 
     /// There is nothing to defragment: done at once.
@@ -185,9 +202,9 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         let method = Method::unary(SERVICE, "Defragment");
-        rpc::unary(&self.member, method, request, |_| async {
-            if self.member.config().mutants.has(Mutant::DefragSkipsCi)
-                && let Err(error) = checkpoint::rewrite(&self.member).await
+        rpc::unary(&self.gate, method, request, |_| async {
+            if self.context.config.mutants.has(Mutant::DefragSkipsCi)
+                && let Err(error) = checkpoint::rewrite(&self.stored).await
             {
                 tracing::warn!(error, "the newest checkpoint could not be rewritten");
             }
@@ -198,12 +215,12 @@ impl Maintenance for MaintenanceService {
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
         let method = Method::unary(SERVICE, "Hash");
-        rpc::unary(&self.member, method, request, |_| self.answer_hash()).await
+        rpc::unary(&self.gate, method, request, |_| self.answer_hash()).await
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         let method = Method::unary(SERVICE, "HashKV");
-        rpc::unary(&self.member, method, request, |request| self.answer_hash_kv(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_hash_kv(request)).await
     }
 
     type SnapshotStream = Answers<pb::SnapshotResponse>;
@@ -218,8 +235,8 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let method = Method::unary(SERVICE, "MoveLeader");
-        rpc::unary(&self.member, method, request, |request| async move {
-            self.member.transfer_leadership(NodeId(request.target_id)).await?;
+        rpc::unary(&self.gate, method, request, |request| async move {
+            self.transfer.transfer_to(NodeId(request.target_id)).await?;
             Ok(pb::MoveLeaderResponse::default())
         })
         .await
@@ -230,7 +247,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         let method = Method::unary(SERVICE, "Downgrade");
-        rpc::unary(&self.member, method, request, |request| self.answer_downgrade(request)).await
+        rpc::unary(&self.gate, method, request, |request| self.answer_downgrade(request)).await
     }
 }
 

@@ -8,6 +8,7 @@
 //! no flow control. So every limit is kept here: streams are pulled, and nothing queues for a slow client.
 
 pub mod lease;
+mod peers;
 
 mod auth;
 mod cluster;
@@ -15,9 +16,9 @@ mod health;
 pub mod inspect;
 mod intake;
 mod kv;
-pub(crate) mod maintenance;
+mod maintenance;
 mod range_stream;
-pub(crate) mod relay;
+mod relay;
 mod rpc;
 mod watch;
 
@@ -30,15 +31,55 @@ mod tests;
 
 use std::sync::Arc;
 
+use crate::cluster::change::Membership;
+use crate::cluster::space_alarm::SpaceAlarm;
+use crate::cluster::version::Versions;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
+use crate::env::Context;
+use crate::leader::lease::Leases;
+use crate::leader::transfer::LeaderTransfer;
+use crate::peers::ask::Asks;
+use crate::state::shared::Shared;
+use crate::watch::hub::Hub;
+use relay::Relay;
+use rpc::Gate;
+
 pub use auth::AuthService;
 pub use cluster::ClusterService;
 pub use health::HealthService;
+pub use inspect::Inspector;
 pub use kv::KvService;
 pub use lease::LeaseService;
 pub use maintenance::MaintenanceService;
+pub use peers::PeerService;
 pub use watch::WatchService;
 
-use crate::member::Member;
+/// What the services ask. Each keeps the handles that it needs.
+pub struct Parts<'a> {
+    /// Who the member is, and its world.
+    pub context: &'a Arc<Context>,
+    /// The state.
+    pub shared: &'a Arc<Shared>,
+    /// The way into the log.
+    pub consensus: &'a Arc<Consensus>,
+    /// The checkpoints.
+    pub stored: &'a Arc<Stored>,
+    /// The watchers.
+    pub hub: &'a Arc<Hub>,
+    /// Questions to other members.
+    pub asks: &'a Arc<Asks>,
+    /// Changes of members.
+    pub membership: &'a Arc<Membership>,
+    /// Releases and downgrades.
+    pub versions: &'a Arc<Versions>,
+    /// The quota.
+    pub space_alarm: &'a Arc<SpaceAlarm>,
+    /// The clock of leases.
+    pub leases: &'a Arc<Leases>,
+    /// Gives leadership away.
+    pub transfer: &'a Arc<LeaderTransfer>,
+}
 
 /// All services of one member. Election and Lock are not offered yet.
 #[derive(Clone)]
@@ -57,19 +98,26 @@ pub struct Services {
     pub auth: AuthService,
     /// Whether it serves.
     pub health: HealthService,
+    /// Questions of other members.
+    pub peers: Arc<PeerService>,
+    /// What plain HTTP shows.
+    pub inspector: Arc<Inspector>,
 }
 
 impl Services {
-    /// The services of `member`.
-    pub fn new(member: Arc<Member>) -> Services {
+    /// The services of one member.
+    pub fn new(parts: &Parts<'_>) -> Services {
+        let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
         Services {
-            kv: KvService::new(Arc::clone(&member)),
-            watch: WatchService::new(Arc::clone(&member)),
-            lease: LeaseService::new(Arc::clone(&member)),
-            cluster: ClusterService::new(Arc::clone(&member)),
-            maintenance: MaintenanceService::new(Arc::clone(&member)),
-            auth: AuthService::new(Arc::clone(&member)),
-            health: HealthService::new(member),
+            kv: KvService::new(parts, &gate, &relay),
+            watch: WatchService::new(parts, &gate),
+            lease: LeaseService::new(parts, &gate, &relay),
+            cluster: ClusterService::new(parts, &gate),
+            maintenance: MaintenanceService::new(parts, &gate),
+            auth: AuthService::new(parts, &gate),
+            health: HealthService::new(&gate),
+            peers: Arc::new(PeerService::new(parts)),
+            inspector: Arc::new(Inspector::new(parts)),
         }
     }
 }

@@ -14,9 +14,11 @@ use prost::Message;
 use tonic::Status;
 
 use super::rpc::Source;
+use crate::consensus::Consensus;
+use crate::env::Context;
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::state::lookup::NoValues;
+use crate::state::shared::Shared;
 use crate::state::to_wire;
 
 /// Keys in the first piece.
@@ -35,7 +37,9 @@ fn next_piece_keys(keys: i64, bytes: usize, target_bytes: usize) -> i64 {
 
 /// What is left to send.
 pub(super) struct RangeStream {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
     /// The newest revision when the first piece was made.
     revision: Option<Revision>,
     query: RangeQuery,
@@ -65,11 +69,26 @@ impl RangeStream {
     }
 
     /// A stream of the answer to `query`, which [`RangeStream::check`] has accepted.
-    pub(super) fn new(member: Arc<Member>, query: RangeQuery) -> RangeStream {
+    pub(super) fn new(
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        consensus: &Arc<Consensus>,
+        query: RangeQuery,
+    ) -> RangeStream {
         let wanted = Some(query.limit).filter(|limit| 0 < *limit);
         // The order "none" sorts by its target, but only what the limit leaves; in pieces there is key order only.
         let query = RangeQuery { target: SortTarget::Key, ..query };
-        RangeStream { member, revision: None, query, piece_keys: FIRST_PIECE_KEYS, wanted, count: None, done: false }
+        RangeStream {
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            revision: None,
+            query,
+            piece_keys: FIRST_PIECE_KEYS,
+            wanted,
+            count: None,
+            done: false,
+        }
     }
 }
 
@@ -80,7 +99,7 @@ impl Source for RangeStream {
         if self.done {
             return Ok(None);
         }
-        let (store, _hold) = self.member.held_view();
+        let (store, _hold) = self.shared.held_view();
         let revision = *self.revision.get_or_insert(store.revision());
         if self.query.revision <= 0 {
             self.query.revision = revision.0;
@@ -89,9 +108,9 @@ impl Source for RangeStream {
         self.query.limit = limit;
         // What is left is counted, and that takes the longer the more of it has changed since.
         let counted = self.count.map_or(0, |count| count as usize);
-        let Ok(result) = to_wire::apart(&self.member, counted, || store.range(&self.query, &NoValues));
+        let Ok(result) = to_wire::apart(&self.shared, counted, || store.range(&self.query, &NoValues));
         let result = result.map_err(RequestError::from)?;
-        let kvs = to_wire::key_values(&result.rows, &self.member).await?;
+        let kvs = to_wire::key_values(&result.rows, &self.shared).await?;
         let mut response = pb::RangeResponse { kvs, ..Default::default() };
 
         let count = *self.count.get_or_insert(result.count);
@@ -99,12 +118,12 @@ impl Source for RangeStream {
         match result.rows.last() {
             Some(last) if result.more && self.wanted != Some(0) => {
                 self.query.interval = after(&self.query.interval, &last.key);
-                let target_bytes = self.member.config().max_request_bytes;
+                let target_bytes = self.context.config.max_request_bytes;
                 self.piece_keys = next_piece_keys(limit, response.encoded_len(), target_bytes);
             }
             _ => {
                 self.done = true;
-                response.header = Some(self.member.header(revision.0));
+                response.header = Some(self.consensus.header(revision.0));
                 response.more = result.more;
                 response.count = count;
             }

@@ -18,9 +18,12 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
+use super::Parts;
+use crate::consensus::Consensus;
+use crate::env::Context;
 use crate::env::space::Room;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
 
 /// Marks a call that was handed on.
 const HANDED_ON: &str = "evenkeel-handed-on";
@@ -35,8 +38,10 @@ const PACKING: [&str; 2] = ["grpc-encoding", "grpc-accept-encoding"];
 const RETRY: Duration = Duration::from_secs(10);
 
 /// The connection to the leader's clients' port.
-#[derive(Default)]
-pub struct Way {
+pub(super) struct Relay {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
     known: tokio::sync::Mutex<Known>,
     /// Somebody asks whether this member has caught up.
     asks: AtomicBool,
@@ -49,38 +54,50 @@ struct Known {
     retry_at: Duration,
 }
 
+impl Relay {
+    pub(super) fn new(parts: &Parts<'_>) -> Relay {
+        Relay {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            known: Default::default(),
+            asks: AtomicBool::new(false),
+        }
+    }
+}
+
 /// Where a call goes, if this member has no room and the leader can be reached.
-pub(super) async fn to_leader(member: &Arc<Member>, metadata: &MetadataMap) -> Option<Channel> {
-    let space = member.space();
+pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Option<Channel> {
+    let space = &relay.context.space;
     // Refused here may mean not yet taken again here.
     let has_room = space.room() == Room::Enough && !space.refuses_writes();
     if has_room && !space.is_behind() || metadata.contains_key(HANDED_ON) {
         return None;
     }
-    if has_room && !space.way().asks.swap(true, Ordering::Relaxed) {
-        let member = Arc::clone(member);
+    if has_room && !relay.asks.swap(true, Ordering::Relaxed) {
+        let relay = relay.clone();
         tokio::spawn(async move {
-            if member.read_barrier().await.is_ok() {
-                member.space().has_caught_up();
+            if relay.consensus.read_barrier().await.is_ok() {
+                relay.context.space.has_caught_up();
             }
-            member.space().way().asks.store(false, Ordering::Relaxed);
+            relay.asks.store(false, Ordering::Relaxed);
         });
     }
-    let leader = member.standing().leader.filter(|leader| leader.0 != member.ids().member)?;
-    let mut known = space.way().known.lock().await;
-    if known.leader != Some(leader) || known.channel.is_none() && known.retry_at <= member.now() {
+    let leader = relay.consensus.standing().leader.filter(|leader| leader.0 != relay.context.ids.member)?;
+    let mut known = relay.known.lock().await;
+    if known.leader != Some(leader) || known.channel.is_none() && known.retry_at <= relay.context.now() {
         let channel = tokio::select! {
             biased;
-            channel = connect(member, leader) => channel,
-            () = member.env().clock.sleep(CONNECT_MAX) => None,
+            channel = connect(relay, leader) => channel,
+            () = relay.context.timer(CONNECT_MAX) => None,
         };
-        *known = Known { leader: Some(leader), channel, retry_at: member.now() + RETRY };
+        *known = Known { leader: Some(leader), channel, retry_at: relay.context.now() + RETRY };
     }
     known.channel.clone()
 }
 
-async fn connect(member: &Member, leader: NodeId) -> Option<Channel> {
-    let urls = member.members().into_iter().find(|info| info.id == leader.0)?.client_urls;
+async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
+    let urls = relay.shared.members().into_iter().find(|info| info.id == leader.0)?.client_urls;
     for url in urls {
         let Ok(endpoint) = Endpoint::from_shared(url) else { continue };
         let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
@@ -101,34 +118,34 @@ fn marked<T>(mut request: Request<T>) -> Request<T> {
 
 /// The leader's answer, for as long as a caller may wait.
 pub(super) async fn answered<T, A>(
-    member: &Member,
+    relay: &Relay,
     request: Request<T>,
     ask: impl AsyncFnOnce(Request<T>) -> Result<Response<A>, Status>,
 ) -> Result<Response<A>, Status> {
-    let _in_flight = member.leave_taking().request();
+    let _in_flight = relay.context.life.request();
     tokio::select! {
         biased;
         answer = ask(marked(request)) => answer,
-        () = member.env().clock.sleep(member.request_timeout()) => Err(RequestError::Timeout.into()),
+        () = relay.context.timer(relay.context.request_timeout()) => Err(RequestError::Timeout.into()),
     }
 }
 
 /// Who was asked answers: a client that finds another member's name takes its address for a wrong one.
-pub(super) fn sign(member: &Member, header: &mut Option<pb::ResponseHeader>) {
+pub(super) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
-        header.member_id = member.ids().member;
-        header.raft_term = member.standing().term.0;
+        header.member_id = relay.context.ids.member;
+        header.raft_term = relay.consensus.standing().term.0;
     }
 }
 
 /// Has the leader answer `$request`, when this member has no room.
 macro_rules! hand_on {
-    ($member:expr, $request:ident, $client:ident::$call:ident) => {
-        if let Some(channel) = $crate::service::relay::to_leader($member, $request.metadata()).await {
+    ($relay:expr, $request:ident, $client:ident::$call:ident) => {
+        if let Some(channel) = $crate::service::relay::to_leader($relay, $request.metadata()).await {
             let mut client = $client::new(channel).max_decoding_message_size(usize::MAX);
             let ask = async |request| client.$call(request).await;
-            let mut answer = $crate::service::relay::answered($member, $request, ask).await?;
-            $crate::service::relay::sign($member, &mut answer.get_mut().header);
+            let mut answer = $crate::service::relay::answered($relay, $request, ask).await?;
+            $crate::service::relay::sign($relay, &mut answer.get_mut().header);
             return Ok(answer);
         }
     };

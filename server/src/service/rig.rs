@@ -18,11 +18,14 @@ use super::Services;
 use super::rpc::Source;
 use crate::Server;
 use crate::config::Config;
+use crate::consensus::Consensus;
+use crate::disk::stored::Stored;
 use crate::env::clock::RealClock;
-use crate::env::{Env, Nobody};
-use crate::member::Member;
+use crate::env::{Context, Env, Nobody};
 use crate::ports::peers::RealNetwork;
 use crate::serve;
+use crate::state::shared::Shared;
+use crate::watch::hub::Hub;
 
 /// Longer than anything takes here, shorter than anybody's patience.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -31,7 +34,11 @@ static RIGS: AtomicU32 = AtomicU32::new(0);
 
 pub struct Rig {
     pub services: Services,
-    pub member: Arc<Member>,
+    pub context: Arc<Context>,
+    pub shared: Arc<Shared>,
+    pub consensus: Arc<Consensus>,
+    pub stored: Arc<Stored>,
+    pub hub: Arc<Hub>,
     _server: Server,
     dir: PathBuf,
 }
@@ -69,12 +76,21 @@ impl Rig {
         };
         let server = serve(config, env).await.expect("a fresh member starts");
         tokio::time::timeout(PATIENCE, server.ready()).await.expect("a lone member serves soon");
-        let member = Arc::clone(server.member());
-        Rig { services: Services::new(Arc::clone(&member)), member, _server: server, dir }
+        let inspector = server.inspector();
+        Rig {
+            services: server.services.clone(),
+            context: inspector.context.clone(),
+            shared: inspector.shared.clone(),
+            consensus: inspector.consensus.clone(),
+            stored: inspector.stored.clone(),
+            hub: inspector.hub.clone(),
+            _server: server,
+            dir,
+        }
     }
 
     pub fn stop(self) {
-        self.member.stop();
+        self.context.life.stop(Ok(()));
     }
 }
 

@@ -10,14 +10,30 @@ use std::sync::Arc;
 
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
+use super::Parts;
+use crate::consensus::Consensus;
+use crate::env::Context;
 use crate::env::space::Room;
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::release::Release;
+use crate::state::shared::Shared;
+
+/// What decides whether a call is taken, and when a stream must end.
+pub(super) struct Gate {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+}
+
+impl Gate {
+    pub(super) fn new(parts: &Parts<'_>) -> Gate {
+        Gate { context: parts.context.clone(), shared: parts.shared.clone(), consensus: parts.consensus.clone() }
+    }
+}
 
 /// A call, as metrics name it.
 #[derive(Clone, Copy, Debug)]
@@ -54,9 +70,9 @@ impl Method {
         self
     }
 
-    async fn admit(self, member: &Member, metadata: &MetadataMap) -> Result<(), RequestError> {
+    async fn admit(self, gate: &Gate, metadata: &MetadataMap) -> Result<(), RequestError> {
         if let Some((release, unknown)) = self.since
-            && member.config().release < release
+            && gate.context.config.release < release
         {
             return Err(RequestError::Unsupported(unknown));
         }
@@ -65,10 +81,10 @@ impl Method {
         {
             return Err(RequestError::InvalidClientApiVersion);
         }
-        if !self.learners && member.is_learner() {
+        if !self.learners && gate.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner);
         }
-        if wants_leader(metadata) && !has_leader(member).await {
+        if wants_leader(metadata) && !has_leader(gate).await {
             return Err(RequestError::NoLeader);
         }
         Ok(())
@@ -79,19 +95,20 @@ impl Method {
 ///
 /// A killed leader is missed within milliseconds, and its clients are here before the next one is elected. A member of
 /// etcd would still count on the dead one, for an election timeout: clients end a watch that is refused for want of a leader.
-async fn has_leader(member: &Member) -> bool {
-    if member.space().room() == Room::None {
+async fn has_leader(gate: &Gate) -> bool {
+    if gate.context.space.room() == Room::None {
         return false; // It hears one, and cannot follow.
     }
-    if member.standing().leader.is_some() {
+    if gate.consensus.standing().leader.is_some() {
         return true;
     }
-    let patience = (member.leaderless_since() + member.config().election_timeout).saturating_sub(member.now());
+    let patience =
+        (gate.consensus.leaderless_since() + gate.context.config.election_timeout).saturating_sub(gate.context.now());
     tokio::select! {
         biased;
-        () = member.leader_known() => true,
-        () = member.leaving() => false,
-        () = member.env().clock.sleep(patience) => false,
+        () = gate.consensus.leader_known() => true,
+        () = gate.context.life.draining() => false,
+        () = gate.context.timer(patience) => false,
     }
 }
 
@@ -102,7 +119,7 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
 
 /// One question, one answer.
 pub(super) async fn unary<Q, R, F>(
-    member: &Member,
+    gate: &Gate,
     method: Method,
     request: Request<Q>,
     answer: impl FnOnce(Q) -> F,
@@ -110,9 +127,9 @@ pub(super) async fn unary<Q, R, F>(
 where
     F: Future<Output = Result<R, Status>>,
 {
-    let guard = member.metrics().rpc(method.service, method.name, method.kind);
-    let _in_flight = member.leave_taking().request();
-    let result = match method.admit(member, request.metadata()).await {
+    let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
+    let _in_flight = gate.context.life.request();
+    let result = match method.admit(gate, request.metadata()).await {
         Ok(()) => answer(request.into_inner()).await,
         Err(error) => Err(error.into()),
     };
@@ -134,7 +151,7 @@ pub(super) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send
 
 /// Any number of answers. `open` checks the request and makes the source of the answers.
 pub(super) async fn streaming<Q, S, F>(
-    member: &Arc<Member>,
+    gate: &Gate,
     method: Method,
     request: Request<Q>,
     open: impl FnOnce(Q, Ending) -> F,
@@ -143,10 +160,10 @@ where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
-    let guard = member.metrics().rpc(method.service, method.name, method.kind);
-    let opened = match method.admit(member, request.metadata()).await {
+    let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
+    let opened = match method.admit(gate, request.metadata()).await {
         Ok(()) => {
-            let ending = Ending::new(member, wants_leader(request.metadata()));
+            let ending = Ending::new(gate, wants_leader(request.metadata()));
             open(request.into_inner(), ending).await
         }
         Err(error) => Err(error.into()),
@@ -177,23 +194,17 @@ where
 
 /// Why a long-lived stream must end although its client wants it to go on.
 pub(super) struct Ending {
-    leaving: BoxFuture<'static, ()>,
+    draining: BoxFuture<'static, ()>,
     leader_lost: Option<BoxFuture<'static, ()>>,
 }
 
 impl Ending {
-    pub(super) fn new(member: &Arc<Member>, wants_leader: bool) -> Ending {
-        let leaving = {
-            let member = Arc::clone(member);
-            Box::pin(async move {
-                member.leaving().await;
-            })
-        };
-        let leader_lost = wants_leader.then(|| {
-            let member = Arc::clone(member);
-            Box::pin(async move { member.leader_lost().await }) as BoxFuture<'static, ()>
-        });
-        Ending { leaving, leader_lost }
+    pub(super) fn new(gate: &Gate, wants_leader: bool) -> Ending {
+        let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
+        Ending {
+            draining: async move { context.life.draining().await }.boxed(),
+            leader_lost: wants_leader.then(|| async move { consensus.leader_lost().await }.boxed()),
+        }
     }
 
     /// Resolves once, when the stream must end. Safe to drop and call again before that.
@@ -201,11 +212,11 @@ impl Ending {
         match &mut self.leader_lost {
             Some(leader_lost) => tokio::select! {
                 biased;
-                () = &mut self.leaving => RequestError::Stopped,
+                () = &mut self.draining => RequestError::Stopped,
                 () = leader_lost => RequestError::NoLeader,
             },
             None => {
-                (&mut self.leaving).await;
+                (&mut self.draining).await;
                 RequestError::Stopped
             }
         }

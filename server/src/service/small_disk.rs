@@ -112,7 +112,7 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
         |config| config.wal_segment_bytes = SEGMENT_BYTES,
     )
     .await;
-    let (kv, member) = (&rig.services.kv, &rig.member);
+    let kv = &rig.services.kv;
     let value = "x".repeat(2_000);
     for round in 0..2 {
         let refused = loop {
@@ -120,16 +120,16 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
                 break refused;
             }
         };
-        assert_eq!((refused.code(), member.space().room()), (Code::ResourceExhausted, Room::Low), "round {round}");
-        let revision = member.view().revision().0;
+        assert_eq!((refused.code(), rig.context.space.room()), (Code::ResourceExhausted, Room::Low), "round {round}");
+        let revision = rig.shared.view().revision().0;
         kv.answer_compact(pb::CompactionRequest { revision, physical: false }).await.expect("it makes room");
         let relief = async {
-            while member.space().room() != Room::Enough {
+            while rig.context.space.room() != Room::Enough {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(30), relief).await.expect("there is room again");
     }
-    assert_eq!(member.ended(), None);
+    assert_eq!(rig.context.life.outcome(), None);
     rig.stop();
 }

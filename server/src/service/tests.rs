@@ -32,8 +32,8 @@ async fn keys_are_written_read_and_deleted() {
     let kv = &rig.services.kv;
     let first = kv.put(Request::new(rig::put("a", "1"))).await.unwrap().into_inner();
     let header = first.header.unwrap();
-    assert_eq!((header.revision, header.member_id), (2, rig.member.ids().member));
-    assert_eq!((header.cluster_id, header.raft_term), (rig.member.ids().cluster, rig.member.standing().term.0));
+    assert_eq!((header.revision, header.member_id), (2, rig.context.ids.member));
+    assert_eq!((header.cluster_id, header.raft_term), (rig.context.ids.cluster, rig.consensus.standing().term.0));
     assert_eq!(first.prev_kv, None);
 
     let again = pb::PutRequest { prev_kv: true, ..rig::put("a", "2") };
@@ -93,11 +93,11 @@ async fn a_transaction_answers_for_each_operation() {
 #[tokio::test]
 async fn a_transaction_that_only_reads_leaves_the_log_alone() {
     let rig = Rig::start().await;
-    let before = rig.member.raft_status().last_index;
+    let before = rig.consensus.raft_status().last_index;
     let txn = pb::TxnRequest { success: vec![op(Op::RequestRange(rig::range("a", "")))], ..Default::default() };
     assert!(rig.services.kv.txn(Request::new(txn)).await.unwrap().into_inner().succeeded);
     rig.services.kv.range(Request::new(rig::range("a", ""))).await.unwrap();
-    assert_eq!(rig.member.raft_status().last_index, before);
+    assert_eq!(rig.consensus.raft_status().last_index, before);
     rig.stop();
 }
 
@@ -105,7 +105,7 @@ async fn a_transaction_that_only_reads_leaves_the_log_alone() {
 async fn bad_requests_are_refused_with_etcds_texts_and_log_nothing() {
     let rig = Rig::start_with(|config| config.max_txn_ops = 2).await;
     let kv = &rig.services.kv;
-    let before = rig.member.raft_status().last_index;
+    let before = rig.consensus.raft_status().last_index;
     for (request, text) in [
         (rig::range("", ""), "etcdserver: key is not provided"),
         (pb::RangeRequest { sort_order: 7, ..rig::range("a", "") }, "etcdserver: invalid sort option"),
@@ -139,9 +139,9 @@ async fn bad_requests_are_refused_with_etcds_texts_and_log_nothing() {
     ] {
         assert_eq!(kv.txn(Request::new(request)).await.unwrap_err().message(), text);
     }
-    let large = rig::put("a", &"x".repeat(rig.member.config().max_request_bytes));
+    let large = rig::put("a", &"x".repeat(rig.context.config.max_request_bytes));
     assert_eq!(kv.put(Request::new(large)).await.unwrap_err().message(), "etcdserver: request is too large");
-    assert_eq!(rig.member.raft_status().last_index, before);
+    assert_eq!(rig.consensus.raft_status().last_index, before);
 
     // What depends on the store is refused when it is applied.
     for (request, text) in [
@@ -163,16 +163,16 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
         (config.snapshot_count, config.snapshot_catchup_entries) = (10, 0);
     })
     .await;
-    let (kv, member) = (&rig.services.kv, &rig.member);
-    let segments = || member.values().log().segments().into_iter().map(|known| known.segment).collect::<Vec<u32>>();
+    let kv = &rig.services.kv;
+    let segments = || rig.shared.values().log().segments().into_iter().map(|known| known.segment).collect::<Vec<u32>>();
     let goes_on = async || {
         kv.answer_put(rig::put("b", &"x".repeat(2_000))).await.unwrap();
-        let revision = member.view().revision().0;
+        let revision = rig.shared.view().revision().0;
         kv.answer_compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
     };
     kv.answer_put(rig::put("a", "before")).await.unwrap();
     let put = pb::PutRequest { prev_kv: true, ..rig::put("a", "now") };
-    let reply = member.propose(pb::InternalRaftRequest { put: Some(put), ..Default::default() }).await.unwrap();
+    let reply = rig.consensus.propose(pb::InternalRaftRequest { put: Some(put), ..Default::default() }).await.unwrap();
     let Ok(evenkeel_mvcc::Response::Put { prev: Some(row) }) = &reply.result else { panic!("{reply:?}") };
     let segment = row.value.segment;
     // What replaced it lies in the same segment, and would keep that.
@@ -189,7 +189,7 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
         }
     }
     assert!(segments().contains(&segment));
-    let shown = crate::state::to_wire::key_values(std::slice::from_ref(row), member).await.unwrap();
+    let shown = crate::state::to_wire::key_values(std::slice::from_ref(row), &rig.shared).await.unwrap();
     assert_eq!(&shown[0].value[..], b"before");
     drop(reply);
     for round in 0.. {
@@ -288,7 +288,7 @@ async fn a_member_tells_its_status() {
     rig.services.kv.answer_put(rig::put("a", "1")).await.unwrap();
     let maintenance = &rig.services.maintenance;
     let status = maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
-    assert_eq!((status.version.as_str(), status.leader), ("3.7.3", rig.member.ids().member));
+    assert_eq!((status.version.as_str(), status.leader), ("3.7.3", rig.context.ids.member));
     assert_eq!(status.header.unwrap().revision, 2);
     assert!(0 < status.db_size_in_use && status.db_size_in_use <= status.db_size);
     assert!(status.raft_applied_index <= status.raft_index && 0 < status.raft_term);
@@ -361,19 +361,19 @@ async fn who_waits_for_a_long_entry_keeps_no_other_task_waiting() {
     let rig = Rig::start().await;
     let (held, is_held) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
-    let member = rig.member.clone();
+    let shared = rig.shared.clone();
     let applying = std::thread::spawn(move || {
-        member.change(|_| {
+        shared.while_locked(|| {
             held.send(()).unwrap();
             released.recv().unwrap();
         });
     });
     is_held.recv().unwrap();
     let (begins, has_begun) = tokio::sync::oneshot::channel();
-    let member = rig.member.clone();
+    let shared = rig.shared.clone();
     let reader = tokio::spawn(async move {
         begins.send(()).unwrap();
-        member.view().revision()
+        shared.view().revision()
     });
     has_begun.await.unwrap();
     let other = tokio::spawn(async {});

@@ -11,10 +11,14 @@ use futures_core::Stream;
 use futures_util::{FutureExt, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::Parts;
 use super::intake::{Intake, WatchRequests};
-use super::rpc::{self, Answers, Ending, Method, Source};
+use super::rpc::{self, Answers, Ending, Gate, Method, Source};
+use crate::consensus::Consensus;
+use crate::env::Context;
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
+use crate::watch::hub::Hub;
 use crate::watch::stream::WatchStream;
 
 const SERVICE: &str = "etcdserverpb.Watch";
@@ -22,13 +26,26 @@ const SERVICE: &str = "etcdserverpb.Watch";
 /// `etcdserverpb.Watch`.
 #[derive(Clone)]
 pub struct WatchService {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    hub: Arc<Hub>,
+    gate: Arc<Gate>,
 }
 
 impl WatchService {
-    /// The service of `member`.
-    pub fn new(member: Arc<Member>) -> WatchService {
-        WatchService { member }
+    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> WatchService {
+        WatchService {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            hub: parts.hub.clone(),
+            gate: gate.clone(),
+        }
+    }
+
+    fn stream(&self) -> WatchStream {
+        WatchStream::new(&self.context, &self.shared, &self.consensus, &self.hub)
     }
 }
 
@@ -41,10 +58,9 @@ impl Watch for WatchService {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "Watch");
-        let member = Arc::clone(&self.member);
-        rpc::streaming(&self.member, method, request, |requests, ending| async move {
+        rpc::streaming(&self.gate, method, request, |requests, ending| async move {
             let requests = Some(Intake::<WatchRequests>::new(requests));
-            Ok(WatchSource { requests, ending, stream: WatchStream::new(member) })
+            Ok(WatchSource { requests, ending, stream: self.stream() })
         })
         .await
     }

@@ -11,6 +11,7 @@ pub mod lookup;
 pub mod published;
 pub mod quota;
 pub mod received;
+pub mod shared;
 pub mod to_wire;
 pub mod values;
 

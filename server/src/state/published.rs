@@ -1,52 +1,121 @@
-//! What requests ask of the state all the time, without waiting for it.
+//! What requests and the driver ask of the state all the time, without waiting for it.
 //!
 //! Each put asks how large the store is and what the cluster has agreed on. Through the state's lock a thousand clients
 //! would wait for each entry that is applied, and every one that waits too long takes a thread of its own, with memory that
 //! the allocator keeps for it. So whoever changes the state leaves these figures here, before it lets go of the lock.
+//! The driver, which must not wait while an entry takes seconds to apply, finds the members here.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, RwLock};
 
-use super::{State, quota};
+use evenkeel_raft::Index;
+use tokio::sync::watch;
+
+use super::{Cluster, State, quota};
+use crate::env::{Context, address};
 use crate::release::Version;
 
-/// See the module's text.
+/// Facts of the state as of its last change, read without its lock.
 #[derive(Default)]
-pub(crate) struct Published {
+pub struct Published {
     used_bytes: AtomicU64,
     revision: AtomicI64,
     /// Major and minor, 32 bits each; 0 is none, for no version is 0.0.
     version: AtomicU64,
+    changed: watch::Sender<()>,
+    membership_version: AtomicU64,
+    is_learner: AtomicBool,
+    urls: RwLock<Arc<[String]>>,
+    /// The members as of this entry.
+    known: RwLock<(Index, Arc<Cluster>)>,
+    outside_configuration: AtomicBool,
 }
 
 impl Published {
     /// Of a state to begin with.
-    pub(crate) fn of(state: &State) -> Published {
+    pub(super) fn of(state: &State, context: &Context) -> Published {
         let published = Published::default();
         published.update(state);
+        published.update_members(state, context);
         published
     }
 
     /// The state has changed.
-    pub(crate) fn update(&self, state: &State) {
+    pub(super) fn update(&self, state: &State) {
         let packed = |version: Version| u64::from(version.major) << 32 | u64::from(version.minor);
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
     }
 
+    /// The members have changed.
+    pub(super) fn update_members(&self, state: &State, context: &Context) {
+        let cluster = state.cluster();
+        if let Some(info) = cluster.members.get(&context.ids.member) {
+            self.is_learner.store(info.is_learner, Ordering::Relaxed);
+            let is_known = |url: &&String| address::overlap(std::slice::from_ref(url), &info.peer_urls);
+            let elsewhere = address::told(&context.config).iter().filter(|url| !is_known(url)).cloned();
+            let urls: Vec<String> = info.peer_urls.iter().cloned().chain(elsewhere).collect();
+            *self.urls.write().expect("not poisoned") = urls.into();
+        }
+        *self.known.write().expect("not poisoned") = (Index(state.store.applied().0), Arc::new(cluster.clone()));
+        self.membership_version.fetch_add(1, Ordering::Release);
+    }
+
     /// What the store takes of the quota.
-    pub(crate) fn used_bytes(&self) -> u64 {
+    pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Acquire)
     }
 
     /// The store's revision.
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.revision.load(Ordering::Acquire)
     }
 
     /// The agreed API version.
-    pub(crate) fn version(&self) -> Option<Version> {
+    pub fn cluster_version(&self) -> Option<Version> {
         let packed = self.version.load(Ordering::Acquire);
         (packed != 0).then_some(Version { major: (packed >> 32) as u32, minor: packed as u32 })
+    }
+
+    /// The cluster version, or whether a downgrade is enabled, may have changed.
+    pub fn cluster_changed(&self) {
+        self.changed.send_replace(());
+    }
+
+    /// Follows [`Published::cluster_changed`].
+    pub fn cluster_changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+
+    /// This member does not vote.
+    pub fn is_learner(&self) -> bool {
+        self.is_learner.load(Ordering::Relaxed)
+    }
+
+    /// Where the others reach it. One whose machine has a new address says both: nobody can tell whether its flags or
+    /// the cluster know better.
+    pub fn peer_urls(&self) -> Arc<[String]> {
+        Arc::clone(&self.urls.read().expect("not poisoned"))
+    }
+
+    /// The cluster as it was when the applied members changed the last time, and the entry that changed them.
+    pub fn known_cluster(&self) -> (Index, Arc<Cluster>) {
+        self.known.read().expect("not poisoned").clone()
+    }
+
+    /// Another number whenever the applied members have changed.
+    pub fn membership_version(&self) -> u64 {
+        self.membership_version.load(Ordering::Acquire)
+    }
+
+    /// The newest configuration in the log, committed or not, lacks this member.
+    pub fn outside_configuration(&self) -> bool {
+        self.outside_configuration.load(Ordering::Acquire)
+    }
+
+    /// The driver has looked at the newest configuration in the log.
+    pub fn set_outside_configuration(&self, outside: bool) {
+        self.outside_configuration.store(outside, Ordering::Release);
     }
 }

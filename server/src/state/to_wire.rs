@@ -9,16 +9,16 @@ use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use evenkeel_storage::{Purpose, ValueError};
 use pb::response_op::Response as PbOp;
 
+use super::shared::Shared;
 use crate::env;
 use crate::error::RequestError;
-use crate::member::Member;
 
 /// Rows fetched or composed between two moments at which other tasks get their turn.
 const ROWS_PER_TURN: usize = 256;
 
 /// Work on so many rows, which other tasks on this thread do not have to wait for.
-pub fn apart<A>(member: &Member, rows: usize, work: impl FnOnce() -> A) -> A {
-    env::apart(&*member.env().clock, ROWS_PER_TURN < rows, work)
+pub fn apart<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A) -> A {
+    env::apart(shared.clock(), ROWS_PER_TURN < rows, work)
 }
 
 /// A value that an answer shows: the one that `key` got at revision `modified`, last seen at `at`.
@@ -44,7 +44,7 @@ pub trait Fetch: Sync {
     fn fetch(&self, shown: &[Shown<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
 }
 
-impl Fetch for Member {
+impl Fetch for Shared {
     async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
         if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
             return Ok(values);
@@ -63,11 +63,11 @@ impl Fetch for Member {
 
 /// A pinned state does not pin the log: while it was looked at, the value may have been moved, or dropped by a compaction.
 /// The newest state knows which.
-async fn find_again(member: &Member, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
-    let (store, _hold) = member.held_view();
+async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
+    let (store, _hold) = shared.held_view();
     match store.get(shown.key, shown.modified.max(store.compacted()).0) {
         Some(now) if now.modified == shown.modified && now.value != *shown.at => {
-            let found = member.values().read(&[now.value], Purpose::Serve).await.pop().expect("an outcome for each");
+            let found = shared.values().read(&[now.value], Purpose::Serve).await.pop().expect("an outcome for each");
             found.map_err(|error| unreadable(&error))
         }
         Some(now) if now.modified == shown.modified => Err(unreadable(error)),
@@ -134,27 +134,27 @@ fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
 }
 
 /// Versions of keys, however many, without keeping other tasks waiting.
-pub async fn key_values(rows: &[Row], member: &Member) -> Result<Vec<mvccpb::KeyValue>, RequestError> {
+pub async fn key_values(rows: &[Row], shared: &Shared) -> Result<Vec<mvccpb::KeyValue>, RequestError> {
     let mut kvs = Vec::with_capacity(rows.len());
     for (turn, rows) in rows.chunks(ROWS_PER_TURN).enumerate() {
         if turn > 0 {
             tokio::task::yield_now().await;
         }
         let shown: Vec<Shown<'_>> = rows.iter().map(Shown::from).collect();
-        let mut values = Values::of(&shown, member).await?;
+        let mut values = Values::of(&shown, shared).await?;
         kvs.extend(rows.iter().map(|row| key_value(row, &mut values)));
     }
     Ok(kvs)
 }
 
 /// Changes of keys.
-pub async fn events(events: &[&Event], with_prev: bool, member: &Member) -> Result<Vec<mvccpb::Event>, RequestError> {
+pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Result<Vec<mvccpb::Event>, RequestError> {
     let mut shown: Vec<Shown<'_>> = Vec::with_capacity(events.len());
     for event in events {
         shown.push((&event.row).into());
         shown.extend(event.prev.as_ref().filter(|_| with_prev).map(Shown::from));
     }
-    let mut values = Values::of(&shown, member).await?;
+    let mut values = Values::of(&shown, shared).await?;
     let compose = |event: &&Event| {
         let kind = match event.kind {
             EventKind::Put => mvccpb::event::EventType::Put,
@@ -166,15 +166,15 @@ pub async fn events(events: &[&Event], with_prev: bool, member: &Member) -> Resu
             prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, &mut values)),
         }
     };
-    Ok(apart(member, shown.len(), || events.iter().map(compose).collect()))
+    Ok(apart(shared, shown.len(), || events.iter().map(compose).collect()))
 }
 
 type Header = Option<pb::ResponseHeader>;
 
 /// The answer to a put.
-pub async fn put(prev: Option<&Row>, header: Header, member: &Member) -> Result<pb::PutResponse, RequestError> {
+pub async fn put(prev: Option<&Row>, header: Header, shared: &Shared) -> Result<pb::PutResponse, RequestError> {
     let Some(row) = prev else { return Ok(pb::PutResponse { header, prev_kv: None }) };
-    let mut values = Values::of(&[row.into()], member).await?;
+    let mut values = Values::of(&[row.into()], shared).await?;
     Ok(pb::PutResponse { header, prev_kv: Some(key_value(row, &mut values)) })
 }
 
@@ -183,9 +183,9 @@ pub async fn delete_range(
     deleted: i64,
     prev: &[Row],
     header: Header,
-    member: &Member,
+    shared: &Shared,
 ) -> Result<pb::DeleteRangeResponse, RequestError> {
-    Ok(pb::DeleteRangeResponse { header, deleted, prev_kvs: key_values(prev, member).await? })
+    Ok(pb::DeleteRangeResponse { header, deleted, prev_kvs: key_values(prev, shared).await? })
 }
 
 /// The answer to a transaction.
@@ -193,12 +193,12 @@ pub async fn txn(
     succeeded: bool,
     responses: &[(Response, Revision)],
     header: Header,
-    member: &Member,
+    shared: &Shared,
 ) -> Result<pb::TxnResponse, RequestError> {
     let mut shown = Vec::new();
     show(responses, &mut shown);
-    let mut values = Values::of(&shown, member).await?;
-    Ok(apart(member, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
+    let mut values = Values::of(&shown, shared).await?;
+    Ok(apart(shared, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
 }
 
 /// What the answers to operations show, in the order in which [`response_op`] composes them.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use evenkeel_mvcc::{Batch, Missed, PullLimit, Slice, Store, WatchSpec, WatcherId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::hub::WatchHub;
+use super::hub::Hub;
 
 /// What a stream has found in the history and not yet sent.
 pub struct CatchUp {
@@ -47,7 +47,7 @@ impl CatchUp {
     /// A turn of a watcher behind the hub's log. While another one of the stream is being served it waits.
     pub fn turn(
         &mut self,
-        hub: &WatchHub,
+        hub: &Hub,
         watcher: WatcherId,
         (spec, missed): (WatchSpec, Missed),
         view: impl Fn() -> Store,

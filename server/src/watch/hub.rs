@@ -24,7 +24,7 @@ pub const STREAM_WATCHERS_MAX: usize = 1 << 17;
 pub const MEMBER_WATCHERS_MAX: usize = 1 << 20;
 
 /// See the module's text.
-pub struct WatchHub {
+pub struct Hub {
     inner: Mutex<Inner>,
     large_slices: Arc<Semaphore>,
     limits: WatchLimits,
@@ -55,7 +55,7 @@ pub enum Delivery {
     /// Events.
     Batch(Batch),
     /// What comes next has to be looked for in the history. The watcher keeps its turn; then say how far it came with
-    /// [`WatchHub::advance`].
+    /// [`Hub::advance`].
     Missed(WatchSpec, Missed),
     /// The revision it wants next is gone, and so is the watcher.
     Compacted {
@@ -92,9 +92,9 @@ pub struct Figures {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooManyWatchers;
 
-impl WatchHub {
+impl Hub {
     /// No watchers, on a member with this state.
-    pub fn new(store: &Store, limits: WatchLimits) -> WatchHub {
+    pub fn new(store: &Store, limits: WatchLimits) -> Hub {
         let inner = Inner {
             watchers: Watchers::new(store.revision(), limits.log_events),
             owners: BTreeMap::new(),
@@ -102,7 +102,7 @@ impl WatchHub {
             next_stream: 0,
         };
         let large_slices = Arc::new(Semaphore::new(limits.large_slices));
-        WatchHub { inner: Mutex::new(inner), large_slices, limits }
+        Hub { inner: Mutex::new(inner), large_slices, limits }
     }
 
     /// How much is kept and looked at.

@@ -20,12 +20,13 @@ use tokio::sync::Notify;
 
 use super::catch_up::{CatchUp, Turn};
 use super::fragment::fragments;
-use super::hub::{self, Delivery, Progress, StreamId};
+use super::hub::{self, Delivery, Hub, Progress, StreamId};
 use crate::config::REQUEST_OVERHEAD_BYTES;
-use crate::env::point;
+use crate::consensus::Consensus;
 use crate::env::random::SplitMix;
+use crate::env::{Context, point};
 use crate::error::RequestError;
-use crate::member::Member;
+use crate::state::shared::Shared;
 use crate::state::to_wire;
 
 /// The id in answers that concern no watcher, or all of them.
@@ -60,7 +61,10 @@ struct Watching {
 
 /// The watchers of one stream and what is to be told about them.
 pub struct WatchStream {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    hub: Arc<Hub>,
     hub_stream: StreamId,
     wake: Arc<Notify>,
     by_id: BTreeMap<i64, WatcherId>,
@@ -80,16 +84,21 @@ pub struct WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        self.member.watches().close(self.hub_stream);
+        self.hub.close(self.hub_stream);
     }
 }
 
 impl WatchStream {
     /// A stream without watchers.
-    pub fn new(member: Arc<Member>) -> WatchStream {
-        let (hub_stream, wake) = member.watches().open();
-        let interval = member.config().watch_progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
-        let progress_interval = interval + jitter(interval, member.env().seed ^ hub_stream.0);
+    pub fn new(
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        consensus: &Arc<Consensus>,
+        hub: &Arc<Hub>,
+    ) -> WatchStream {
+        let (hub_stream, wake) = hub.open();
+        let interval = context.config.watch_progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
+        let progress_interval = interval + jitter(interval, context.env.seed ^ hub_stream.0);
         WatchStream {
             hub_stream,
             wake,
@@ -98,11 +107,14 @@ impl WatchStream {
             next_auto_id: 0,
             outbox: VecDeque::new(),
             requests_turn: false,
-            catch_up: CatchUp::new(member.watches().large_slices()),
+            catch_up: CatchUp::new(hub.large_slices()),
             progress_asked: false,
             progress_interval,
-            progress_timer: member.env().clock.sleep(progress_interval),
-            member,
+            progress_timer: context.timer(progress_interval),
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            hub: hub.clone(),
         }
     }
 
@@ -119,10 +131,10 @@ impl WatchStream {
 
     /// Makes the next responses, or gets on with that. False when there is nothing to do until it is [woken](Self::woken).
     pub async fn advance(&mut self) -> Result<bool, RequestError> {
-        point!(self.member.env(), "watch.before_delivery");
+        point!(self.context, "watch.before_delivery");
         let delivered = self.deliver().await?;
         if matches!(delivered, Delivered::Pause) {
-            point!(self.member.env(), "watch.catching_up");
+            point!(self.context, "watch.catching_up");
             tokio::task::yield_now().await;
         }
         Ok(!matches!(delivered, Delivered::Nothing))
@@ -138,7 +150,7 @@ impl WatchStream {
     }
 
     fn header(&self, revision: Revision) -> Option<pb::ResponseHeader> {
-        Some(self.member.header(revision.0))
+        Some(self.consensus.header(revision.0))
     }
 
     /// Takes what the client asks.
@@ -152,9 +164,9 @@ impl WatchStream {
     }
 
     fn progress_wanted(&mut self) {
-        let behind = self.member.watches().progress_all(self.hub_stream) == Progress::Behind;
-        if self.member.config().mutants.bites(Mutant::ProgressUnsynced, || behind) {
-            self.progress(NO_WATCH, self.member.watches().head());
+        let behind = self.hub.progress_all(self.hub_stream) == Progress::Behind;
+        if self.context.config.mutants.bites(Mutant::ProgressUnsynced, || behind) {
+            self.progress(NO_WATCH, self.hub.head());
         } else {
             self.progress_asked = true;
         }
@@ -166,14 +178,12 @@ impl WatchStream {
             Ok(_) if wanted_id != CHOOSE_ID && self.by_id.contains_key(&wanted_id) => {
                 return self.refuse(REASON_DUPLICATE_ID);
             }
-            Ok(spec) if self.member.config().mutants.on(Mutant::WatchFromNow) => {
-                WatchSpec { start_revision: 0, ..spec }
-            }
+            Ok(spec) if self.context.config.mutants.on(Mutant::WatchFromNow) => WatchSpec { start_revision: 0, ..spec },
             Ok(spec) => spec,
             Err(reason) => return self.refuse(reason),
         };
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
-        let Ok((watcher, revision)) = self.member.watches().create(self.hub_stream, spec) else {
+        let Ok((watcher, revision)) = self.hub.create(self.hub_stream, spec) else {
             return self.refuse(REASON_TOO_MANY);
         };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
@@ -194,7 +204,7 @@ impl WatchStream {
 
     fn refuse(&mut self, reason: &str) {
         self.outbox.push_back(pb::WatchResponse {
-            header: self.header(self.member.watches().head()),
+            header: self.header(self.hub.head()),
             watch_id: NO_WATCH,
             created: true,
             canceled: true,
@@ -207,22 +217,21 @@ impl WatchStream {
         let Some(watcher) = self.by_id.remove(&id) else { return };
         self.watching.remove(&watcher);
         self.catch_up.forget(watcher);
-        self.member.watches().cancel(self.hub_stream, watcher);
-        let header = self.header(self.member.watches().head());
+        self.hub.cancel(self.hub_stream, watcher);
+        let header = self.header(self.hub.head());
         self.outbox.push_back(pb::WatchResponse { header, watch_id: id, canceled: true, ..Default::default() });
     }
 
     /// Puts out what comes next without waiting for anything but its values.
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
-        let member = Arc::clone(&self.member);
         if let Some((watcher, delivery)) =
-            member.watches().pull(self.hub_stream, || member.view(), member.config().mutants)
+            self.hub.pull(self.hub_stream, || self.shared.view(), self.context.config.mutants)
         {
             match delivery {
                 Delivery::Batch(batch) => self.events(watcher, &batch).await?,
                 Delivery::Missed(spec, missed) => {
-                    let view = || member.view();
-                    match self.catch_up.turn(member.watches(), watcher, (spec, missed), view) {
+                    let view = || self.shared.view();
+                    match self.catch_up.turn(&self.hub, watcher, (spec, missed), view) {
                         Turn::Done(Some(batch)) => self.events(watcher, &batch).await?,
                         Turn::Done(None) => {}
                         Turn::Pause => return Ok(Delivered::Pause),
@@ -235,7 +244,7 @@ impl WatchStream {
         if !self.progress_asked {
             return Ok(Delivered::Nothing);
         }
-        match member.watches().progress_all(self.hub_stream) {
+        match self.hub.progress_all(self.hub_stream) {
             Progress::Synced(revision) => self.progress(NO_WATCH, revision),
             Progress::Behind => return Ok(Delivered::Something), // Published just now: pull it first.
             Progress::None => {}
@@ -247,11 +256,11 @@ impl WatchStream {
     async fn events(&mut self, watcher: WatcherId, batch: &evenkeel_mvcc::Batch) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
         let events: Vec<_> = batch.revisions.iter().flat_map(|revision| revision.events()).collect();
-        let events = match to_wire::events(&events, watching.prev_kv, &self.member).await {
+        let events = match to_wire::events(&events, watching.prev_kv, &self.shared).await {
             // Compaction passed while the events were on their way here.
             Err(RequestError::Compacted) => {
-                let compacted = self.member.view().compacted();
-                self.member.watches().cancel(self.hub_stream, watcher);
+                let compacted = self.shared.view().compacted();
+                self.hub.cancel(self.hub_stream, watcher);
                 self.compacted(watcher, compacted);
                 return Ok(());
             }
@@ -263,7 +272,7 @@ impl WatchStream {
         let seen = batch.head.min(Revision(batch.next.0 - 1));
         let response = pb::WatchResponse { header: self.header(seen), watch_id, events, ..Default::default() };
         if fragment {
-            let config = self.member.config();
+            let config = &self.context.config;
             let usual_bytes = || config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
             let limit_bytes = config.watch_fragment_bytes.unwrap_or_else(usual_bytes);
             self.outbox.extend(fragments(response, limit_bytes));
@@ -293,7 +302,7 @@ impl WatchStream {
 
     /// Tells the progress of watchers that heard nothing since the last time.
     fn progress_due(&mut self) {
-        self.progress_timer = self.member.env().clock.sleep(self.progress_interval);
+        self.progress_timer = self.context.timer(self.progress_interval);
         let mut quiet = Vec::new();
         for watching in self.watching.values_mut() {
             if let Some(due) = &mut watching.progress
@@ -303,11 +312,11 @@ impl WatchStream {
             }
         }
         let told = !quiet.is_empty();
-        if self.member.config().mutants.bites(Mutant::NoPeriodicProgress, || told) {
+        if self.context.config.mutants.bites(Mutant::NoPeriodicProgress, || told) {
             return;
         }
         for (id, watcher) in quiet {
-            if let Some(revision) = self.member.watches().progress(watcher) {
+            if let Some(revision) = self.hub.progress(watcher) {
                 self.progress(id, revision);
             }
         }

@@ -15,8 +15,8 @@ use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
 
 /// Deadlines by lease; empty unless this member leads.
 #[derive(Default)]
-pub struct Leases {
-    reign: Mutex<Option<Reign>>,
+pub struct Deadlines {
+    reign: Mutex<Option<Timetable>>,
 }
 
 /// How a reign treats what leases had left.
@@ -32,7 +32,7 @@ pub struct Terms {
     pub hold: Duration,
 }
 
-struct Reign {
+struct Timetable {
     term: u64,
     terms: Terms,
     /// An entry of the term is applied. Before that the state may lack what earlier leaders promised.
@@ -70,7 +70,7 @@ impl Timed {
 /// A renewal on its way, from its arrival at the leader on. A lease does not end while one is under way that came in time, for
 /// as long as a request may take.
 pub struct Renewing<'a> {
-    leases: &'a Leases,
+    leases: &'a Deadlines,
     term: u64,
     id: LeaseId,
     came: Came,
@@ -151,14 +151,14 @@ pub struct Due {
     pub granted_at: u64,
 }
 
-impl Leases {
-    fn lock(&self) -> MutexGuard<'_, Option<Reign>> {
+impl Deadlines {
+    fn lock(&self) -> MutexGuard<'_, Option<Timetable>> {
         self.reign.lock().expect("not poisoned")
     }
 
     /// A reign begins. It knows no leases before it has caught up.
     pub fn reign_began(&self, term: u64, terms: Terms) {
-        *self.lock() = Some(Reign::new(term, terms));
+        *self.lock() = Some(Timetable::new(term, terms));
     }
 
     /// An entry of `term` was applied, so everything that earlier leaders promised is in the state. If this is the
@@ -182,7 +182,7 @@ impl Leases {
     pub fn replaced(&self, store: &Store, now: Duration) {
         let mut reign = self.lock();
         if let Some(reign) = reign.as_mut().filter(|reign| reign.caught_up) {
-            *reign = Reign { use_remaining: reign.use_remaining, ..Reign::new(reign.term, reign.terms) };
+            *reign = Timetable { use_remaining: reign.use_remaining, ..Timetable::new(reign.term, reign.terms) };
             reign.begin(store, now);
         }
     }
@@ -276,7 +276,7 @@ impl Leases {
     }
 
     /// At most `max` leases whose remaining time is to be put into the log: they live longer than the interval, and
-    /// were neither renewed nor checkpointed for so long. Until [`Leases::checkpointed`] they are not renewed.
+    /// were neither renewed nor checkpointed for so long. Until [`Deadlines::checkpointed`] they are not renewed.
     pub fn take_checkpoints(&self, now: Duration, max: usize) -> Option<(u64, Vec<LeaseCheckpoint>)> {
         let mut reign = self.lock();
         let reign = reign.as_mut()?;
@@ -329,10 +329,10 @@ impl Leases {
     }
 }
 
-impl Reign {
-    fn new(term: u64, terms: Terms) -> Reign {
+impl Timetable {
+    fn new(term: u64, terms: Terms) -> Timetable {
         let (leases, early, due, unchecked) = Default::default();
-        Reign { term, terms, caught_up: false, use_remaining: true, leases, early, due, unchecked }
+        Timetable { term, terms, caught_up: false, use_remaining: true, leases, early, due, unchecked }
     }
 
     fn begin(&mut self, store: &Store, now: Duration) {

@@ -9,14 +9,13 @@ use std::sync::Arc;
 use evenkeel_mvcc::LeaseCheckpoint;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::Mutant;
-use evenkeel_raft::ready::Role;
 
+use super::Leases;
 use super::deadlines::Due;
 use crate::config::limits::Limits;
 use crate::consensus::waiters::Reply;
 use crate::env::{Event, point};
 use crate::error::RequestError;
-use crate::member::Member;
 use crate::release::Release;
 use crate::state::level;
 
@@ -26,98 +25,94 @@ pub fn revoked_per_second(limits: &Limits) -> usize {
 }
 
 /// Revokes due leases and checkpoints long ones for as long as the member runs.
-pub async fn run(member: Arc<Member>) {
+pub async fn run(leases: Arc<Leases>) {
     let revoking = async {
-        while next_turn(&member).await {
-            revoke_due(&member).await;
+        while next_turn(&leases).await {
+            revoke_due(&leases).await;
         }
     };
     let checkpointing = async {
-        while next_turn(&member).await {
-            checkpoint_long(&member).await;
+        while next_turn(&leases).await {
+            checkpoint_long(&leases).await;
         }
     };
     futures_util::future::join(revoking, checkpointing).await;
 }
 
 /// Waits for the next turn. False when the member stops.
-async fn next_turn(member: &Member) -> bool {
-    tokio::select! {
-        biased;
-        () = member.stopping() => false,
-        () = member.env().clock.sleep(member.config().limits.lease_look) => true,
-    }
+async fn next_turn(leases: &Leases) -> bool {
+    leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok()
 }
 
-async fn revoke_due(member: &Member) {
-    if member.space().refuses_writes() {
+async fn revoke_due(leases: &Leases) {
+    if leases.context.space.refuses_writes() {
         return; // They are as due when there is room.
     }
-    let unlimited = member.config().mutants.on(Mutant::LeasesAllAtOnce);
-    let Limits { revoked_per_look, revoking, .. } = member.config().limits;
+    let unlimited = leases.context.config.mutants.on(Mutant::LeasesAllAtOnce);
+    let Limits { revoked_per_look, revoking, .. } = leases.context.config.limits;
     let (per_look, at_once) = if unlimited { (usize::MAX, usize::MAX) } else { (revoked_per_look, revoking) };
-    let Some((term, due)) = member.leases().due(member.lease_now(), per_look) else { return };
+    let Some((term, due)) = leases.deadlines.due(leases.now(), per_look) else { return };
     // The planted bug believes what it knew when it looked, and lets whoever leads have the proposal.
-    let believes = member.config().mutants.on(Mutant::OldLeaderRevokes);
+    let believes = leases.context.config.mutants.on(Mutant::OldLeaderRevokes);
     // Somebody else may lead by now, and renew: only a leadership confirmed after the look counts.
-    if !believes && (member.read_barrier().await.is_err() || member.reign() != Some(term)) {
+    if !believes && (leases.consensus.read_barrier().await.is_err() || leases.consensus.reign() != Some(term)) {
         return;
     }
-    point!(member.env(), "lease.before_revoke");
+    point!(leases.context, "lease.before_revoke");
     for chunk in due.chunks(at_once) {
-        let known = chunk.iter().filter(|due| believes || member.leases().is_due(**due, member.lease_now()));
+        let known = chunk.iter().filter(|due| believes || leases.deadlines.is_due(**due, leases.now()));
         let only_in_term = (!believes).then_some(term);
-        let revocations = futures_util::future::join_all(known.map(|due| revoke(member, *due, only_in_term)));
+        let revocations = futures_util::future::join_all(known.map(|due| revoke(leases, *due, only_in_term)));
         let outcomes = tokio::select! {
             biased;
             outcomes = revocations => outcomes,
             // What an old reign has not committed by now may never be answered.
-            () = member.reign_ended(term), if !believes => return,
-            () = member.stopping() => return,
+            () = leases.consensus.reign_ended(term), if !believes => return,
+            () = leases.context.life.stopped() => return,
         };
-        point!(member.env(), "lease.revoked");
+        point!(leases.context, "lease.revoked");
         for error in outcomes.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "a due lease could not be revoked; it is tried again");
         }
     }
 }
 
-async fn revoke(member: &Member, due: Due, only_in_term: Option<u64>) -> Result<Reply, RequestError> {
-    member.env().observer.observe(Event::LeaseExpired { lease: due.id.0 });
+async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<Reply, RequestError> {
+    leases.context.observe(Event::LeaseExpired { lease: due.id.0 });
     let request = pb::InternalRaftRequest {
         lease_revoke: Some(pb::LeaseRevokeRequest { id: due.id.0 }),
         lease_granted_at: due.granted_at,
         ..Default::default()
     };
-    let outcome = member.propose_in(request, only_in_term).await;
+    let outcome = leases.consensus.propose_in(request, only_in_term).await;
     if outcome.as_ref().is_ok_and(|reply| reply.result.is_ok()) {
-        member.metrics().leases_expired.inc();
+        leases.context.metrics.leases_expired.inc();
     }
     outcome
 }
 
-async fn checkpoint_long(member: &Member) {
-    if member.space().refuses_writes() {
+async fn checkpoint_long(leases: &Leases) {
+    if leases.context.space.refuses_writes() {
         return;
     }
-    if Release::turned_on_by(member.cluster_version()) < level::LEASE_TIME {
+    if Release::turned_on_by(leases.shared.published().cluster_version()) < level::LEASE_TIME {
         return;
     }
     let Some((term, taken)) =
-        member.leases().take_checkpoints(member.lease_now(), member.config().limits.lease_checkpoints)
+        leases.deadlines.take_checkpoints(leases.now(), leases.context.config.limits.lease_checkpoints)
     else {
         return;
     };
-    point!(member.env(), "lease.before_checkpoint");
+    point!(leases.context, "lease.before_checkpoint");
     let outcome = tokio::select! {
         biased;
-        outcome = member.propose_in(request(&taken), Some(term)) => outcome.map(|_| ()),
-        () = member.reign_ended(term) => return,
-        () = member.stopping() => return,
+        outcome = leases.consensus.propose_in(request(&taken), Some(term)) => outcome.map(|_| ()),
+        () = leases.consensus.reign_ended(term) => return,
+        () = leases.context.life.stopped() => return,
     };
     // Whatever the outcome: it may be in the log, before everything this member proposes from now on.
-    point!(member.env(), "lease.checkpointed");
-    member.leases().checkpointed(term, &taken);
+    point!(leases.context, "lease.checkpointed");
+    leases.deadlines.checkpointed(term, &taken);
     if let Err(error) = outcome {
         tracing::warn!(%error, "the remaining time of leases could not be checkpointed; it is tried again");
     }
@@ -132,13 +127,4 @@ pub(super) fn request(checkpoints: &[LeaseCheckpoint]) -> pb::InternalRaftReques
     });
     let lease_checkpoint = Some(pb::LeaseCheckpointRequest { checkpoints: checkpoints.collect() });
     pb::InternalRaftRequest { lease_checkpoint, ..Default::default() }
-}
-
-impl Member {
-    /// Resolves when this member no longer leads in `term`.
-    pub(crate) async fn reign_ended(&self, term: u64) {
-        let mut standing = self.follow_standing();
-        let ended = standing.wait_for(|standing| standing.role != Role::Leader || standing.term.0 != term);
-        let _ = ended.await.is_ok();
-    }
 }

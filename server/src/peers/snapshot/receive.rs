@@ -21,14 +21,16 @@ use super::assembly::Assembly;
 use super::send::PIECE_BYTES_MAX;
 use super::values::ArrivedValues;
 use super::window::Piece;
+use crate::consensus::Consensus;
 use crate::consensus::input::Input;
-use crate::disk::log::LogWork;
+use crate::disk::log::Log;
 use crate::disk::records::Rebuild;
 use crate::env::space::Room;
-use crate::env::{Event, MessageKind, point};
-use crate::member::Member;
+use crate::env::{Context, Event, MessageKind, point};
 use crate::peers::message;
+use crate::release;
 use crate::state::received::Staged;
+use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
 /// A transfer without news for this long is forgotten. Its sender gives up earlier.
@@ -38,7 +40,9 @@ const OVER_MAX: usize = 16;
 
 /// The driver's side: hands pieces to the task of their transfer.
 pub struct Receiver {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
     values: Arc<ArrivedValues>,
     /// The entry of the newest snapshot that began to arrive.
     newest: u64,
@@ -58,16 +62,25 @@ struct Current {
 
 impl Receiver {
     /// A receiver that stores values through `log`.
-    pub fn new(member: Arc<Member>, log: mpsc::Sender<LogWork>) -> Receiver {
-        let values = Arc::new(ArrivedValues::new(Arc::clone(&member), log));
-        Receiver { member, values, newest: 0, current: None, over: VecDeque::new(), tasks: 0 }
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>, log: Log) -> Receiver {
+        let values = Arc::new(ArrivedValues::new(context, shared, log));
+        Receiver {
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            values,
+            newest: 0,
+            current: None,
+            over: VecDeque::new(),
+            tasks: 0,
+        }
     }
 
     /// Takes a piece.
     pub fn chunk(&mut self, from: NodeId, chunk: pb::SnapshotChunk) {
-        let (id, now) = ((from, chunk.transfer), self.member.now());
+        let (id, now) = ((from, chunk.transfer), self.context.now());
         // What cannot be stored is not begun either: the sender repeats itself, and lets go of it if that takes long.
-        if PIECE_BYTES_MAX < chunk.data.len() || self.member.space().room() == Room::None {
+        if PIECE_BYTES_MAX < chunk.data.len() || self.context.space.room() == Room::None {
             return;
         }
         if self.over.contains(&id) {
@@ -91,12 +104,12 @@ impl Receiver {
     fn begin(&mut self, from: NodeId, chunk: &pb::SnapshotChunk) -> bool {
         let index = chunk.meta.as_ref().map_or(0, |meta| meta.index);
         // (A member that joins may get the empty state its cluster was founded with; the core knows whether it needs it.)
-        if 0 < index && index <= self.member.applied().borrow().0 {
+        if 0 < index && index <= self.shared.applied_index().0 {
             self.refuse(from, chunk.transfer, "this member is past that entry");
             return false;
         }
         if let Some(current) = &self.current {
-            if chunk.term < current.term || self.member.config().mutants.on(Mutant::SnapshotNoTakeover) {
+            if chunk.term < current.term || self.context.config.mutants.on(Mutant::SnapshotNoTakeover) {
                 return false;
             }
             self.over.push_back((current.from, current.transfer));
@@ -106,15 +119,16 @@ impl Receiver {
         }
         self.newest = index;
         self.tasks += 1;
-        let limits = self.member.config().limits;
+        let limits = self.context.config.limits;
         // A sender has fewer under way.
         let (pieces, queue) = mpsc::channel(2 * limits.snapshot_pieces);
         let task = Task {
-            member: Arc::clone(&self.member),
+            context: self.context.clone(),
+            consensus: self.consensus.clone(),
             values: Arc::clone(&self.values),
             from,
             transfer: chunk.transfer,
-            name: self.member.env().seed.rotate_left(29).wrapping_add(self.tasks),
+            name: self.context.env.seed.rotate_left(29).wrapping_add(self.tasks),
             decoder: BlockDecoder::new(index),
             rebuild: Rebuild::default(),
             assembly: Assembly::new(limits.snapshot_pieces, 2 * limits.snapshot_bytes),
@@ -122,13 +136,13 @@ impl Receiver {
             done: false,
         };
         tokio::spawn(task.run(queue));
-        let heard = self.member.now();
+        let heard = self.context.now();
         self.current = Some(Current { from, transfer: chunk.transfer, term: chunk.term, pieces, heard });
         true
     }
 
     fn refuse(&self, to: NodeId, transfer: u64, why: &str) {
-        acknowledge(&self.member, to, pb::SnapshotAck { transfer, error: why.into(), ..Default::default() });
+        acknowledge(&self.context, to, pb::SnapshotAck { transfer, error: why.into(), ..Default::default() });
     }
 
     /// Forgets a transfer that has gone quiet.
@@ -136,7 +150,7 @@ impl Receiver {
         if self.current.as_ref().is_some_and(|c| c.heard + IDLE_MAX < now) {
             self.current = None;
         }
-        if self.newest <= self.member.applied().borrow().0 {
+        if self.newest <= self.shared.applied_index().0 {
             self.values.forget(); // entries have come instead
         }
     }
@@ -147,13 +161,14 @@ impl Receiver {
     }
 }
 
-fn acknowledge(member: &Member, to: NodeId, ack: pb::SnapshotAck) {
-    let bytes = message::encode_ack(member.ids(), to, ack);
-    member.env().network.send(to, MessageKind::Snapshot, bytes);
+fn acknowledge(context: &Context, to: NodeId, ack: pb::SnapshotAck) {
+    let bytes = message::encode_ack(context.ids, to, ack);
+    context.env.network.send(to, MessageKind::Snapshot, bytes);
 }
 
 struct Task {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    consensus: Arc<Consensus>,
     values: Arc<ArrivedValues>,
     from: NodeId,
     transfer: u64,
@@ -175,11 +190,11 @@ impl Task {
                 term = term.max(more.term);
                 self.arrived(more);
             }
-            point!(self.member.env(), "snapshot.piece_arrived");
+            point!(self.context, "snapshot.piece_arrived");
             let error = self.take_in(&meta, term).await.err().unwrap_or_default();
             let failed = !error.is_empty();
-            if failed && self.member.ended().is_none() {
-                self.member.env().observer.observe(Event::Distrusted { reason: &error });
+            if failed && self.context.life.outcome().is_none() {
+                self.context.observe(Event::Distrusted { reason: &error });
             }
             let ack = pb::SnapshotAck {
                 transfer: self.transfer,
@@ -189,7 +204,7 @@ impl Task {
                 held: self.assembly.held(),
                 receiver: self.name,
             };
-            acknowledge(&self.member, self.from, ack);
+            acknowledge(&self.context, self.from, ack);
             if failed {
                 return;
             }
@@ -214,7 +229,7 @@ impl Task {
                     self.rebuild.take_from_peer(kind, record).map_err(|e| e.to_string())?;
                 }
             }
-            if self.member.config().limits.snapshot_store_bytes <= bytes {
+            if self.context.config.limits.snapshot_store_bytes <= bytes {
                 self.carry().await?;
                 bytes = 0;
             }
@@ -234,14 +249,14 @@ impl Task {
         if state.store.applied() != (meta.index.0, meta.term.0) {
             return Err("the state is not the one that was announced".into());
         }
-        if let Err(refused) = crate::release::admit(self.member.config().release, storage, state.cluster().version) {
-            self.member.fail(refused.to_string());
+        if let Err(refused) = release::admit(self.context.config.release, storage, state.cluster().version) {
+            self.context.fail(refused.to_string());
             return Err(refused.to_string());
         }
         let pins = std::mem::take(&mut self.pins);
         let staged = Staged { from: self.from, term: Term(term), meta, state, pins };
-        point!(self.member.env(), "snapshot.staged");
-        let sent = self.member.inputs().send(Input::SnapshotArrived(Box::new(staged))).await;
+        point!(self.context, "snapshot.staged");
+        let sent = self.consensus.inputs().send(Input::SnapshotArrived(Box::new(staged))).await;
         self.done = sent.is_ok();
         sent.map_err(|_| "this member stops".into())
     }

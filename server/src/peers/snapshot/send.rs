@@ -29,13 +29,15 @@ use evenkeel_storage::{Hold, Purpose};
 use tokio::sync::mpsc;
 
 use super::window::{Next, Piece, Window};
+use crate::consensus::Consensus;
 use crate::consensus::input::Input;
 use crate::disk::records;
 use crate::env::pace::Pace;
-use crate::env::{Event, MessageKind, point};
-use crate::member::Member;
+use crate::env::{Context, Event, MessageKind, point};
 use crate::peers::message;
 use crate::state::State;
+use crate::state::shared::Shared;
+use crate::state::values::Reader;
 
 /// Bytes of one piece at most. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be less.
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;
@@ -56,8 +58,10 @@ const RECORDS_MAX: usize = 256;
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The transfers that go on, by receiver, and the way of answers to them.
-#[derive(Default)]
 pub struct Transfers {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
     next: AtomicU64,
     running: Mutex<BTreeMap<NodeId, Running>>,
     pace: Pace,
@@ -71,6 +75,49 @@ struct Running {
 }
 
 impl Transfers {
+    /// None yet.
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<Transfers> {
+        Arc::new(Transfers {
+            context: context.clone(),
+            shared: shared.clone(),
+            consensus: consensus.clone(),
+            next: AtomicU64::new(0),
+            running: Mutex::default(),
+            pace: Pace::default(),
+            news: AtomicU64::new(0),
+        })
+    }
+
+    /// Begins to send the present state to `to`, or lets a transfer go on that is still of use: one that ends no earlier
+    /// than the log's `first` entry. Says after which entry that state is at the earliest: the driver, which calls this,
+    /// must not wait for the state.
+    pub fn begin(self: &Arc<Self>, to: NodeId, first: Index) -> Index {
+        if let Some(index) = self.goes_on(to, first) {
+            return index;
+        }
+        let index = self.shared.applied_index();
+        // Distinct between process lives as well: a receiver may still hold half of an earlier one's transfer.
+        let count = self.next.fetch_add(1, Ordering::Relaxed);
+        let transfer = self.context.env.seed.rotate_left(17).wrapping_add(count).max(1);
+        let (answers, queue) = mpsc::channel(ANSWER_QUEUE);
+        self.running.lock().expect("not poisoned").insert(to, Running { transfer, index, answers });
+        self.context.observe(Event::SnapshotBegun { to, index });
+        let (context, transfers, heard) = (self.context.clone(), self.clone(), self.context.now());
+        tokio::spawn(async move {
+            let (state, hold) = transfers.shared.held_state();
+            let (index, term) = state.store.applied();
+            let configuration = state.cluster().configuration.clone();
+            let meta = SnapshotMeta { index: Index(index), term: Term(term), configuration };
+            let limits = context.config.limits;
+            let window = Window::new(limits.snapshot_pieces, limits.snapshot_bytes);
+            let (receiver, done, pause) = (None, false, Duration::ZERO);
+            let sender =
+                Sender { context, transfers, to, transfer, meta, window, answers: queue, receiver, heard, done, pause };
+            sender.run(state, hold).await;
+        });
+        index
+    }
+
     /// Takes a receiver's answer.
     pub fn acknowledged(&self, from: NodeId, ack: pb::SnapshotAck) {
         let running = self.running.lock().expect("not poisoned");
@@ -101,38 +148,9 @@ impl Transfers {
     }
 }
 
-/// Begins to send the present state to `to`, or lets a transfer go on that is still of use: one that ends no earlier
-/// than the log's `first` entry. Says after which entry that state is at the earliest: the driver, which calls this,
-/// must not wait for the state.
-pub fn begin(member: &Arc<Member>, to: NodeId, first: Index) -> Index {
-    let transfers = member.transfers();
-    if let Some(index) = transfers.goes_on(to, first) {
-        return index;
-    }
-    let index = *member.applied().borrow();
-    // Distinct between process lives as well: a receiver may still hold half of an earlier one's transfer.
-    let count = transfers.next.fetch_add(1, Ordering::Relaxed);
-    let transfer = member.env().seed.rotate_left(17).wrapping_add(count).max(1);
-    let (answers, queue) = mpsc::channel(ANSWER_QUEUE);
-    transfers.running.lock().expect("not poisoned").insert(to, Running { transfer, index, answers });
-    member.env().observer.observe(Event::SnapshotBegun { to, index });
-    let (member, heard) = (Arc::clone(member), member.now());
-    tokio::spawn(async move {
-        let (state, hold) = member.held_state();
-        let (index, term) = state.store.applied();
-        let configuration = state.cluster().configuration.clone();
-        let meta = SnapshotMeta { index: Index(index), term: Term(term), configuration };
-        let limits = member.config().limits;
-        let window = Window::new(limits.snapshot_pieces, limits.snapshot_bytes);
-        let (receiver, done, pause) = (None, false, Duration::ZERO);
-        let sender = Sender { member, to, transfer, meta, window, answers: queue, receiver, heard, done, pause };
-        sender.run(state, hold).await;
-    });
-    index
-}
-
 struct Sender {
-    member: Arc<Member>,
+    context: Arc<Context>,
+    transfers: Arc<Transfers>,
     to: NodeId,
     transfer: u64,
     meta: SnapshotMeta,
@@ -149,49 +167,46 @@ struct Sender {
 
 impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
-        let (member, to, index) = (Arc::clone(&self.member), self.to, self.meta.index);
-        point!(member.env(), "snapshot.before_send");
-        let hold = (!member.config().mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
+        let (to, index) = (self.to, self.meta.index);
+        point!(self.context, "snapshot.before_send");
+        let hold = (!self.context.config.mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
         let outcome = self.send(&state).await;
         drop((state, hold));
         if !self.pause.is_zero() {
-            tokio::select! {
-                biased;
-                () = member.stopping() => return,
-                () = member.env().clock.sleep(self.pause) => {}
-            }
+            let Ok(()) = self.context.sleep(self.pause).await else { return };
         }
-        if !member.transfers().end(to, self.transfer) {
+        if !self.transfers.end(to, self.transfer) {
             return; // another transfer took its place, and will tell how that one ended
         }
         match &outcome {
             Ok(()) => {
                 tracing::info!(to = %to, index = index.0, "sent database snapshot");
-                member.env().observer.observe(Event::SnapshotSent { to, index });
+                self.context.observe(Event::SnapshotSent { to, index });
             }
             Err(reason) => tracing::warn!(to = %to, %reason, "a snapshot could not be sent"),
         }
-        point!(member.env(), "snapshot.ended");
-        let _ = member.inputs().send(Input::SnapshotDone { peer: to }).await;
+        point!(self.context, "snapshot.ended");
+        let _ = self.transfers.consensus.inputs().send(Input::SnapshotDone { peer: to }).await;
     }
 
     async fn send(&mut self, state: &State) -> Result<(), String> {
-        let config = self.member.config();
+        let config = &self.context.config;
         let paced = usize::try_from(config.snapshot_transfer_rate / PIECES_PER_SECOND_MIN).unwrap_or(usize::MAX);
         let most = if paced == 0 { PIECE_BYTES_MAX } else { paced.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX) };
         let piece_bytes = config.snapshot_piece_bytes.clamp(1, most);
-        let member = Arc::clone(&self.member);
+        let shared = self.transfers.shared.clone();
         // At the cluster's level, not at ours: the receiver may be of a lower release.
         let own = config.mutants.on(Mutant::SnapshotAtOwnLevel);
         let records = records::of(state, if own { config.release } else { state.cluster().level() });
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
         loop {
             while self.window.has_room()
-                && let Some(piece) = stream.next(&member).await.inspect_err(|reason| self.cannot_read(reason))?
+                && let Some(piece) =
+                    stream.next(shared.values()).await.inspect_err(|reason| self.cannot_read(reason))?
             {
                 self.window.push(piece);
             }
-            let now = self.member.now();
+            let now = self.context.now();
             if self.heard + STALL_MAX <= now {
                 self.pause = SILENCE_PAUSE;
                 return Err(format!("nothing was heard for {} s", STALL_MAX.as_secs()));
@@ -212,33 +227,33 @@ impl Sender {
 
     fn cannot_read(&mut self, reason: &str) {
         self.pause = UNREADABLE_PAUSE;
-        self.member.env().observer.observe(Event::Distrusted { reason });
+        self.context.observe(Event::Distrusted { reason });
         tracing::error!(to = %self.to, reason, "a value cannot be read, so that no snapshot can be sent; next: move leadership to another member, then replace this one");
     }
 
     /// The term in which this member leads; none while nobody does.
     fn reign(&self) -> Result<Option<Term>, String> {
-        let standing = self.member.standing();
+        let standing = self.transfers.consensus.standing();
         match standing.leader {
-            Some(leader) if leader.0 == self.member.ids().member => Ok(Some(standing.term)),
+            Some(leader) if leader.0 == self.context.ids.member => Ok(Some(standing.term)),
             Some(_) => Err("another member leads".into()),
             None => Ok(None),
         }
     }
 
     async fn send_piece(&mut self, term: Term, piece: Piece, again: bool) -> Result<(), String> {
-        if again && self.member.config().mutants.on(Mutant::SnapshotRestart) {
+        if again && self.context.config.mutants.on(Mutant::SnapshotRestart) {
             return Err("a piece was lost".into());
         }
-        let rate = self.member.config().snapshot_transfer_rate;
-        let turn = self.member.transfers().pace.book(piece.data.len(), rate, self.member.now());
-        while self.member.now() < turn {
+        let rate = self.context.config.snapshot_transfer_rate;
+        let turn = self.transfers.pace.book(piece.data.len(), rate, self.context.now());
+        while self.context.now() < turn {
             if self.reign()?.is_none() {
                 return Ok(()); // as if it were lost
             }
             self.wait(Some(turn)).await?;
         }
-        point!(self.member.env(), "snapshot.before_piece");
+        point!(self.context, "snapshot.before_piece");
         let chunk = pb::SnapshotChunk {
             transfer: self.transfer,
             term: term.0,
@@ -248,23 +263,23 @@ impl Sender {
             data: piece.data,
             last: piece.last,
         };
-        let bytes = message::encode_chunk(self.member.ids(), self.to, chunk);
-        self.member.env().network.send(self.to, MessageKind::Snapshot, bytes);
+        let bytes = message::encode_chunk(self.context.ids, self.to, chunk);
+        self.context.env.network.send(self.to, MessageKind::Snapshot, bytes);
         Ok(())
     }
 
     /// Waits for an answer, for `until`, and never long.
     async fn wait(&mut self, until: Option<Duration>) -> Result<(), String> {
-        let now = self.member.now();
+        let now = self.context.now();
         let pause = until.map_or(LOOK_INTERVAL, |until| until.saturating_sub(now)).min(LOOK_INTERVAL);
         tokio::select! {
             biased;
-            () = self.member.stopping() => Err("this member stops".into()),
+            () = self.context.life.stopped() => Err("this member stops".into()),
             answer = self.answers.recv() => match answer {
                 Some(ack) => self.take(ack),
                 None => Err("another transfer took its place".into()),
             },
-            () = self.member.env().clock.sleep(pause) => Ok(()),
+            () = self.context.timer(pause) => Ok(()),
         }
     }
 
@@ -275,10 +290,10 @@ impl Sender {
         if *self.receiver.get_or_insert(ack.receiver) != ack.receiver {
             return Err("the receiver has begun anew".into());
         }
-        let now = self.member.now();
+        let now = self.context.now();
         if self.window.acknowledged(ack.received, &ack.held, now) {
             self.heard = now;
-            self.member.transfers().news.fetch_add(1, Ordering::Relaxed);
+            self.transfers.news.fetch_add(1, Ordering::Relaxed);
         }
         self.done |= ack.done;
         Ok(())
@@ -318,7 +333,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
     }
 
     /// The next piece; none after the last. The error says which value cannot be read.
-    async fn next(&mut self, member: &Member) -> Result<Option<Piece>, String> {
+    async fn next(&mut self, reader: &Reader) -> Result<Option<Piece>, String> {
         if self.encoder.is_none() && self.ready.is_empty() {
             return Ok(None);
         }
@@ -328,7 +343,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
                 self.ready.extend_from_slice(&self.encoder.take().expect("just seen").finish());
                 break;
             };
-            let values = member.values().read(&places, Purpose::PassOn).await;
+            let values = reader.read(&places, Purpose::PassOn).await;
             for (record, value) in records.iter().zip(values) {
                 self.scratch.clear();
                 let kind = record.encode_with_value(&value.map_err(|e| e.to_string())?, &mut self.scratch);

@@ -11,12 +11,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use evenkeel_mvcc::Revision;
 use evenkeel_raft::Mutant;
 use evenkeel_storage::Place;
-use tokio::sync::{mpsc, oneshot};
 
-use crate::disk::log::LogWork;
+use crate::disk::log::Log;
 use crate::disk::records::Arrived;
-use crate::env::point;
-use crate::member::Member;
+use crate::env::{Context, point};
+use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
 /// Shorter values are stored again: to remember them takes as much memory as they take on the disk.
@@ -24,8 +23,9 @@ const REMEMBERED_BYTES: u32 = 64;
 
 /// Where values lie that came with transfers, whether these have ended or not.
 pub struct ArrivedValues {
-    member: Arc<Member>,
-    log: mpsc::Sender<LogWork>,
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    log: Log,
     known: Mutex<Known>,
 }
 
@@ -38,8 +38,8 @@ struct Known {
 
 impl ArrivedValues {
     /// None yet; `log` stores them.
-    pub fn new(member: Arc<Member>, log: mpsc::Sender<LogWork>) -> ArrivedValues {
-        ArrivedValues { member, log, known: Mutex::default() }
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, log: Log) -> ArrivedValues {
+        ArrivedValues { context: context.clone(), shared: shared.clone(), log, known: Mutex::default() }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -54,11 +54,9 @@ impl ArrivedValues {
             arrived.iter().zip(&found).filter(|(_, place)| place.is_none()).map(|(one, _)| one).collect();
         let mut stored = Vec::new().into_iter();
         if !missing.is_empty() {
-            let (reply, answer) = oneshot::channel();
-            point!(self.member.env(), "snapshot.before_carry");
+            point!(self.context, "snapshot.before_carry");
             let values = missing.iter().map(|one| one.bytes.clone()).collect();
-            self.log.send(LogWork::Carry { values, patient: true, reply }).await.map_err(|_| "this member stops")?;
-            let (places, pin) = answer.await.map_err(|_| "this member stops")?;
+            let (places, pin) = self.log.store(values, true).await.ok_or("this member stops")?;
             pins.push(pin);
             self.remember(&missing, &places);
             stored = places.into_iter();
@@ -75,18 +73,18 @@ impl ArrivedValues {
         };
         let found: Vec<Option<Place>> = arrived.iter().map(find).collect();
         // Before the lock goes: until then they are pinned for us.
-        let pin = self.member.values().pin(found.iter().flatten());
+        let pin = self.shared.values().pin(found.iter().flatten());
         (found, vec![pin])
     }
 
     fn remember(&self, arrived: &[&Arrived], places: &[Place]) {
-        if self.member.config().mutants.on(Mutant::SnapshotStoredAnew) {
+        if self.context.config.mutants.on(Mutant::SnapshotStoredAnew) {
             return;
         }
         let placed: Vec<(&Arrived, Place)> = (arrived.iter().copied().zip(places.iter().copied()))
             .filter(|(one, _)| REMEMBERED_BYTES <= one.value.len)
             .collect();
-        let pin = self.member.values().pin(placed.iter().map(|(_, place)| place));
+        let pin = self.shared.values().pin(placed.iter().map(|(_, place)| place));
         let mut known = self.known();
         known.pins.push(pin);
         known.places.extend(placed.into_iter().map(|(one, place)| (one.change, (place, one.value.crc))));

@@ -9,7 +9,6 @@
 //! the same while a large entry is on a slow link: the patience grows with what is under way.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_raft::ready::{Input as RaftInput, Role};
@@ -18,7 +17,8 @@ use futures_util::future::join_all;
 
 use super::Node;
 use crate::consensus::input::{Come, Input, Resignation};
-use crate::member::Member;
+use crate::env::Context;
+use crate::peers::ask::Asks;
 
 /// Links to the others that carry less than this, all together, are as good as none.
 const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
@@ -42,21 +42,22 @@ impl Node {
         }
         self.following.ticks += 1;
         // An outage that ends lets heartbeats through before the entries.
-        let waited = self.member.config().heartbeat_interval * self.following.ticks.saturating_sub(1);
+        let waited = self.context.config.heartbeat_interval * self.following.ticks.saturating_sub(1);
         if self.patience() <= waited {
             self.following.ticks = 0;
             let (term, wanted) = (self.raft.standing().term.0, self.wanted());
-            let (member, configuration) = (Arc::clone(&self.member), self.raft.configuration().clone());
+            let (context, consensus, asks) = (self.context.clone(), self.consensus.clone(), self.asks.clone());
+            let configuration = self.raft.configuration().clone();
             tokio::spawn(async move {
-                if let Some(to) = without_entries(&member, &configuration, &wanted).await {
-                    let _ = member.hand_in(Input::Resign(Resignation { to, term, come }));
+                if let Some(to) = without_entries(&context, &asks, &configuration, &wanted).await {
+                    let _ = consensus.hand_in(Input::Resign(Resignation { to, term, come }));
                 }
             });
         }
     }
 
     fn patience(&self) -> Duration {
-        let config = self.member.config();
+        let config = &self.context.config;
         let next = self.raft.entry(self.raft.committed().next()).map_or(0, |entry| entry.payload.size_bytes());
         let message = self.raft.uncommitted_bytes().min(next.max(config.limits.append_bytes));
         let least = config.limits.following_patience.max(2 * config.election_timeout);
@@ -78,7 +79,7 @@ impl Node {
         let Configuration { voters, outgoing, .. } = self.raft.configuration();
         let votes = |id: &NodeId| voters.contains(id) || outgoing.contains(id);
         let stored = self.raft.progress().filter(|(id, _)| votes(id)).map(|(_, progress)| progress.matched.0);
-        (self.raft.committed(), stored.sum::<u64>().wrapping_add(self.member.transfers().news()))
+        (self.raft.committed(), stored.sum::<u64>().wrapping_add(self.transfers.news()))
     }
 
     /// Steps down, unless somebody has got on since this was found.
@@ -99,13 +100,14 @@ fn sending_time(message_bytes: usize, others: usize) -> Duration {
 /// Asks the others how far their logs reach. Returns the one with the longest when none has got what it wants, and they can
 /// elect it without this leader: it would refuse, for its own log is longer.
 async fn without_entries(
-    member: &Arc<Member>,
+    context: &Context,
+    asks: &Asks,
     configuration: &Configuration,
     wanted: &BTreeMap<NodeId, Index>,
 ) -> Option<NodeId> {
     let voters = configuration.voters.union(&configuration.outgoing).copied();
-    let others = voters.filter(|id| id.0 != member.ids().member);
-    let asked = others.map(async |id| (id, member.asks().versions(member, id).await.ok()));
+    let others = voters.filter(|id| id.0 != context.ids.member);
+    let asked = others.map(async |id| (id, asks.versions(context, id).await.ok()));
     let told: BTreeMap<NodeId, u64> =
         join_all(asked).await.into_iter().filter_map(|(id, told)| Some((id, told?.last_index))).collect();
     let gets = |(id, last): (&NodeId, &u64)| *last == 0 || wanted.get(id).is_none_or(|next| next.0 <= *last);

@@ -17,14 +17,14 @@ impl Node {
     /// nobody renews a lease. Who has given its leadership away cannot win it back before its own vote is durable.
     pub(super) fn mind_the_disk(&mut self, now: Duration) {
         self.completed(); // This process may have been the one that hung.
-        let patience = self.member.config().limits.disk_patience;
+        let patience = self.context.config.limits.disk_patience;
         let hangs = self.silent_since.is_some_and(|since| since + patience <= now);
         // (On a full disk it is known why: see `space.rs`.)
-        let full = self.member.space().room() == Room::None;
+        let full = self.context.space.room() == Room::None;
         if !hangs || full || self.raft.standing().role != Role::Leader || self.raft.transferring().is_some() {
             return;
         }
-        if let Some(to) = transfer::successor(&self.raft, self.member.contacts(), now, |_| false) {
+        if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
             let seconds = patience.as_secs();
             tracing::error!(%to, "the disk has confirmed nothing for {seconds} s: another member is asked to lead");
             self.silent_since = Some(now); // If that comes to nothing, requests are served until the next try.
@@ -33,13 +33,13 @@ impl Node {
     }
 
     pub(super) fn transfer(&mut self, to: Option<NodeId>, began: oneshot::Sender<Option<NodeId>>) {
-        let choice = || transfer::successor(&self.raft, self.member.contacts(), self.member.now(), |_| false);
+        let choice = || transfer::successor(&self.raft, self.roster.contacts(), self.context.now(), |_| false);
         let to = to.or_else(choice);
         if let Some(to) = to {
             self.raft.step(RaftInput::Transfer { to });
         }
         let transferring = self.raft.transferring();
-        self.member.transferring().send_replace(transferring);
+        self.consensus.transferring().send_replace(transferring);
         let _ = began.send(to.filter(|_| transferring == to));
     }
 
@@ -47,7 +47,7 @@ impl Node {
     pub(super) fn watch_transfer(&mut self) {
         let transferring = self.raft.transferring();
         let changed = |before: &mut Option<NodeId>| std::mem::replace(before, transferring) != transferring;
-        if self.member.transferring().send_if_modified(changed) && transferring.is_none() {
+        if self.consensus.transferring().send_if_modified(changed) && transferring.is_none() {
             self.unpark();
         }
     }
@@ -61,8 +61,8 @@ impl Node {
     pub(super) fn unpark(&mut self) {
         for (data, whose) in self.parking.take() {
             match whose {
-                Parked::Own { id, only_in_term } if self.member.awaits(id) => {
-                    let forgets = self.member.config().mutants.on(Mutant::ParkedForgetsTerm);
+                Parked::Own { id, only_in_term } if self.consensus.awaits(id) => {
+                    let forgets = self.context.config.mutants.on(Mutant::ParkedForgetsTerm);
                     self.propose(data, only_in_term.filter(|_| !forgets), id);
                 }
                 Parked::Own { .. } => {}
@@ -87,10 +87,10 @@ impl Node {
 
     /// What leaders of terms before `term` were given, and lost, is proposed again.
     pub(super) fn propose_again(&mut self, term: Term) {
-        for lost in self.member.waiters().lost_before(term) {
+        for lost in self.consensus.waiters().lost_before(term) {
             match lost.again {
                 Some(data) => self.propose(data, None, lost.id),
-                None => self.member.answer(lost.id, Err(RequestError::LeaderChanged)),
+                None => self.consensus.answer(lost.id, Err(RequestError::LeaderChanged)),
             }
         }
     }
@@ -98,10 +98,10 @@ impl Node {
     /// The process of `peer` is gone.
     pub(super) fn gone(&mut self, peer: NodeId) {
         self.raft.step(RaftInput::Unreachable { peer });
-        self.member.contacts().lost(peer);
-        if !self.member.config().mutants.on(Mutant::NoSuspicion) {
+        self.roster.contacts().lost(peer);
+        if !self.context.config.mutants.on(Mutant::NoSuspicion) {
             self.raft.step(RaftInput::Suspect { peer });
-            self.member.asks().lost(peer);
+            self.asks.lost(peer);
         }
     }
 }

@@ -59,20 +59,20 @@ struct PassedOver {
 impl Node {
     /// New requests are refused: a majority stores nothing, or this member could not apply them.
     pub(super) fn refuses_writes(&self) -> bool {
-        self.member.space().refuses_writes()
+        self.context.space.refuses_writes()
     }
 
     /// Remembers who gives leadership away.
     pub(super) fn led_by(&mut self, leader: Option<NodeId>) {
         let Some(leader) = leader else { return };
         if let Some(before) = self.scarcity.leader.replace(leader).filter(|before| *before != leader) {
-            let at = self.member.now();
+            let at = self.context.now();
             self.scarcity.passed_over.insert(before, PassedOver { at, until: at + LED_LATELY });
         }
     }
 
     pub(super) fn mind_the_space(&mut self, now: Duration) {
-        let room = self.member.space().room();
+        let room = self.context.space.room();
         let alone = self.raft.configuration().voters.len() == 1;
         self.raft.set_candidacy(match room {
             Room::Short | Room::Low if !alone => Candidacy::Reluctant,
@@ -87,7 +87,7 @@ impl Node {
     }
 
     fn hand_over_for_room(&mut self, room: Room, now: Duration) {
-        let contacts = self.member.contacts();
+        let contacts = self.roster.contacts();
         let Scarcity { passed_over, .. } = &mut self.scarcity;
         passed_over.retain(|_, one| now < one.until);
         // Who was away since then did not give it away.
@@ -114,7 +114,7 @@ impl Node {
         let come = (decided, if waits { self.missing_copies(decided) } else { 0 });
         if !waits || come != self.scarcity.come {
             (self.scarcity.come, self.scarcity.ticks) = (come, 0);
-            if self.member.space().refuses(false) {
+            if self.context.space.refuses(false) {
                 tracing::info!("entries are committed again: writes are taken");
             }
             return;
@@ -124,17 +124,17 @@ impl Node {
         let patience = match room {
             Room::None => PATIENCE_WITHOUT_ROOM,
             Room::Short | Room::Low if !alone => PATIENCE_WHEN_SHORT,
-            _ => self.member.request_timeout(),
+            _ => self.context.request_timeout(),
         };
-        if patience <= self.member.config().heartbeat_interval * self.scarcity.ticks {
-            if !self.member.space().refuses(true) && room != Room::None {
+        if patience <= self.context.config.heartbeat_interval * self.scarcity.ticks {
+            if !self.context.space.refuses(true) && room != Room::None {
                 tracing::error!(
                     "a majority of the members answers but stores nothing: their disks are full, or hang. Writes are \
                      refused until that is over; the log and /health of each member say whether its disk is full"
                 );
             }
             // They may be done yet.
-            self.member.waiters().give_up(RequestError::Timeout);
+            self.consensus.waiters().give_up(RequestError::Timeout);
         }
     }
 
@@ -143,14 +143,14 @@ impl Node {
     fn missing_copies(&self, decided: Index) -> u64 {
         let others = self.raft.progress().map(|(_, progress)| progress.matched);
         let behind = others.chain([self.raft.persisted()]).filter(|matched| *matched <= decided);
-        behind.map(|matched| matched.0).sum::<u64>().wrapping_add(self.member.transfers().news())
+        behind.map(|matched| matched.0).sum::<u64>().wrapping_add(self.transfers.news())
     }
 
     /// There is a leader, who hears enough others to decide something.
     fn majority_lives(&self, now: Duration) -> bool {
         let standing = self.raft.standing();
         let lives =
-            |peer: NodeId| peer.0 == self.member.ids().member || self.member.contacts().since(peer, now).is_some();
+            |peer: NodeId| peer.0 == self.context.ids.member || self.roster.contacts().since(peer, now).is_some();
         match standing.role {
             Role::Leader => quorum::is_quorum(self.raft.configuration(), lives),
             _ => standing.leader.is_some(),

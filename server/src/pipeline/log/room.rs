@@ -14,6 +14,7 @@ use evenkeel_storage::{Batch, WalError};
 use super::{Halt, LogTask};
 use crate::disk::log::LogWork;
 use crate::env::space::Room;
+use crate::peers::message;
 
 /// Between two looks for room.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,11 +85,11 @@ impl LogTask {
                 freed = self.wal.freed(), if self.wal.is_freeing() => Turn::Freed(freed),
             };
         }
-        let clock = &self.member.env().clock;
+        let clock = &self.context.env.clock;
         tokio::select! {
             biased;
             // What waits is lost with the process, as it would be with its power. Who waits for it may keep our queue open.
-            () = self.member.stopping(), if self.held.stuck => Turn::End,
+            () = self.context.life.stopped(), if self.held.stuck => Turn::End,
             () = clock.sleep(self.held.look_at.saturating_sub(clock.monotonic())) => Turn::Look,
             work = self.works.recv() => work.map_or(Turn::End, Turn::Work),
         }
@@ -123,7 +124,7 @@ impl LogTask {
             let (votes, others): (Vec<_>, Vec<_>) =
                 write.messages.into_iter().partition(|(_, message)| is_vote(&message.body));
             write.messages = others;
-            self.member.send_all(votes);
+            message::send_all(&self.context, self.shared.published(), votes);
         }
         self.held.works.push_back(LogWork::Write { write, staged });
         Ok(())
@@ -134,13 +135,13 @@ impl LogTask {
         left.into_iter().rev().for_each(|work| self.held.works.push_front(work));
         self.held.stuck = true;
         self.held.reason = reason;
-        self.held.look_at = self.member.now() + LOOK_INTERVAL;
+        self.held.look_at = self.context.now() + LOOK_INTERVAL;
     }
 
     /// Tries to get room for the next segment. What waits is tried again when there is some.
     pub(super) async fn look_for_room(&mut self) -> Result<(), Halt> {
         let found = self.wal.seek_room().await?;
-        self.held.look_at = self.member.now() + if found { NEXT_LOOK } else { LOOK_INTERVAL };
+        self.held.look_at = self.context.now() + if found { NEXT_LOOK } else { LOOK_INTERVAL };
         if !self.wal.is_short() {
             self.held.stuck = false;
         }
@@ -163,8 +164,8 @@ impl LogTask {
             "" => "no room for the next part of the log".to_owned(),
             reason => reason.to_owned(),
         };
-        if self.member.space().log_has(room, reason) && room != Room::Enough {
-            self.member.want_checkpoint(); // It may free some segments.
+        if self.context.space.log_has(room, reason) && room != Room::Enough {
+            self.stored.want_checkpoint(); // It may free some segments.
         }
     }
 }

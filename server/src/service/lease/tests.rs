@@ -33,7 +33,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     assert_eq!((unknown.ttl, unknown.granted_ttl), (-1, 0));
 
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.member, true));
+    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
     for (id, ttl) in [(-7, 60), (99, 0)] {
         asking.ask(pb::LeaseKeepAliveRequest { id });
         let answer = rig::next(&mut alive).await.unwrap().expect("an answer");
@@ -47,7 +47,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     assert_eq!(revoke(-7).await.unwrap_err().message(), "etcdserver: requested lease not found");
     let gone = rig.services.kv.answer_range(rig::range("k", "")).await.unwrap();
     assert_eq!(gone.count, 0);
-    let listed = leases.leases().await.unwrap().leases;
+    let listed = leases.list().await.unwrap().leases;
     assert!(listed.iter().any(|lease| lease.id == 8) && listed.iter().all(|lease| lease.id != -7), "{listed:?}");
     rig.stop();
 }
@@ -56,12 +56,12 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
 async fn renewals_of_a_stream_are_answered_in_order() {
     let rig = Rig::start_with(|config| config.limits.stream_renewals = 64).await;
     let leases = &rig.services.lease;
-    let count = 3 * rig.member.config().limits.stream_renewals as i64;
+    let count = 3 * rig.context.config.limits.stream_renewals as i64;
     for id in (1..=count).filter(|id| id % 3 != 0) {
         leases.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
     }
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.member, true));
+    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
     (1..=count).for_each(|id| asking.ask(pb::LeaseKeepAliveRequest { id }));
     drop(asking);
     for id in 1..=count {
@@ -76,12 +76,12 @@ async fn renewals_of_a_stream_are_answered_in_order() {
 async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
     let rig = Rig::start_with(|config| config.limits.stream_renewals = 64).await;
     let leases = &rig.services.lease;
-    let (count, times) = (2 * rig.member.config().limits.stream_renewals as i64, 90);
+    let (count, times) = (2 * rig.context.config.limits.stream_renewals as i64, 90);
     for id in 1..=count {
         leases.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
     }
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.member, true));
+    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
     for _ in 0..times {
         (1..=count).for_each(|id| asking.ask(pb::LeaseKeepAliveRequest { id }));
     }
@@ -96,7 +96,7 @@ async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
         }
     }
     assert_eq!(rig::next(&mut alive).await.unwrap(), None);
-    assert_eq!(rig.member.metrics().leases_renewed.get(), count as u64);
+    assert_eq!(rig.context.metrics.leases_renewed.get(), count as u64);
     rig.stop();
 }
 
@@ -104,13 +104,13 @@ async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
 async fn a_checkpointed_lease_is_renewed_for_its_whole_time() {
     let rig = Rig::start_with(|config| config.lease_checkpoint_interval = Some(Duration::from_millis(1))).await;
     rig.services.lease.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id: 7 })).await.unwrap();
-    let remaining = || rig.member.view().lease(evenkeel_mvcc::LeaseId(7)).expect("it lives").remaining_seconds;
-    let mut applied = rig.member.applied();
+    let remaining = || rig.shared.view().lease(evenkeel_mvcc::LeaseId(7)).expect("it lives").remaining_seconds;
+    let mut applied = rig.shared.applied();
     while remaining() == 0 {
         applied.changed().await.expect("the member runs");
     }
-    assert_eq!(rig.member.lease_renew(7).await.unwrap(), 60);
-    assert_eq!(rig.member.lease_time_to_live(7, false).await.unwrap().granted_ttl, 60);
+    assert_eq!(rig.services.lease.renew_at_leader(7).await.unwrap(), 60);
+    assert_eq!(rig.services.lease.time_to_live_at_leader(7, false).await.unwrap().granted_ttl, 60);
     rig.stop();
 }
 
@@ -118,7 +118,7 @@ async fn a_checkpointed_lease_is_renewed_for_its_whole_time() {
 async fn a_renewal_goes_on_when_one_before_it_has_ended_the_stream() {
     let rig = Rig::start().await;
     let (_asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(rig.services.lease.clone(), requests, Ending::new(&rig.member, true));
+    let mut alive = KeepAlive::new(rig.services.lease.clone(), requests, Ending::new(&rig.services.lease.gate, true));
     let (confirm, confirmed) = tokio::sync::oneshot::channel::<()>();
     let (renew, renewed) = tokio::sync::oneshot::channel();
     alive.renewals.push_back(std::future::ready(Err(Status::unavailable("timed out"))).boxed());

@@ -25,7 +25,8 @@ async fn downgrade(rig: &Rig, action: DowngradeAction, version: &str) -> Result<
 /// Waits until cluster and storage are at this level.
 async fn at(rig: &Rig, level: Release) {
     let reached = async {
-        while rig.member.cluster_version() != Some(level.version()) || rig.member.storage().level() != level {
+        while rig.shared.published().cluster_version() != Some(level.version()) || rig.stored.storage().level() != level
+        {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -111,7 +112,7 @@ async fn a_compaction_leaves_its_hash_from_3_7_on() {
         }
         let request = pb::CompactionRequest { revision: 2, physical: false };
         rig.services.kv.compact(Request::new(request)).await.unwrap();
-        let kept = rig.member.state().cluster().compaction.map(|(revision, _)| revision);
+        let kept = rig.shared.state().cluster().compaction.map(|(revision, _)| revision);
         assert_eq!(kept, (release == Release::V3_7).then_some(2), "{release}");
         rig.stop();
     }

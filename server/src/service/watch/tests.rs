@@ -17,8 +17,8 @@ struct Client {
 impl Client {
     fn of(rig: &Rig) -> Client {
         let (asking, requests) = Asking::new();
-        let ending = Ending::new(&rig.member, true);
-        let stream = WatchStream::new(Arc::clone(&rig.member));
+        let ending = Ending::new(&rig.services.watch.gate, true);
+        let stream = rig.services.watch.stream();
         Client { asking, source: WatchSource { requests: Some(requests), ending, stream } }
     }
 
@@ -237,7 +237,7 @@ async fn a_half_closed_stream_still_gets_events_and_a_broken_one_ends() {
     put(&rig, "a", "1").await;
     assert_eq!(rig::next(&mut source).await.unwrap().unwrap().events.len(), 1);
     drop((broken.source, source));
-    assert_eq!(rig.member.watches().figures(), Default::default(), "streams take their watchers with them");
+    assert_eq!(rig.hub.figures(), Default::default(), "streams take their watchers with them");
     rig.stop();
 }
 

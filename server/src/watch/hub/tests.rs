@@ -15,13 +15,13 @@ impl Values for NoValues {
 /// A store and its hub, as the apply task has them.
 struct Rig {
     store: Store,
-    hub: WatchHub,
+    hub: Hub,
 }
 
 impl Rig {
     fn new() -> Rig {
         let store = Store::new();
-        let hub = WatchHub::new(&store, WatchLimits::USUAL);
+        let hub = Hub::new(&store, WatchLimits::USUAL);
         Rig { store, hub }
     }
 
@@ -48,7 +48,7 @@ impl Rig {
 
     /// As after a restart: what happened is in the history only.
     fn restart_ring(&mut self) {
-        self.hub = WatchHub::new(&self.store, WatchLimits::USUAL);
+        self.hub = Hub::new(&self.store, WatchLimits::USUAL);
     }
 
     fn watch(&self, stream: StreamId, key: &str, start_revision: i64) -> WatcherId {
@@ -180,7 +180,7 @@ fn a_snapshot_is_caught_up_with_from_history() {
     while rig.pull(stream).is_some() {}
     woken(&wake);
 
-    let mut ahead = Rig { store: rig.store.clone(), hub: WatchHub::new(&rig.store, WatchLimits::USUAL) };
+    let mut ahead = Rig { store: rig.store.clone(), hub: Hub::new(&rig.store, WatchLimits::USUAL) };
     ahead.put("a");
     ahead.put("b");
     ahead.put("a");

@@ -23,13 +23,13 @@ impl Values for NoValues {
 /// A store and the deadlines of a leader that applies what is put into it.
 struct Rig {
     store: Store,
-    leases: Leases,
+    leases: Deadlines,
     now: Duration,
 }
 
 impl Rig {
     fn new() -> Rig {
-        Rig { store: Store::new(), leases: Leases::default(), now: Duration::from_secs(1_000) }
+        Rig { store: Store::new(), leases: Deadlines::default(), now: Duration::from_secs(1_000) }
     }
 
     fn leading(leases: &[(i64, i64)]) -> Rig {
@@ -240,7 +240,7 @@ fn a_snapshot_brings_leases_of_its_own() {
     other.grant(2, 7);
     rig.leases.replaced(&other.store, rig.now);
     assert_eq!((rig.left(1), rig.left(2)), (None, Some(8)));
-    let follower = Leases::default();
+    let follower = Deadlines::default();
     follower.replaced(&other.store, rig.now);
     assert_eq!(follower.remaining(LeaseId(2), rig.now), None, "only a leader counts time");
 }

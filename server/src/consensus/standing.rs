@@ -1,0 +1,149 @@
+//! Who leads, and how far the log is: published by the driver, read and waited for by everybody.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::ready::Role;
+use evenkeel_raft::{Index, NodeId, Standing};
+use tokio::sync::watch;
+
+use super::Consensus;
+use crate::env::Event;
+
+/// Where the member stands in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RaftStatus {
+    /// The leader's id, 0 when unknown.
+    pub leader: u64,
+    /// The term.
+    pub term: u64,
+    /// Commit index.
+    pub committed: u64,
+    /// Applied index.
+    pub applied: u64,
+    /// Last entry in the log.
+    pub last_index: u64,
+    /// It does not vote.
+    pub is_learner: bool,
+}
+
+impl Consensus {
+    /// Term, role and leader.
+    pub fn standing(&self) -> Standing {
+        *self.standing.borrow()
+    }
+
+    /// Follows term, role and leader.
+    pub fn follow_standing(&self) -> watch::Receiver<Standing> {
+        self.standing.subscribe()
+    }
+
+    /// Whether it leads, and in which term.
+    pub fn reign(&self) -> Option<u64> {
+        let standing = self.standing();
+        (standing.role == Role::Leader).then_some(standing.term.0)
+    }
+
+    /// Resolves when this member no longer leads in `term`.
+    pub async fn reign_ended(&self, term: u64) {
+        let mut standing = self.follow_standing();
+        let ended = standing.wait_for(|standing| standing.role != Role::Leader || standing.term.0 != term);
+        let _ = ended.await.is_ok();
+    }
+
+    /// Whom leadership is being transferred to.
+    pub fn transferring(&self) -> &watch::Sender<Option<NodeId>> {
+        &self.transferring
+    }
+
+    /// A response header with this revision.
+    pub fn header(&self, revision: i64) -> pb::ResponseHeader {
+        pb::ResponseHeader {
+            cluster_id: self.context.ids.cluster,
+            member_id: self.context.ids.member,
+            revision,
+            raft_term: self.standing().term.0,
+        }
+    }
+
+    /// Where it stands in the log.
+    pub fn raft_status(&self) -> RaftStatus {
+        let standing = self.standing();
+        RaftStatus {
+            leader: standing.leader.map_or(0, |id| id.0),
+            term: standing.term.0,
+            committed: self.committed.load(Ordering::Relaxed),
+            applied: self.shared.applied_index().0,
+            last_index: self.last_index.load(Ordering::Relaxed),
+            is_learner: self.shared.published().is_learner(),
+        }
+    }
+
+    /// Resolves once there has been no leader for three election timeouts, or none whom this member can follow, for want of
+    /// room on its disk.
+    pub async fn leader_lost(&self) {
+        tokio::select! {
+            biased;
+            () = self.leader_gone() => {}
+            () = self.context.space.ended_for(&*self.context.env.clock, 3 * self.context.config.election_timeout) => {}
+        }
+    }
+
+    async fn leader_gone(&self) {
+        let mut standing = self.standing.subscribe();
+        loop {
+            let gone = standing.wait_for(|s| s.leader.is_none()).await.is_err();
+            if gone {
+                return std::future::pending().await;
+            }
+            let gone = tokio::select! {
+                biased;
+                gone = async { standing.wait_for(|s| s.leader.is_some()).await.is_err() } => gone,
+                () = self.context.timer(3 * self.context.config.election_timeout) => return,
+            };
+            if gone {
+                return std::future::pending().await;
+            }
+        }
+    }
+
+    /// When the last known leader was lost, in the time of [`Context::now`].
+    pub fn leaderless_since(&self) -> Duration {
+        Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed))
+    }
+
+    /// Resolves once a leader is known.
+    pub async fn leader_known(&self) {
+        let mut standing = self.standing.subscribe();
+        let gone = standing.wait_for(|s| s.leader.is_some()).await.is_err();
+        if gone {
+            std::future::pending().await
+        }
+    }
+
+    /// For the driver: term, role or leader have changed.
+    pub fn publish_standing(&self, standing: Standing) {
+        if standing.leader.is_none() && self.standing.borrow().leader.is_some() {
+            self.leaderless_since.store(self.context.now().as_millis() as u64, Ordering::Relaxed);
+        }
+        let before = self.standing.send_replace(standing);
+        self.context.metrics.standing(
+            standing.role == Role::Leader,
+            standing.leader.map(|l| l.0),
+            before.leader.map(|l| l.0),
+        );
+
+        self.context.observe(Event::Standing(standing));
+    }
+
+    /// For the driver: how far the log is.
+    pub fn publish_progress(&self, committed: Index, last_index: Index) {
+        let before = self.committed.swap(committed.0, Ordering::Relaxed);
+        self.last_index.store(last_index.0, Ordering::Relaxed);
+        if before != committed.0 {
+            self.context.metrics.committed(committed.0);
+            self.context.observe(Event::Committed { index: committed });
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What the questions of other members mean. How they travel is in [`crate::peers::ask`].
+
+use std::sync::Arc;
+
+use evenkeel_proto::peer as pb;
+use evenkeel_proto::peer::answer::Answer as Said;
+use evenkeel_proto::peer::ask::Question;
+use evenkeel_raft::{NodeId, Term};
+
+use super::Parts;
+use crate::cluster::change::Membership;
+use crate::cluster::version::Versions;
+use crate::env::Context;
+use crate::error::RequestError;
+use crate::leader::lease::Leases;
+use crate::peers::ask::{self, LeaseTtl};
+
+/// Answers other members.
+pub struct PeerService {
+    context: Arc<Context>,
+    leases: Arc<Leases>,
+    membership: Arc<Membership>,
+    versions: Arc<Versions>,
+}
+
+impl PeerService {
+    pub(super) fn new(parts: &Parts<'_>) -> PeerService {
+        PeerService {
+            context: parts.context.clone(),
+            leases: parts.leases.clone(),
+            membership: parts.membership.clone(),
+            versions: parts.versions.clone(),
+        }
+    }
+
+    /// Answers in the background.
+    pub fn answer(self: &Arc<Self>, from: NodeId, asked: pb::Ask) {
+        let service = Arc::clone(self);
+        tokio::spawn(async move {
+            // One of a later build, which this one does not know, gets no answer.
+            let Some(question) = asked.question else { return };
+            ask::reply(&service.context, from, asked.id, service.say(question).await);
+        });
+    }
+
+    async fn say(&self, question: Question) -> Result<Said, RequestError> {
+        Ok(match question {
+            Question::LeaseRenew(lease) => {
+                Said::LeaseRenewed(pb::LeaseRenewed { ttl: self.leases.renew(lease.id).await? })
+            }
+            Question::LeaseTimeToLive(lease) => {
+                let LeaseTtl { ttl, granted_ttl, keys } = self.leases.time_to_live(lease.id, lease.keys).await?;
+                Said::LeaseTtl(pb::LeaseTtl { ttl, granted_ttl, keys })
+            }
+            Question::Versions(_) => Said::VersionsTold(self.versions.own()),
+            Question::ChangeMembership(pb::ChangeMembership { change, term }) => {
+                Said::MembershipChanged(self.membership.change_as_leader(change.unwrap_or_default(), Term(term)).await?)
+            }
+        })
+    }
+}

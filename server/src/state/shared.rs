@@ -1,0 +1,245 @@
+//! The state a member holds: who reads it, and the two who change it.
+//!
+//! Readers share a lock with those two, and may have to wait for an entry that touches a million keys. A copy for them,
+//! renewed after each entry, would spare them that. But then each entry would have to copy its path through the tree.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError, TryLockResult};
+use std::time::Duration;
+
+use evenkeel_mvcc::{Store, ValueRef, VersionRow};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::Index;
+use evenkeel_storage::{Place, ValueError, ValueLog};
+use tokio::sync::watch;
+
+use super::State;
+use super::published::Published;
+use super::values::Reader;
+use crate::env::{Clock, Context};
+use crate::error::RequestError;
+use crate::release::Version;
+
+/// Looks at a lock before somebody waits for it: longer than most entries take to apply.
+const SPINS: usize = 1_000;
+/// Then its core is given away so often, for who holds the lock may be without one.
+const YIELDS: usize = 100;
+
+/// Takes the state's lock, which an entry that takes long may hold for seconds. Whoever waits that long must not keep the
+/// driver, which sends heartbeats, from a thread. But a thread of its own is the last resort: threads that come and go leave
+/// memory behind in the allocator.
+fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl Fn() -> LockResult<G>) -> G {
+    for turn in 0..SPINS + YIELDS {
+        match look() {
+            Ok(state) => return state,
+            Err(TryLockError::WouldBlock) if turn < SPINS => std::hint::spin_loop(),
+            Err(TryLockError::WouldBlock) => std::thread::yield_now(),
+            Err(TryLockError::Poisoned(_)) => break,
+        }
+    }
+    let mut state = None;
+    clock.blocked(&mut || state = Some(wait().expect("not poisoned")));
+    state.expect("it was waited for")
+}
+
+/// The state, for whoever reads it.
+pub struct Shared {
+    context: Arc<Context>,
+    state: RwLock<State>,
+    applied: watch::Sender<Index>,
+    values: Reader,
+    published: Published,
+}
+
+/// The right to change the state. There is one, and the apply task has it.
+pub struct Writer(Arc<Shared>);
+
+/// A value that was written to the log once more.
+pub struct Move {
+    /// The first version that has it.
+    pub row: VersionRow,
+    /// Where it was.
+    pub from: ValueRef,
+}
+
+impl Shared {
+    /// Shares `state`, whose values are in `log`.
+    pub fn open(context: &Arc<Context>, state: State, log: Arc<ValueLog>) -> Result<(Arc<Shared>, Writer), ValueError> {
+        let shared = Arc::new(Shared {
+            context: context.clone(),
+            values: Reader::new(log, &state.store)?,
+            applied: watch::Sender::new(Index(state.store.applied().0)),
+            published: Published::of(&state, context),
+            state: RwLock::new(state),
+        });
+        Ok((shared.clone(), Writer(shared)))
+    }
+
+    /// What is known of the state without waiting for it.
+    pub fn published(&self) -> &Published {
+        &self.published
+    }
+
+    /// The values in its log.
+    pub fn values(&self) -> &Reader {
+        &self.values
+    }
+
+    /// Follows the applied index.
+    pub fn applied(&self) -> watch::Receiver<Index> {
+        self.applied.subscribe()
+    }
+
+    /// The newest entry that is applied.
+    pub fn applied_index(&self) -> Index {
+        *self.applied.borrow()
+    }
+
+    /// Resolves once this member has applied `index`.
+    pub(crate) async fn wait_applied(&self, index: Index, deadline: Duration) -> Result<(), RequestError> {
+        if self.applied.borrow().0 >= index.0 {
+            return Ok(());
+        }
+        let mut applied = self.applied.subscribe();
+        tokio::select! {
+            biased;
+            reached = applied.wait_for(|applied| applied.0 >= index.0) => {
+                reached.map(|_| ()).map_err(|_| RequestError::Stopped)
+            }
+            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            // Somebody else can answer: clients ask again elsewhere.
+            () = self.context.space.ended() => Err(RequestError::TimeoutWaitAppliedIndex),
+            () = self.context.timer(deadline.saturating_sub(self.context.now())) => Err(RequestError::Timeout),
+        }
+    }
+
+    /// A pinned copy of the key space, cheap to make.
+    pub fn view(&self) -> Store {
+        self.read().store.clone()
+    }
+
+    /// As [`Shared::view`], with the values in it: they can be read for as long as the hold lives.
+    pub fn held_view(&self) -> (Store, evenkeel_storage::Hold) {
+        // Under the lock no value of the state can go out of use before the hold is there.
+        let state = self.read();
+        (state.store.clone(), self.values.hold())
+    }
+
+    /// A pinned copy of everything.
+    pub fn state(&self) -> State {
+        self.read().clone()
+    }
+
+    /// A pinned copy of everything, with the values in it: they can be read for as long as the hold lives.
+    pub fn held_state(&self) -> (State, evenkeel_storage::Hold) {
+        // Under the lock no value of the state can go out of use before the hold is there.
+        let state = self.read();
+        (state.clone(), self.values.hold())
+    }
+
+    /// A pinned copy of everything, and the segments in which none of its values lies.
+    pub(crate) fn checkpoint_state(&self) -> (State, BTreeSet<u32>) {
+        // Under the lock, so that the copy and the counts are of one moment.
+        let state = self.read();
+        (state.clone(), self.values.log().unused_segments())
+    }
+
+    /// The state, to be looked at.
+    fn read(&self) -> RwLockReadGuard<'_, State> {
+        taken(self.clock(), || self.state.try_read(), || self.state.read())
+    }
+
+    /// The state, to be changed.
+    fn write(&self) -> RwLockWriteGuard<'_, State> {
+        taken(self.clock(), || self.state.try_write(), || self.state.write())
+    }
+
+    /// The members, by id.
+    pub fn members(&self) -> Vec<pb::Member> {
+        let state = self.read();
+        let members = state.cluster().members.iter();
+        members
+            .map(|(id, info)| pb::Member {
+                id: *id,
+                name: info.name.clone(),
+                peer_urls: info.peer_urls.clone(),
+                client_urls: info.client_urls.clone(),
+                is_learner: info.is_learner,
+            })
+            .collect()
+    }
+
+    /// Active alarms.
+    pub fn alarms(&self) -> Vec<pb::AlarmMember> {
+        let state = self.read();
+        state.cluster().alarms.iter().map(|(id, kind)| pb::AlarmMember { member_id: *id, alarm: *kind }).collect()
+    }
+
+    /// Whether this member has raised an alarm of this kind that is still active.
+    pub fn has_alarm(&self, kind: pb::AlarmType) -> bool {
+        self.read().cluster().alarms.contains(&(self.context.ids.member, kind as i32))
+    }
+
+    /// Where an enabled downgrade goes.
+    pub fn downgrade(&self) -> Option<Version> {
+        self.read().cluster().downgrade
+    }
+
+    /// Points the index to where values lie now. Says how many of them were still in use.
+    pub fn relocate(&self, moves: &[Move], places: &[Place]) -> u64 {
+        let mut state = self.write();
+        let mut moved = 0;
+        for (Move { row, from }, place) in moves.iter().zip(places) {
+            let to = ValueRef { segment: place.segment, offset: place.offset, ..*from };
+            if state.store.relocate(&row.key, row.main, row.sub, *from, to) {
+                // Under the state's lock: whoever pins the state sees counts that fit.
+                self.values.written(&to);
+                self.values.freed([from]);
+                moved += 1;
+            }
+        }
+        moved
+    }
+
+    pub(super) fn clock(&self) -> &dyn Clock {
+        &*self.context.env.clock
+    }
+
+    /// Holds the lock as an entry would.
+    #[cfg(test)]
+    pub(crate) fn while_locked(&self, wait: impl FnOnce()) {
+        let _state = self.write();
+        wait();
+    }
+}
+
+impl Writer {
+    /// Changes the state, under its lock.
+    pub fn change<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.0.write();
+        let outcome = change(&mut state);
+        self.0.published.update(&state);
+        outcome
+    }
+
+    /// Replaces the state by a snapshot's; `follow` sees the new one before anybody else does. Says in which segments none of
+    /// its values lies.
+    pub fn replace(&self, state: State, follow: impl FnOnce(&Store)) -> BTreeSet<u32> {
+        let mut current = self.0.write();
+        self.0.values.replaced(&current.store);
+        *current = state;
+        self.0.published.update(&current);
+        follow(&current.store);
+        self.0.values.log().unused_segments()
+    }
+
+    /// Publishes the members, which have changed.
+    pub fn publish_members(&self) {
+        self.0.published.update_members(&self.0.state(), &self.0.context);
+    }
+
+    /// Tells all who wait that the entries up to `index` are applied.
+    pub fn publish_applied(&self, index: Index) {
+        self.0.applied.send_replace(index);
+    }
+}
