@@ -45,10 +45,18 @@ pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
 
 /// Founds a cluster, joins one, or comes back from the data directory.
 pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
-    let (disk, seed) = (&env.disk, env.seed);
-    let data = |error: &dyn fmt::Display| ServeError::Data(format!("data directory {}: {error}", config.data_dir));
-    let stored = stored_identity(&**disk).await.map_err(|e| data(&e))?;
-    let (ids, cluster) = match stored {
+    let (ids, cluster) = identify(config, env).await?;
+    let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
+    match checkpoint::newest(&*env.disk, identity, config.mutants).await.map_err(|e| bad_data(config, e))? {
+        Some(found) => come_back(config, env, ids, found).await,
+        None => initialise(config, env, ids, cluster).await,
+    }
+}
+
+/// Who this member is, and, unless its data say that, the cluster that it begins with.
+async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
+    let stored = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))?;
+    Ok(match stored {
         // As etcd, a member that exists already does not read the flags about the cluster again.
         Some(stored) => (Ids { cluster: stored.cluster_id, member: stored.member_id }, Cluster::default()),
         None if config.force_new_cluster => {
@@ -78,71 +86,79 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
                 founders
             }
         }
-    };
-    let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    match checkpoint::newest(&**disk, identity, config.mutants).await.map_err(|e| data(&e))? {
-        Some(found) => {
-            // Its name is visible, but the sync that was to make it durable may have failed, and with it the process. From
-            // here on the log is let go for its sake.
-            disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| data(&e))?;
-            // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
-            tidy(&**disk).await.map_err(|e| data(&e))?;
-            let storage =
-                release::admit(config.release, found.storage, found.state.cluster().version).map_err(|e| data(&e))?;
-            point!(env, "boot.before_log");
-            let (mut wal, mut recovered) =
-                Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| data(&e))?;
-            point!(env, "boot.log_read");
-            if let Some(repair) = recovered.repaired.take() {
-                tracing::warn!(
-                    file = repair.file,
-                    offset = repair.offset,
-                    bytes = repair.bytes,
-                    "removed a torn, unacknowledged write at the end of the log"
-                );
-            }
-            if config.force_new_cluster {
-                force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
-            }
-            // What comes after its removal may be that it began anew.
-            let newest = force_new::newest_configuration(&found.state, &recovered);
-            if found.state.cluster().removed.contains(&ids.member)
-                && !newest.members().contains(&evenkeel_raft::NodeId(ids.member))
-            {
-                return Err(ServeError::Refused(cluster::REMOVED.into()));
-            }
-            let logged = recovered.entries.iter().map(|(entry, _)| entry);
-            let known = cluster::apply::logged(found.state.members(), logged).last().expect("the applied one at least");
-            founding::compare(config, env, ids, &known).await?;
-            let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
-            let restored = Restored {
-                hard_state: recovered.hard_state,
-                snapshot: meta(&found.state),
-                entries: recovered.entries.into_iter().map(|(entry, _)| entry).collect(),
-                first_prev_term: recovered.base.1,
-                applied: found.start.index,
-            };
-            let raft = Raft::new(core_config(config, ids, seed), restored);
-            Ok(Booted { ids, raft, wal, state: found.state, storage, places })
-        }
-        None => {
-            // A log without a checkpoint is what a crash while founding left: nothing of it was ever acknowledged.
-            Wal::discard(&**disk).await.map_err(|e| data(&e))?;
-            let wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| data(&e))?;
-            let state = State::new(Store::new(), cluster);
-            let storage = state.cluster().level();
-            checkpoint::found(disk, ids, &state, LogStart::BEGINNING).await.map_err(|e| data(&e))?;
-            let restored = Restored {
-                hard_state: HardState::default(),
-                snapshot: meta(&state),
-                entries: Vec::new(),
-                first_prev_term: Term(0),
-                applied: Index(0),
-            };
-            let raft = Raft::new(core_config(config, ids, seed), restored);
-            Ok(Booted { ids, raft, wal, state, storage, places: Vec::new() })
-        }
+    })
+}
+
+/// Goes on from a checkpoint, and the log behind it.
+async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Found) -> Result<Booted, ServeError> {
+    let disk = &env.disk;
+    // Its name is visible, but the sync that was to make it durable may have failed, and with it the process. From
+    // here on the log is let go for its sake.
+    disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
+    // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
+    tidy(&**disk).await.map_err(|e| bad_data(config, e))?;
+    let storage = release::admit(config.release, found.storage, found.state.cluster().version)
+        .map_err(|e| bad_data(config, e))?;
+    point!(env, "boot.before_log");
+    let (mut wal, mut recovered) =
+        Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_data(config, e))?;
+    point!(env, "boot.log_read");
+    if let Some(repair) = recovered.repaired.take() {
+        tracing::warn!(
+            file = repair.file,
+            offset = repair.offset,
+            bytes = repair.bytes,
+            "removed a torn, unacknowledged write at the end of the log"
+        );
     }
+    if config.force_new_cluster {
+        force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
+    }
+    // What comes after its removal may be that it began anew.
+    let newest = force_new::newest_configuration(&found.state, &recovered);
+    if found.state.cluster().removed.contains(&ids.member)
+        && !newest.members().contains(&evenkeel_raft::NodeId(ids.member))
+    {
+        return Err(ServeError::Refused(cluster::REMOVED.into()));
+    }
+    let logged = recovered.entries.iter().map(|(entry, _)| entry);
+    let known = cluster::apply::logged(found.state.members(), logged).last().expect("the applied one at least");
+    founding::compare(config, env, ids, &known).await?;
+    let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
+    let restored = Restored {
+        hard_state: recovered.hard_state,
+        snapshot: meta(&found.state),
+        entries: recovered.entries.into_iter().map(|(entry, _)| entry).collect(),
+        first_prev_term: recovered.base.1,
+        applied: found.start.index,
+    };
+    let raft = Raft::new(core_config(config, ids, env.seed), restored);
+    Ok(Booted { ids, raft, wal, state: found.state, storage, places })
+}
+
+/// Writes the first log and the first checkpoint.
+async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> Result<Booted, ServeError> {
+    let disk = &env.disk;
+    // A log without a checkpoint is what a crash while founding left: nothing of it was ever acknowledged.
+    Wal::discard(&**disk).await.map_err(|e| bad_data(config, e))?;
+    let wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| bad_data(config, e))?;
+    let state = State::new(Store::new(), cluster);
+    let storage = state.cluster().level();
+    checkpoint::found(disk, ids, &state, LogStart::BEGINNING).await.map_err(|e| bad_data(config, e))?;
+    let restored = Restored {
+        hard_state: HardState::default(),
+        snapshot: meta(&state),
+        entries: Vec::new(),
+        first_prev_term: Term(0),
+        applied: Index(0),
+    };
+    let raft = Raft::new(core_config(config, ids, env.seed), restored);
+    Ok(Booted { ids, raft, wal, state, storage, places: Vec::new() })
+}
+
+/// Says in which directory.
+pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError {
+    ServeError::Data(format!("data directory {}: {error}", config.data_dir))
 }
 
 fn options(config: &Config, ids: Ids) -> Options {

@@ -70,8 +70,7 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     let booted = boot::boot(&config, &env).await?;
     booted.announce(&config, &env);
     let context = Context::new(booted.ids, config, env);
-    start(&context, booted, listeners)
-        .map_err(|error| ServeError::Data(format!("data directory {}: {error}", context.config.data_dir)))
+    start(&context, booted, listeners).map_err(|error| boot::bad_data(&context.config, error))
 }
 
 /// Makes the parts from the bottom up, each of those before it, and starts the tasks.

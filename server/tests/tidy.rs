@@ -200,6 +200,15 @@ fn every_module_opens_with_its_contract() {
 }
 
 #[test]
+fn a_comment_says_something() {
+    check(|source, report| {
+        for (offset, _) in source.text.match_indices(concat!("See the module", "'s text")) {
+            report(source.line_of(offset), "say in a sentence what this is");
+        }
+    });
+}
+
+#[test]
 fn files_are_short() {
     check(|source, report| {
         let lines = source.text.lines().count();

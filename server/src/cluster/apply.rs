@@ -77,7 +77,7 @@ fn make(cluster: &mut Cluster, change: &Change) {
             add(cluster, new);
             cluster.members.get_mut(&new.id).expect("just added").replaces = replaces;
         }
-        Change::Alone(own) => {
+        Change::ForceNew(own) => {
             let others: Vec<u64> = cluster.members.keys().copied().filter(|other| *other != own.id).collect();
             others.into_iter().for_each(|other| remove(cluster, other));
             // It may have been removed by an entry that nobody can tell to be committed or not.

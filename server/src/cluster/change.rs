@@ -15,11 +15,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_proto::etcdserverpb;
 use evenkeel_proto::peer::MembershipChanged;
-use evenkeel_proto::{etcdserverpb, store as pb};
 use evenkeel_raft::{Index, NodeId, Standing, Term};
 
-use super::propose::{Changes, known};
+use super::propose::{Changes, outcome_in_log};
 use super::{Change, MembershipChange, rules};
 use crate::consensus::Consensus;
 use crate::consensus::input::Health;
@@ -27,6 +27,7 @@ use crate::env::Context;
 use crate::env::life::Stopped;
 use crate::error::RequestError;
 use crate::peers::ask::Asks;
+use crate::state::MemberInfo;
 use crate::state::shared::Shared;
 
 /// Election timeouts without a leader, after which nobody hopes for one any more.
@@ -64,26 +65,26 @@ impl Membership {
     /// Changes who belongs to the cluster: here, or at the leader. Gives the members after it.
     pub async fn change(self: &Arc<Self>, change: Change) -> Result<Vec<etcdserverpb::Member>, RequestError> {
         let deadline = self.context.now() + self.context.request_timeout();
-        let done = self.ask_for_change(change, deadline).await?;
+        let done = self.route_to_leader(change, deadline).await?;
         if done.members.iter().any(|member| member.id == self.context.ids.member) {
             self.shared.wait_applied(Index(done.index), deadline).await?;
         }
-        Ok(done.members.into_iter().map(public).collect())
+        Ok(done.members.into_iter().map(MemberInfo::from_proto).map(|(id, info)| info.to_client(id)).collect())
     }
 
-    async fn ask_for_change(self: &Arc<Self>, change: Change, deadline: Duration) -> Outcome {
+    async fn route_to_leader(self: &Arc<Self>, change: Change, deadline: Duration) -> Outcome {
         let mut led = self.context.now();
         loop {
             let Standing { leader, term, .. } = self.consensus.standing();
             if leader.is_some() {
                 led = self.context.now();
             } else if LEADERLESS_ELECTIONS_MAX * self.context.config.election_timeout < self.context.now() - led {
-                self.may_be_hoped_for(&change)?;
+                self.check_without_leader(&change)?;
             }
             let told = MembershipChange { request_id: self.consensus.next_request_id(), change: Some(change.clone()) };
             let outcome = match leader {
                 Some(leader) if leader.0 == self.context.ids.member => self.change_as_leader(told, term).await,
-                Some(leader) => self.ask_leader(leader, term, told, deadline).await,
+                Some(leader) => self.forward(leader, term, told, deadline).await,
                 None => Err(RequestError::NoLeader),
             };
             match outcome {
@@ -99,7 +100,7 @@ impl Membership {
     }
 
     /// Without a leader there is no quorum, and nobody can be added. As with etcd, whoever is asked says so.
-    fn may_be_hoped_for(&self, change: &Change) -> Result<(), RequestError> {
+    fn check_without_leader(&self, change: &Change) -> Result<(), RequestError> {
         let limits = self.limits();
         if !limits.strict || !matches!(change, Change::Add(_)) {
             return Ok(());
@@ -110,7 +111,7 @@ impl Membership {
 
     /// Asks the leader of `term` until the outcome is known, from it or from the log. [`RequestError::NotLeader`] when
     /// nothing has happened and nothing will.
-    async fn ask_leader(&self, leader: NodeId, term: Term, change: MembershipChange, deadline: Duration) -> Outcome {
+    async fn forward(&self, leader: NodeId, term: Term, change: MembershipChange, deadline: Duration) -> Outcome {
         let mut applied = self.consensus.await_answer(change.request_id);
         self.consensus.waiters().proposed(change.request_id, term, None);
         let mut standing = self.consensus.follow_standing();
@@ -145,8 +146,8 @@ impl Membership {
         tokio::select! {
             biased;
             answer = &mut applied.answer => {
-                known(answer)?;
-                self.made(None, deadline).await
+                outcome_in_log(answer)?;
+                self.after_apply(None, deadline).await
             }
             said = asking => said,
             () = self.context.life.stopped() => Err(RequestError::Stopped),
@@ -161,10 +162,4 @@ impl Membership {
     pub(super) async fn pause(&self) -> Result<(), Stopped> {
         self.context.sleep(self.context.config.heartbeat_interval).await
     }
-}
-
-/// As clients see a member.
-fn public(member: pb::Member) -> etcdserverpb::Member {
-    let pb::Member { id, name, peer_urls, client_urls, is_learner, .. } = member;
-    etcdserverpb::Member { id, name, peer_urls, client_urls, is_learner }
 }

@@ -1,7 +1,7 @@
 //! Downgrades, as clients ask for them: etcd's rules in etcd's order, with etcd's errors.
 //!
 //! A target is one minor version below the cluster's. While a job is enabled the cluster version does not rise; the
-//! leader lowers it to the target and ends the job when every member runs that ([`crate::leader::version`]).
+//! leader lowers it to the target and ends the job when every member runs that (`leader/version.rs`).
 
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 use evenkeel_raft::Mutant;

@@ -45,7 +45,7 @@ pub async fn begin(
     let term = recovered.hard_state.term.0.max(applied_term) + 1;
     let hard_state = HardState { term: evenkeel_raft::Term(term), vote: Some(own) };
     let record = record(ids.member, config, state, recovered);
-    let told = MembershipChange { request_id: 0, change: Some(Change::Alone(record)) };
+    let told = MembershipChange { request_id: 0, change: Some(Change::ForceNew(record)) };
     let payload = ConfigEntry { configuration: alone, data: told.encode_to_vec().into() };
     let entry = Entry { term: hard_state.term, index: last.next(), payload: Payload::Config(payload.into()) };
     let batch = Batch { hard_state: Some(hard_state), entries: std::slice::from_ref(&entry), ..Batch::default() };

@@ -13,7 +13,7 @@
 //! What is proven: a committed name is in the logs of a majority of the voters of the configuration that committed it, and
 //! stays there. When more than all but a majority of these voters are witnesses, there was no such majority. The judge's
 //! voters are these voters when no change lies between the entry that added this member and its name, which is why a
-//! leader makes none ([`rules::unnamed`](super::rules::unnamed)), and what comes after the name carries it.
+//! leader makes none ([`rules::unpublished_voter`](super::rules::unpublished_voter)), and what comes after the name carries it.
 //!
 //! What stays open: a start whose name was not committed (it may have voted, and accepted entries); and a change of the
 //! voters that was appended in between after all, by a leader that had heard nothing of this member in its reign, and is

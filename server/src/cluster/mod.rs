@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and how that changes.
+//! Who belongs to the cluster, what it has agreed on, and how that changes.
 //!
 //! A change takes one way, whoever is asked: the member that was asked gives it an id ([`change`]), the leader checks
 //! it against what is applied and what it hears ([`rules`]) and proposes *one* entry: the new configuration for Raft,
@@ -8,10 +8,10 @@
 //!
 //! - [`roster`]: the driver's view of the others: whom it can reach, whom it hears, whom it refuses.
 //! - [`query`]: questions of somebody who may not be a member yet, over [`crate::env::Network::query`].
-//! - [`address`]: which peer URLs lead to the same place.
 //! - [`founding`]: who founds a cluster, and what the flags still say when there are data.
-//! - [`join`]: a member with an empty disk that joins a cluster; [`alone`]: `--force-new-cluster`.
-//! - [`promote`]: learners that become voters by themselves.
+//! - [`join`]: a member with an empty disk that joins a cluster; [`force_new`]: `--force-new-cluster`.
+//! - [`removal`]: how a member learns that it is none any more.
+//! - What else all agree on: [`attributes`], the [`version`] and its [`downgrade`], the [`space_alarm`].
 //!
 //! A member that is replaced keeps its vote until its successor, a learner first, has caught up. Then both move in one
 //! joint change, so that at no time fewer members vote; it is removed when that is left, because its half of the joint
@@ -19,6 +19,8 @@
 //! successor that loses its disk can be replaced in turn, and the next one inherits the place.
 //!
 //! Ids are never used twice: applying remembers who was removed.
+//!
+//! Imports `peers`, `disk`, `consensus`, `state` and `env`.
 
 pub mod apply;
 pub mod attributes;
@@ -103,20 +105,20 @@ pub fn for_raft(cluster: &Cluster, change: &Change) -> Vec<MemberChange> {
         Change::Remove(id) => vec![MemberChange::Remove(NodeId(*id))],
         Change::Promote(id) => {
             // Two voters move: a joint change.
-            let replaced = cluster.members.get(id).and_then(|info| info.replaces);
+            let replaced = cluster.predecessor(*id);
             let removed = replaced.map(|old| MemberChange::Remove(NodeId(old)));
             std::iter::once(MemberChange::AddVoter(NodeId(*id))).chain(removed).collect()
         }
         Change::Replace(pb::Replacement { old, new }) => {
-            let is_learner = cluster.members.get(old).is_some_and(|info| info.is_learner);
+            let is_learner = cluster.is_learner(*old);
             let removed = is_learner.then_some(MemberChange::Remove(NodeId(*old)));
             let new = new.as_ref().map(|new| MemberChange::AddLearner(NodeId(new.id)));
             removed.into_iter().chain(new).collect()
         }
         // What the state machine knows about a member is nothing to Raft.
         Change::Update(_) => Vec::new(),
-        // Never proposed: see [`alone`].
-        Change::Alone(_) => Vec::new(),
+        // Never proposed: see [`force_new`].
+        Change::ForceNew(_) => Vec::new(),
     }
 }
 

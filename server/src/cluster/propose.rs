@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_proto::peer::MembershipChanged;
-use evenkeel_raft::{ChangeError, Index, Mutant, Term};
+use evenkeel_raft::{ChangeError, Index, MemberChange, Mutant, Term};
 use prost::Message;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{oneshot, watch};
@@ -39,7 +39,7 @@ struct Asked {
 impl Changes {
     /// Where the outcome of this request will be, and, when it is new, whom to tell. It may be asked for `until` then.
     #[expect(clippy::type_complexity, reason = "the two ends of one channel")]
-    fn join(
+    fn once(
         &self,
         request: u64,
         now: Duration,
@@ -68,12 +68,12 @@ impl Membership {
         let now = self.context.now();
         // As long as the other asks, and once more for clocks that differ.
         let (mut outcome, first) =
-            self.changes.join(change.request_id, now, now + 2 * self.context.request_timeout())?;
+            self.changes.once(change.request_id, now, now + 2 * self.context.request_timeout())?;
         if let Some(tell) = first {
             let membership = Arc::clone(self);
             // On its own: whoever asked may give up, or be gone with its connection.
             tokio::spawn(async move {
-                let made = membership.make(change, term.0).await;
+                let made = membership.propose_checked(change, term.0).await;
                 let _ = tell.send(Some(made));
             });
         }
@@ -83,47 +83,17 @@ impl Membership {
         }
     }
 
-    async fn make(&self, change: MembershipChange, term: u64) -> Outcome {
+    async fn propose_checked(&self, change: MembershipChange, term: u64) -> Outcome {
         let deadline = self.context.now() + self.context.request_timeout();
-        let told = askable(&change).ok_or(RequestError::MemberNotFound)?;
-        let limits = self.limits();
+        let told = allowed_from_peer(&change).ok_or(RequestError::MemberNotFound)?;
         let applied = self.consensus.await_answer(change.request_id);
         let index = loop {
-            let mut health = self.consensus.health().await?;
-            if self.context.config.mutants.on(Mutant::PromoteUnready) {
-                health.persisted = Index(0); // Everybody is as far as that.
-            }
-            if health.term != term || self.consensus.reign() != Some(term) {
-                return Err(RequestError::NotLeader);
-            }
-            self.shared.wait_applied(health.configuration_index, deadline).await?;
-            let state = self.shared.state();
-            if state.cluster().configuration.is_joint() {
-                // It will be left.
-                self.pause().await?;
-                if deadline <= self.context.now() {
-                    return Err(RequestError::Timeout);
-                }
-                continue;
-            }
-            rules::check(state.cluster(), &health, limits, &told).inspect_err(|error| {
-                tracing::warn!(change = ?told, %error, "rejecting a change of membership");
-            })?;
-            let changes = for_raft(state.cluster(), &told);
-            if let Some(id) = rules::unnamed(state.cluster(), &health, &changes) {
-                // It will have its name soon.
-                self.pause().await?;
-                if deadline <= self.context.now() {
-                    tracing::warn!(change = ?told, voter = format!("{id:x}"), "a voter that runs has no name yet");
-                    return Err(RequestError::Timeout);
-                }
-                continue;
-            }
+            let (configuration_index, changes) = self.checked(&told, term, deadline).await?;
             let (reply, index) = oneshot::channel();
             let proposal = Proposal {
                 id: change.request_id,
                 term,
-                configuration_index: health.configuration_index,
+                configuration_index,
                 changes,
                 data: change.encode_to_vec().into(),
                 reply,
@@ -153,25 +123,67 @@ impl Membership {
         let left = deadline.saturating_sub(self.context.now());
         tokio::select! {
             biased;
-            answer = applied.answer => known(answer)?,
+            answer = applied.answer => outcome_in_log(answer)?,
             () = self.context.life.stopped() => return Err(RequestError::Stopped),
             () = self.context.timer(left) => {
                 return Err(if self.consensus.reign() == Some(term) { RequestError::Timeout } else { RequestError::TimeoutLeaderFail });
             }
         };
         point!(self.context, "membership.applied");
-        self.made(Some(index), deadline).await
+        self.after_apply(Some(index), deadline).await
+    }
+
+    /// Waits until the change can be judged, and judges it. Gives the configuration on which it was, and what Raft is told.
+    async fn checked(
+        &self,
+        told: &Change,
+        term: u64,
+        deadline: Duration,
+    ) -> Result<(Index, Vec<MemberChange>), RequestError> {
+        loop {
+            let mut health = self.consensus.health().await?;
+            if self.context.config.mutants.on(Mutant::PromoteUnready) {
+                health.persisted = Index(0); // Everybody is as far as that.
+            }
+            if health.term != term || self.consensus.reign() != Some(term) {
+                return Err(RequestError::NotLeader);
+            }
+            self.shared.wait_applied(health.configuration_index, deadline).await?;
+            let state = self.shared.state();
+            if state.cluster().configuration.is_joint() {
+                // It will be left.
+                self.pause().await?;
+                if deadline <= self.context.now() {
+                    return Err(RequestError::Timeout);
+                }
+                continue;
+            }
+            rules::check(state.cluster(), &health, self.limits(), told).inspect_err(|error| {
+                tracing::warn!(change = ?told, %error, "rejecting a change of membership");
+            })?;
+            let changes = for_raft(state.cluster(), told);
+            if let Some(id) = rules::unpublished_voter(state.cluster(), &health, &changes) {
+                // It will have its name soon.
+                self.pause().await?;
+                if deadline <= self.context.now() {
+                    tracing::warn!(change = ?told, voter = format!("{id:x}"), "a voter that runs has no name yet");
+                    return Err(RequestError::Timeout);
+                }
+                continue;
+            }
+            return Ok((health.configuration_index, changes));
+        }
     }
 
     /// The change was applied here, by this entry if it is known by which.
-    pub(super) async fn made(&self, index: Option<Index>, deadline: Duration) -> Outcome {
+    pub(super) async fn after_apply(&self, index: Option<Index>, deadline: Duration) -> Outcome {
         // Whom it replaced goes when the joint configuration is left.
         while self.shared.state().cluster().configuration.is_joint() && self.context.now() < deadline {
             self.pause().await?;
         }
         let state = self.shared.state();
         let index = index.map_or(state.store.applied().0, |index| index.0);
-        let members = state.cluster().members.iter().map(|(id, info)| info.to_proto(*id)).collect();
+        let members = state.cluster().records();
         Ok(MembershipChanged { index, members })
     }
 
@@ -183,12 +195,12 @@ impl Membership {
 }
 
 /// What may be asked of a leader. To begin anew is none of it: a member that stands alone does that by itself.
-fn askable(change: &MembershipChange) -> Option<Change> {
-    change.change.clone().filter(|change| !matches!(change, Change::Alone(_)))
+fn allowed_from_peer(change: &MembershipChange) -> Option<Change> {
+    change.change.clone().filter(|change| !matches!(change, Change::ForceNew(_)))
 }
 
 /// What became of an entry that was waited for. [`RequestError::NotLeader`] when it is lost with its leader's term.
-pub(super) fn known(answer: Result<Answer, RecvError>) -> Result<(), RequestError> {
+pub(super) fn outcome_in_log(answer: Result<Answer, RecvError>) -> Result<(), RequestError> {
     match answer {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(RequestError::LeaderChanged)) => Err(RequestError::NotLeader),
@@ -204,7 +216,7 @@ mod tests {
     #[test]
     fn a_request_has_one_outcome_for_as_long_as_it_may_be_asked_for_again() {
         let (changes, at) = (Changes::default(), Duration::from_secs);
-        let is_new = |id, now| changes.join(id, at(now), at(now + 14)).map(|(_, first)| first.is_some());
+        let is_new = |id, now| changes.once(id, at(now), at(now + 14)).map(|(_, first)| first.is_some());
         assert_eq!(is_new(7, 0), Ok(true));
         assert_eq!(is_new(7, 13), Ok(false));
         for id in 100..100 + REMEMBERED_MAX as u64 - 1 {
@@ -218,8 +230,8 @@ mod tests {
 
     #[test]
     fn no_leader_is_asked_to_begin_anew() {
-        let asked = |change| askable(&MembershipChange { request_id: 1, change });
-        assert_eq!(asked(Some(Change::Alone(pb::Member { id: 1, ..Default::default() }))), None);
+        let asked = |change| allowed_from_peer(&MembershipChange { request_id: 1, change });
+        assert_eq!(asked(Some(Change::ForceNew(Default::default()))), None);
         assert_eq!(asked(None), None);
         assert_eq!(asked(Some(Change::Remove(2))), Some(Change::Remove(2)));
     }

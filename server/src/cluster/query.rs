@@ -132,7 +132,7 @@ fn listed(cluster: &Cluster, names: &BTreeMap<u64, String>) -> Vec<pb::Member> {
         }
         record
     };
-    cluster.members.iter().map(|(id, info)| info.to_proto(*id)).map(named).collect()
+    cluster.records().into_iter().map(named).collect()
 }
 
 /// Adds a learner that will take the place of the newest member with these URLs, unless that one is a learner that has
@@ -146,8 +146,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String]) -> Result<bool, 
     let urls = sorted(urls);
     let state = membership.shared.state();
     let members = &state.cluster().members;
-    let is_replaced = |id| members.values().any(|info| info.replaces == Some(id));
-    let candidates = || members.iter().filter(|(id, _)| !is_replaced(**id));
+    let candidates = || members.iter().filter(|(id, _)| !state.cluster().has_successor(**id));
     // A resolver may still lead a name to where somebody else is by now.
     let mut found = candidates().find(|(_, info)| address::same(&info.peer_urls, &urls));
     for (id, info) in candidates() {

@@ -88,7 +88,7 @@ impl Guests {
     }
 }
 
-/// See the module's text.
+/// Who the others are, and where they are reached.
 #[derive(Default)]
 pub struct Roster {
     /// As last told to the network.

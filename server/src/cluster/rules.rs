@@ -14,7 +14,7 @@ use super::Change;
 use crate::consensus::input::Health;
 use crate::env::address;
 use crate::error::RequestError;
-use crate::state::{Cluster, MemberInfo};
+use crate::state::Cluster;
 
 /// A learner is ready when it holds so many hundredths of what the leader holds.
 const READY_PERCENT: u128 = 90;
@@ -43,7 +43,7 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
             }
             // It takes a vote, or adds one.
             Change::Promote(id) => may_promote(cluster, *id)?,
-            Change::Update(_) | Change::Alone(_) => {}
+            Change::Update(_) | Change::ForceNew(_) => {}
         }
     }
     validate(cluster, change)?;
@@ -63,7 +63,7 @@ pub fn validate(cluster: &Cluster, change: &Change) -> Result<(), RequestError> 
     match change {
         Change::Add(member) => is_new(cluster, member, None),
         Change::Remove(id) => known(id).map(|_| ()),
-        Change::Alone(_) => Ok(()),
+        Change::ForceNew(_) => Ok(()),
         Change::Update(member) => {
             known(&member.id)?;
             urls_are_free(cluster, &member.peer_urls, member.id)
@@ -72,7 +72,7 @@ pub fn validate(cluster: &Cluster, change: &Change) -> Result<(), RequestError> 
         Change::Promote(_) => Err(RequestError::MemberNotLearner),
         Change::Replace(pb::Replacement { old, new }) => {
             known(old)?;
-            if cluster.members.values().any(|info| info.replaces == Some(*old)) {
+            if cluster.has_successor(*old) {
                 return Err(RequestError::MemberExists);
             }
             is_new(cluster, new.as_ref().ok_or(RequestError::MemberBadUrls)?, Some(*old))
@@ -97,7 +97,7 @@ fn urls_are_free(cluster: &Cluster, urls: &[String], but_for: u64) -> Result<(),
 
 fn urls_of_others(cluster: &Cluster, but_for: u64) -> impl Iterator<Item = &Vec<String>> {
     // A member and who will take its vote have the same ones.
-    let replaces = |id: &u64| cluster.members.get(id).and_then(|info| info.replaces);
+    let replaces = |id: &u64| cluster.predecessor(*id);
     let shares = move |id: &u64| *id == but_for || replaces(id) == Some(but_for) || replaces(&but_for) == Some(*id);
     cluster.members.iter().filter(move |(id, _)| !shares(id)).map(|(_, info)| &info.peer_urls)
 }
@@ -114,10 +114,6 @@ fn addresses_are_free(cluster: &Cluster, change: &Change) -> Result<(), RequestE
     if is_taken { Err(RequestError::PeerUrlExists) } else { Ok(()) }
 }
 
-fn voters(cluster: &Cluster) -> impl Iterator<Item = (u64, &MemberInfo)> {
-    cluster.members.iter().filter(|(_, info)| !info.is_learner).map(|(id, info)| (*id, info))
-}
-
 /// Of so many voters, enough have ever started.
 fn enough_started(voters: usize, started: usize) -> Result<(), RequestError> {
     if voters / 2 < started { Ok(()) } else { Err(RequestError::NotEnoughStartedMembers) }
@@ -125,12 +121,12 @@ fn enough_started(voters: usize, started: usize) -> Result<(), RequestError> {
 
 fn connected(cluster: &Cluster, (health, limits): (&Health, Limits)) -> usize {
     let heard = |id: u64| health.heard_for.get(&NodeId(id)).is_some_and(|time| limits.healthy_for <= *time);
-    voters(cluster).filter(|(id, _)| *id == health.own || heard(*id)).count()
+    cluster.voters().filter(|(id, _)| *id == health.own || heard(*id)).count()
 }
 
 fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> Result<(), RequestError> {
-    let all = voters(cluster).count();
-    let started = voters(cluster).filter(|(_, info)| info.has_started()).count();
+    let all = cluster.voters().count();
+    let started = cluster.voters().filter(|(_, info)| info.has_started()).count();
     // One member that grows to two cannot have enough.
     if !member.is_learner && (all, started) != (1, 1) {
         enough_started(all + 1, started)?;
@@ -142,34 +138,34 @@ fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> R
 /// it: members with empty disks are let in under ids that have no name with a majority, and by the voters that they know
 /// ([`super::join`]). So there must not be others yet when the name is committed. Whom the change is about it does not
 /// wait for: a member that dies before it has its name must not stop its own removal. Normally this takes milliseconds.
-pub fn unnamed(cluster: &Cluster, health: &Health, changes: &[MemberChange]) -> Option<u64> {
+pub fn unpublished_voter(cluster: &Cluster, health: &Health, changes: &[MemberChange]) -> Option<u64> {
     let (mut touched, mut voters_move) = (BTreeSet::new(), false);
     for change in changes {
         let (MemberChange::AddVoter(id) | MemberChange::AddLearner(id) | MemberChange::Remove(id)) = change;
         touched.insert(id.0);
-        let votes = cluster.members.get(&id.0).is_some_and(|info| !info.is_learner);
+        let votes = cluster.is_voter(id.0);
         voters_move |= votes || matches!(change, MemberChange::AddVoter(_));
     }
     let runs = |id: u64| {
         let holds_something = health.matched.get(&NodeId(id)).is_some_and(|matched| Index(0) < *matched);
         id == health.own || holds_something || health.heard_for.contains_key(&NodeId(id))
     };
-    let mut unnamed = voters(cluster).filter(|(id, info)| !info.has_started() && !touched.contains(id) && runs(*id));
+    let mut unnamed = cluster.voters().filter(|(id, info)| !info.has_started() && !touched.contains(id) && runs(*id));
     unnamed.next().filter(|_| voters_move).map(|(id, _)| id)
 }
 
 /// Whether the other voters are a quorum without this member. What replaces it is committed by them.
 pub fn can_be_missed(cluster: &Cluster, id: u64) -> bool {
-    let others = voters(cluster).filter(|(voter, _)| *voter != id).count();
-    voters(cluster).count() / 2 < others
+    let others = cluster.voters().filter(|(voter, _)| *voter != id).count();
+    cluster.voters().count() / 2 < others
 }
 
 fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(), RequestError> {
-    if cluster.members.get(&id).is_some_and(|info| info.is_learner) {
+    if cluster.is_learner(id) {
         return Ok(());
     }
     let (mut left, mut started) = (0, 0);
-    for (_, info) in voters(cluster).filter(|(voter, _)| *voter != id) {
+    for (_, info) in cluster.voters().filter(|(voter, _)| *voter != id) {
         left += 1;
         started += usize::from(info.has_started());
     }
@@ -180,13 +176,13 @@ fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(),
     if id != health.own && !heard {
         return Ok(());
     }
-    let needed = 1 + (voters(cluster).count() - 1) / 2;
+    let needed = 1 + (cluster.voters().count() - 1) / 2;
     if connected(cluster, seen) <= needed { Err(RequestError::Unhealthy) } else { Ok(()) }
 }
 
 fn may_promote(cluster: &Cluster, id: u64) -> Result<(), RequestError> {
-    let replaced = cluster.members.get(&id).and_then(|info| info.replaces);
-    let others = || voters(cluster).filter(|(voter, _)| *voter != id && Some(*voter) != replaced);
+    let replaced = cluster.predecessor(id);
+    let others = || cluster.voters().filter(|(voter, _)| *voter != id && Some(*voter) != replaced);
     enough_started(others().count() + 1, others().filter(|(_, info)| info.has_started()).count() + 1)
 }
 

@@ -173,7 +173,7 @@ fn a_change_of_the_voters_waits_for_the_name_of_a_voter_that_runs() {
     const HOLDS: [Index; 2] = [Index(0), Index(1)];
     let waits = |members: &[(u64, char)], health: &Health, change: &Change| {
         let cluster = cluster(members);
-        rules::unnamed(&cluster, health, &for_raft(&cluster, change))
+        rules::unpublished_voter(&cluster, health, &for_raft(&cluster, change))
     };
     for change in [Change::Remove(1), Change::Remove(2), add(5)] {
         assert_eq!(waits(&NAMELESS, &health(&HEARD), &change), Some(4), "{change:?}");
@@ -196,7 +196,7 @@ fn a_change_of_the_voters_waits_for_the_name_of_a_voter_that_runs() {
     assert_eq!(waits(&learns, &health(&HEARD), &Change::Promote(5)), Some(4));
     let mut replaced = cluster(&learns);
     replaced.members.get_mut(&5).unwrap().replaces = Some(4);
-    assert_eq!(rules::unnamed(&replaced, &health(&HEARD), &for_raft(&replaced, &Change::Promote(5))), None);
+    assert_eq!(rules::unpublished_voter(&replaced, &health(&HEARD), &for_raft(&replaced, &Change::Promote(5))), None);
     assert_eq!(
         waits(&[(1, 'V'), (4, 'l')], &health(&HEARD), &add(5)),
         None,
@@ -307,11 +307,11 @@ fn members_learn_are_promoted_move_and_are_replaced() {
     let taken = pb::Member { peer_urls: vec!["http://a:1".into()], ..record(1, false) };
     assert_eq!(applied(&mut cluster, Change::Update(taken)), Err(PeerUrlExists));
     let own = cluster.members[&4].to_proto(4);
-    assert_eq!(applied(&mut cluster, Change::Alone(own.clone())), Ok(()));
+    assert_eq!(applied(&mut cluster, Change::ForceNew(own.clone())), Ok(()));
     assert_eq!(ids(&cluster), [4]);
     assert_eq!(cluster.removed, [1, 2, 3].into());
     assert_eq!(applied(&mut cluster, Change::Remove(4)), Ok(()));
-    assert_eq!(applied(&mut cluster, Change::Alone(own.clone())), Ok(()));
+    assert_eq!(applied(&mut cluster, Change::ForceNew(own.clone())), Ok(()));
     assert_eq!((cluster.members[&4].to_proto(4), cluster.removed), (own, [1, 2, 3].into()));
 }
 

@@ -49,7 +49,7 @@ impl Quantity for Duration {
 
 macro_rules! limits {
     ($($(#[doc = $doc:literal])+ $name:ident: $kind:ty = $usual:expr, least $least:expr;)+) => {
-        /// See the module's text.
+        /// The limits of one member.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub struct Limits {
             $($(#[doc = $doc])+ pub $name: $kind,)+
@@ -95,7 +95,7 @@ limits! {
     append_bytes: usize = 1 << 20, least 1;
     /// Appends under way to one follower.
     inflight_appends: usize = 512, least 1;
-    /// Their payload bytes. They must fit several times into what waits for a connection (`env/real/link.rs`), or one
+    /// Their payload bytes. They must fit several times into what waits for a connection (`ports/peers/link.rs`), or one
     /// break makes a follower with a long way to go be sent the same entries again and again.
     inflight_bytes: usize = 16 << 20, least 1;
     /// Payload bytes that a leader holds uncommitted before it refuses more; one proposal is always taken. What followers

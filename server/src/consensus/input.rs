@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::env::queue::Weigh;
 use crate::error::RequestError;
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 
 /// What the driver can be told.
 pub enum Input {
@@ -48,7 +48,7 @@ pub enum Input {
         reply: oneshot::Sender<Health>,
     },
     /// A snapshot has arrived completely and waits to replace the state.
-    SnapshotArrived(Box<Staged>),
+    SnapshotArrived(Box<ReceivedSnapshot>),
 }
 
 impl Weigh for Input {
@@ -56,7 +56,7 @@ impl Weigh for Input {
         match self {
             Input::Propose { data, .. } | Input::Change(Proposal { data, .. }) => data.len(),
             Input::Transfer { .. } | Input::Resign(_) | Input::Read { .. } | Input::Health { .. } => 0,
-            // Its values are on disk, and few can wait (see `STAGED_MAX`).
+            // Its values are on disk, and few can wait (see `RECEIVED_MAX`).
             Input::SnapshotDone { .. } | Input::SnapshotArrived(_) => 0,
         }
     }

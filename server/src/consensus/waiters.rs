@@ -61,7 +61,7 @@ pub struct Lost {
     pub again: Option<Data>,
 }
 
-/// See the module's text.
+/// The requests of this member that wait, by id.
 #[derive(Default)]
 pub struct Waiters(Mutex<BTreeMap<u64, Waiter>>);
 

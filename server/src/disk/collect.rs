@@ -7,7 +7,7 @@
 //!
 //! Nothing is lost in a crash: a segment is freed only by a checkpoint in which no value lies there any more, and until
 //! then a restart finds the values where the older checkpoint says. Whoever still holds an older place, such as an event
-//! or a pinned copy, asks the newest state for the new one (`service/compose.rs`); a snapshot on its way to a member
+//! or a pinned copy, asks the newest state for the new one (`state/to_wire.rs`); a snapshot on its way to a member
 //! holds its segments.
 //!
 //! Bounded: `collect_segments` in a round, `BATCH_BYTES` in memory, `BYTES_PER_SECOND` to the disk. On a disk that is full,

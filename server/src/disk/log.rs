@@ -9,7 +9,7 @@ use evenkeel_storage::{LogStart, Place};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::env::life::Stopped;
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 
 /// What the log task can be asked.
@@ -19,7 +19,7 @@ pub enum LogWork {
         /// The hand-over.
         write: Write,
         /// The state that its snapshot names.
-        staged: Option<Box<Staged>>,
+        received: Option<Box<ReceivedSnapshot>>,
     },
     /// Store values that did not come through the log, durably.
     Carry {
@@ -61,8 +61,8 @@ impl Log {
     }
 
     /// Queues a hand-over of the core, as soon as there is room. Does not wait for the disk.
-    pub async fn write(&self, write: Write, staged: Option<Box<Staged>>) -> Result<(), Stopped> {
-        self.0.send(LogWork::Write { write, staged }).await.map_err(|_| Stopped)
+    pub async fn write(&self, write: Write, received: Option<Box<ReceivedSnapshot>>) -> Result<(), Stopped> {
+        self.0.send(LogWork::Write { write, received }).await.map_err(|_| Stopped)
     }
 
     /// Makes values durable, and says where they lie for as long as the pin lives. None when the member stops, or when the

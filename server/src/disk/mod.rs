@@ -1,4 +1,10 @@
-//! What is stored.
+//! What a member stores, above the files of `evenkeel-storage`.
+//!
+//! Begin with [`checkpoint`], which writes the state as [`records`] whenever the [`checkpointer`] says so; [`stored`] knows the
+//! newest one, and [`migrate`] moves it between levels. [`log`] is the way to the write-ahead log, whose segments [`collect`]
+//! empties.
+//!
+//! Imports `state` and `env`.
 
 pub mod checkpoint;
 pub mod checkpointer;

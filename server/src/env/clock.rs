@@ -40,7 +40,7 @@ impl Clock for RealClock {
         Box::pin(tokio::time::sleep(duration))
     }
 
-    fn blocked(&self, wait: &mut dyn FnMut()) {
+    fn block_in_place(&self, wait: &mut dyn FnMut()) {
         let flavor = tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor());
         match flavor {
             Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),

@@ -1,7 +1,11 @@
 //! The world a member lives in: one seam per effect, handed to [`crate::serve`].
 //!
-//! `main` fills it with real files, sockets and clocks ([`real`]); the simulator with its own. Tasks, timers and
+//! `main` fills it with real files, sockets and clocks; the simulator with its own. Tasks, timers and
 //! the client RPC layer switch by Cargo (the names `tokio` and `tonic`), so they are not here.
+//!
+//! Begin with [`Context`], which every part has: the seams, the [`metrics`], and the [`life`] of the process.
+//!
+//! Imports no other folder but `config`.
 
 pub mod address;
 #[cfg(not(madsim))]
@@ -59,17 +63,17 @@ pub trait Clock: Send + Sync {
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
     /// Calls `wait`, which blocks this thread until another one is done with something. In production, tasks that were
     /// to run on this thread run on another one meanwhile; in simulation there is no other one to wait for.
-    fn blocked(&self, wait: &mut dyn FnMut()) {
+    fn block_in_place(&self, wait: &mut dyn FnMut()) {
         wait();
     }
 }
 
-/// What `work` comes to. If it may take long, other tasks do not wait for this thread meanwhile: see [`Clock::blocked`].
-pub fn apart<A>(clock: &dyn Clock, takes_long: bool, work: impl FnOnce() -> A) -> A {
+/// What `work` comes to. If it may take long, other tasks do not wait for this thread meanwhile: see [`Clock::block_in_place`].
+pub fn block_in_place<A>(clock: &dyn Clock, takes_long: bool, work: impl FnOnce() -> A) -> A {
     if !takes_long {
         return work();
     }
     let (mut work, mut done) = (Some(work), None);
-    clock.blocked(&mut || done = work.take().map(|work| work()));
+    clock.block_in_place(&mut || done = work.take().map(|work| work()));
     done.expect("it was called")
 }

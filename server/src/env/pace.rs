@@ -1,4 +1,4 @@
-//! How fast snapshots may leave this member: so many bytes per second over all transfers together.
+//! A rate for work in the background, such as snapshots that leave: so many bytes per second for all who share it.
 //!
 //! Whoever sends books its bytes and is told when it may send them. Nothing is saved up while nobody sends, so there
 //! are no bursts beyond one piece per transfer.
@@ -6,7 +6,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-/// See the module's text.
+/// A rate that several senders share.
 #[derive(Debug, Default)]
 pub struct Pace {
     free_from: Mutex<Duration>,

@@ -13,7 +13,7 @@ use super::files::{self, Files, OutOfFiles};
 /// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// See the module's text.
+/// A disk whose calls wait for a file descriptor instead of failing.
 pub struct PatientDisk {
     disk: Arc<dyn Disk>,
     files: Arc<Files>,

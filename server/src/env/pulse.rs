@@ -14,7 +14,7 @@ thread_local! {
     static THREAD: u32 = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
 }
 
-/// See the module's text.
+/// The signs of life of one task.
 pub struct Pulse {
     name: &'static str,
     turns: AtomicU64,

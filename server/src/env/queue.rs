@@ -24,6 +24,13 @@ pub struct Limits {
     pub bytes: usize,
 }
 
+impl Limits {
+    /// Whether one more item, of `bytes`, has room beside so many that hold so much. One alone always has.
+    pub fn has_room(self, items: usize, held_bytes: usize, bytes: usize) -> bool {
+        items < self.items && (items == 0 || held_bytes.saturating_add(bytes) <= self.bytes)
+    }
+}
+
 /// A queue that is empty.
 pub fn queue<T: Weigh>(limits: Limits) -> (Sender<T>, Receiver<T>) {
     let (sender, receiver) = channel(limits.items);

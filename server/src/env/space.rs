@@ -5,7 +5,7 @@
 //!
 //! | Room | This member |
 //! |---|---|
-//! | [`Room::Short`] | goes on, but gives its leadership away and seeks none (`node/space.rs`) |
+//! | [`Room::Short`] | goes on, but gives its leadership away and seeks none (`pipeline/driver/space.rs`) |
 //! | [`Room::Low`] | the same; if it leads, since nobody has room, it takes nothing that makes the store larger |
 //! | [`Room::None`] | stores no entries and applies none; it votes, and answers serializable reads |
 //! | [`Room::Enough`] | catches up by itself |
@@ -46,7 +46,7 @@ struct Known {
     checkpoint: bool,
 }
 
-/// See the module's text.
+/// What is known of the room on the disk.
 #[derive(Default)]
 pub struct Space {
     known: Mutex<Known>,

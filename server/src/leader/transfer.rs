@@ -57,7 +57,7 @@ impl LeaderTransfer {
         if self.consensus.reign().is_none() {
             return Err(RequestError::NotLeader);
         }
-        let can_vote = self.shared.state().cluster().members.get(&to.0).is_some_and(|member| !member.is_learner);
+        let can_vote = self.shared.state().cluster().is_voter(to.0);
         if !can_vote {
             return Err(RequestError::BadLeaderTransferee);
         }

@@ -14,7 +14,7 @@ struct Contact {
     last: Duration,
 }
 
-/// See the module's text. Times are the member's monotonic ones.
+/// When each peer was first and last heard. Times are the member's monotonic ones.
 #[derive(Default)]
 pub struct Contacts {
     silence_max: Duration,

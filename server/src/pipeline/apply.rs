@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_mvcc::{Command, Store, ValueRef};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{ConfigEntry, Entry, Mutant, Payload, Term};
+use evenkeel_raft::{ConfigEntry, Entry, Index, Mutant, Payload, Term};
 use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
 use prost::Message;
 use tokio::sync::mpsc;
@@ -21,17 +21,15 @@ use super::places::Places;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::{self, removal, version};
 use crate::consensus::Consensus;
-use crate::consensus::waiters::Reply;
+use crate::consensus::waiters::{Answer, Reply};
 use crate::disk::checkpointer::Checkpointer;
 use crate::disk::log::{Log, size_bytes};
 use crate::disk::stored::Stored;
-use crate::env::{Context, Event, apart, point};
-use crate::error::RequestError;
+use crate::env::{Context, Event, block_in_place, point};
 use crate::leader::lease::Leases;
-use crate::release::Release;
-use crate::state::entry::{alarmed, apply_cluster, may_take_long};
+use crate::state::entry::{self, Effect, may_take_long};
 use crate::state::lookup::{self, Absent, Memory};
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
 use crate::state::values::Pin;
 use crate::state::{State, from_wire, level};
@@ -47,7 +45,7 @@ pub enum ApplyWork {
     /// A snapshot replaces the state.
     Install {
         /// The state, of which a checkpoint is durable.
-        staged: Box<Staged>,
+        received: Box<ReceivedSnapshot>,
         /// Where a restart from that checkpoint reads the log from; none when an earlier one serves as well.
         start: Option<LogStart>,
     },
@@ -68,11 +66,9 @@ pub struct Applier {
     checkpointer: Checkpointer,
 }
 
-type Answer = Result<Reply, RequestError>;
-
 /// An entry about to be applied.
 struct Arrived {
-    index: evenkeel_raft::Index,
+    index: Index,
     term: Term,
     /// Who waits for it asked under this number.
     id: u64,
@@ -116,15 +112,15 @@ impl Applier {
                         break;
                     }
                 }
-                ApplyWork::Install { staged, start } => self.install(*staged, start).await,
+                ApplyWork::Install { received, start } => self.install(*received, start).await,
             }
         }
         self.checkpointer.stop().await;
     }
 
-    async fn install(&mut self, staged: Staged, start: Option<LogStart>) {
+    async fn install(&mut self, received: ReceivedSnapshot, start: Option<LogStart>) {
         point!(self.context, "apply.before_install");
-        let Staged { meta, state, pins, .. } = staged;
+        let ReceivedSnapshot { meta, state, pins, .. } = received;
         let (index, revision, state_hash) = (meta.index, state.store.revision().0, state.hash());
         pins.into_iter().for_each(Pin::keep);
         self.places.forget_upto(meta.index);
@@ -196,7 +192,7 @@ impl Applier {
     }
 
     /// Tells everybody that the entries up to this one are applied.
-    fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: evenkeel_raft::Index) {
+    fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: Index) {
         for (id, answer) in answers.drain(..) {
             self.consensus.answer(id, answer);
         }
@@ -204,12 +200,7 @@ impl Applier {
     }
 
     /// Applies a configuration, and what it says about the members.
-    fn configure(
-        &self,
-        index: evenkeel_raft::Index,
-        term: Term,
-        config: &ConfigEntry,
-    ) -> Result<Option<(u64, Answer)>, String> {
+    fn configure(&self, index: Index, term: Term, config: &ConfigEntry) -> Result<Option<(u64, Answer)>, String> {
         let mut outcome = Err(String::new());
         self.apply_unseen(index, term, |state| {
             state.change_cluster(|cluster| outcome = cluster::apply::apply(cluster, config));
@@ -227,7 +218,7 @@ impl Applier {
     }
 
     /// Where the entry's payload lies; none when the member stops first.
-    async fn place(&self, index: evenkeel_raft::Index) -> Option<Place> {
+    async fn place(&self, index: Index) -> Option<Place> {
         loop {
             if let Some(place) = self.places.take(index) {
                 return Some(place);
@@ -241,7 +232,7 @@ impl Applier {
     }
 
     /// Applies an entry that touches no key.
-    fn apply_unseen(&self, index: evenkeel_raft::Index, term: Term, change: impl FnOnce(&mut State)) {
+    fn apply_unseen(&self, index: Index, term: Term, change: impl FnOnce(&mut State)) {
         let (revision, state_hash) = self.writer.change(|state| {
             change(state);
             state.store.note_applied(index.0, term.0);
@@ -256,13 +247,7 @@ impl Applier {
     }
 
     /// Reads an entry. An error means that this member's copy of the data cannot be trusted.
-    fn arrived(
-        &self,
-        index: evenkeel_raft::Index,
-        term: Term,
-        payload: &Bytes,
-        place: Place,
-    ) -> Result<Arrived, String> {
+    fn arrived(&self, index: Index, term: Term, payload: &Bytes, place: Place) -> Result<Arrived, String> {
         let request = match pb::InternalRaftRequest::decode(payload.clone()) {
             Ok(request) => request,
             Err(error) => return Err(format!("entry {index} cannot be decoded: {error}")),
@@ -287,32 +272,23 @@ impl Applier {
     /// Applies one request. When it lacks a value, nothing has changed.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
         let &Arrived { index, term, id, ref request, ref command, began } = arrived;
+        let planted = entry::Planted { mutants: self.context.config.mutants, release: self.context.config.release };
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
-            let answer = if let Some(refusal) = alarmed(state, request) {
-                state.store.note_applied(index.0, term.0);
-                Err(refusal)
-            } else if level::takes_effect(request, self.level(state))
-                && let Some(command) = command
-            {
-                let outcome = state.store.apply(index.0, term.0, command, memory)?;
-                if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
-                    level::compacted(state, self.level(state));
-                    let drops = || 0 < state.store.drop_tombstones_of_floor();
-                    self.context.config.mutants.bites(Mutant::CompactDropsTombstone, drops);
+            let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, planted)? {
+                Effect::Refused(refusal) => Err(refusal),
+                Effect::Store(command, outcome) => {
+                    changes.clone_from(&outcome.events);
+                    Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
                 }
-                changes.clone_from(&outcome.events);
-                Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
-            } else {
-                apply_cluster(state, request);
-                state.store.note_applied(index.0, term.0);
-                Ok(Reply::done(state.store.revision().0))
+                Effect::Cluster => Ok(Reply::done(state.store.revision().0)),
             };
             Ok((answer, state.store.revision().0, state.hash()))
         };
         // Among those who wait for this thread may be who sends heartbeats.
         let clock = &*self.context.env.clock;
-        let (answer, revision, state_hash) = apart(clock, may_take_long(request), || self.writer.change(change))?;
+        let (answer, revision, state_hash) =
+            block_in_place(clock, may_take_long(request), || self.writer.change(change))?;
         version::applied(&self.context, &self.shared, request);
         let lease_revoked = request.lease_revoke.as_ref().filter(|_| succeeded(&answer)).map(|revoke| revoke.id);
         let changes = changes.as_deref();
@@ -348,13 +324,8 @@ impl Applier {
         }
     }
 
-    /// The level that decides what an entry does: that of the cluster version in the state, but for a planted bug.
-    fn level(&self, state: &State) -> Release {
-        let config = &self.context.config;
-        if config.mutants.on(Mutant::GateByRelease) { config.release } else { state.cluster().level() }
-    }
-
-    /// Watch events, lease deadlines and value accounting of one applied command.
+    /// What follows from an applied command, under the state's lock: pins before anything is freed, then watch events, then
+    /// the deadlines of leases.
     fn effects(&self, command: &Command, outcome: evenkeel_mvcc::Outcome, store: &Store, awaited: bool) -> Reply {
         // Before anything is freed: who asked reads the values later, and the log may shrink until then.
         let shown = outcome.result.as_ref().ok().filter(|_| awaited);

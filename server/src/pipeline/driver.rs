@@ -10,11 +10,9 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_raft::message::{Body, Message};
-use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Ready, Role, WriteSeq};
-use evenkeel_raft::{ChangeError, Configuration, Data, Entry, Index, Mutant, NodeId, Raft, Term};
-use tokio::sync::mpsc::error::TrySendError;
+use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
+use evenkeel_raft::{ChangeError, Data, Entry, Index, Raft, Term};
 use tokio::sync::{mpsc, watch};
 
 use super::apply::ApplyWork;
@@ -24,30 +22,31 @@ use super::reads::Reads;
 use super::retention::{self, Retention};
 use super::{AnswerPeer, Parts};
 use crate::cluster::change::Membership;
+use crate::cluster::removal;
 use crate::cluster::roster::Roster;
-use crate::cluster::{query, removal, version};
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
 use crate::disk::log::{Log, size_bytes};
-use crate::env::queue::Receiver;
+use crate::env::queue::{Limits, Receiver};
 use crate::env::random::SplitMix;
-use crate::env::space::Room;
-use crate::env::{Context, Event, Inbound, point};
+use crate::env::{Context, Event, Inbound};
 use crate::error::RequestError;
 use crate::leader::Duties;
 use crate::peers::ask::Asks;
-use crate::peers::message;
 use crate::peers::snapshot::receive;
 use crate::peers::snapshot::send::Transfers;
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 
 mod following;
+mod inbound;
 mod leadership;
+mod ready;
 mod space;
 
-/// Snapshots that have arrived and wait for the core's decision.
-const STAGED_MAX: usize = 2;
+/// A read index not confirmed within this is asked for again, under a new context.
+const READ_RETRY: Duration = Duration::from_millis(500);
+
 /// Keeps read contexts apart from other numbers drawn from the seed.
 const READS_SALT: u64 = 0x7265_6164;
 
@@ -66,7 +65,7 @@ pub struct Queues {
 }
 
 /// The driver's own state.
-pub struct Node {
+pub struct Driver {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
@@ -83,7 +82,7 @@ pub struct Node {
     reads: Reads,
     parking: Parking,
     #[expect(clippy::vec_box, reason = "they came boxed, and go on boxed to the log task")]
-    staged: Vec<Box<Staged>>,
+    received: Vec<Box<ReceivedSnapshot>>,
     receiver: receive::Receiver,
     retention: Retention,
     last_term: u64,
@@ -105,9 +104,9 @@ pub struct Node {
     following: following::Following,
 }
 
-impl Node {
+impl Driver {
     /// A driver for `raft`.
-    pub fn new(parts: &Parts<'_>, raft: Raft, queues: Queues, answer: AnswerPeer) -> Node {
+    pub fn new(parts: &Parts<'_>, raft: Raft, queues: Queues, answer: AnswerPeer) -> Driver {
         let Parts { context, shared, consensus, .. } = *parts;
         let Queues { inputs, inbox, log, apply, persisted } = queues;
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
@@ -115,7 +114,7 @@ impl Node {
         let reads_base = SplitMix(context.env.seed ^ READS_SALT).next();
         let handed = raft.last_index();
         let limits = context.config.limits;
-        Node {
+        Driver {
             handed,
             persisted,
             told: WriteSeq::default(),
@@ -140,8 +139,8 @@ impl Node {
             log,
             apply,
             reads: Reads::starting_at(reads_base, limits.waiting_reads),
-            parking: Parking::new(limits.parked, limits.parked_bytes),
-            staged: Vec::new(),
+            parking: Parking::new(Limits { items: limits.parked, bytes: limits.parked_bytes }),
+            received: Vec::new(),
             receiver,
             retention: Retention::default(),
             last_term,
@@ -198,7 +197,7 @@ impl Node {
             self.forget(index);
             self.roster.refresh(&self.raft, &self.context, self.shared.published(), false);
             self.take_more();
-            if !self.discharge().await {
+            if self.discharge().await.is_err() {
                 return;
             }
             self.watch_transfer();
@@ -260,10 +259,10 @@ impl Node {
             self.raft.step(RaftInput::Read { context });
         }
         self.receiver.tick(now);
-        self.wonder_whether_removed();
-        self.mind_the_disk(now);
-        self.mind_the_space(now);
-        self.mind_the_followers();
+        self.ask_if_removed();
+        self.transfer_if_disk_hangs(now);
+        self.watch_space(now);
+        self.watch_followers();
     }
 
     fn input(&mut self, input: Input) {
@@ -283,11 +282,13 @@ impl Node {
                 self.retention.ended(peer, self.context.now());
                 self.raft.step(RaftInput::SnapshotDone { peer });
             }
-            Input::SnapshotArrived(staged) => {
-                let (from, message) =
-                    (staged.from, Message { term: staged.term, body: Body::Snapshot { meta: staged.meta.clone() } });
+            Input::SnapshotArrived(received) => {
+                let (from, message) = (
+                    received.from,
+                    Message { term: received.term, body: Body::Snapshot { meta: received.meta.clone() } },
+                );
                 // The core may want an earlier one still, whose write is not handed out yet.
-                self.staged.push(staged);
+                self.received.push(received);
                 self.raft.step(RaftInput::Message { from, message });
             }
         }
@@ -310,7 +311,7 @@ impl Node {
 
     /// Without a leader for long, a member asks whether it still belongs to the cluster: who was removed is sent
     /// nothing, not even the entry that says so.
-    fn wonder_whether_removed(&mut self) {
+    fn ask_if_removed(&mut self) {
         let (silent, timeout) = (self.raft.elapsed_since_leader_ticks(), self.context.config.election_ticks());
         let members = self.raft.configuration().members();
         let alone = !members.is_empty() && members.iter().all(|id| id.0 == self.context.ids.member);
@@ -353,209 +354,5 @@ impl Node {
                 self.consensus.answer(id, Err(RequestError::TooManyRequests));
             }
         }
-    }
-
-    fn inbound(&mut self, inbound: Inbound) {
-        match inbound {
-            Inbound::Down { peer } => self.raft.step(RaftInput::Unreachable { peer }),
-            Inbound::Reset { peer } => self.gone(peer),
-            Inbound::Message { from, bytes } => {
-                self.message(from, &bytes);
-            }
-            Inbound::Query { bytes, reply } => query::answer(&self.membership, &self.raft, bytes, reply),
-        }
-    }
-
-    fn message(&mut self, from: NodeId, bytes: &Bytes) {
-        let now = self.context.now();
-        let content = match message::decode(bytes, self.context.ids, from) {
-            Ok((urls, content)) if self.roster.admits(&self.context, &self.consensus, from, &urls) => content,
-            refused => {
-                if self.roster.may_log_refusal(now) {
-                    let reason =
-                        refused.err().map_or_else(|| "it is no member of this cluster".into(), |e| e.to_string());
-                    tracing::warn!(%reason, peer = %from, "dropped a message of another member");
-                }
-                return;
-            }
-        };
-        self.roster.contacts().heard(from, now);
-        match content {
-            // Applying has fallen too far behind. The others go on without this member, or at its pace.
-            message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
-            // Its proposer sees by itself that nothing is committed.
-            message::Content::Raft(Message { body: Body::Propose { .. }, .. }) if self.refuses_writes() => {}
-            message::Content::Raft(Message { body: Body::Propose { data }, .. })
-                if !version::may_be_forwarded(Arc::clone(&data)) =>
-            {
-                if self.roster.may_log_refusal(now) {
-                    tracing::warn!(peer = %from, bytes = data.len(), "dropped a proposal that no member could apply");
-                }
-            }
-            message::Content::Raft(Message { term, body: Body::Propose { data } }) if self.must_wait(term) => {
-                // Its proposer learns nothing when there is no room, and times out.
-                let _ = self.parking.park(data, Parked::Forwarded(term), now);
-            }
-            message::Content::Raft(message) => self.raft.step(RaftInput::Message { from, message }),
-            message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
-            message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
-            message::Content::Ask(question) => (self.answer)(from, question),
-            message::Content::Answer(answer) => self.asks.answered(from, answer),
-        }
-    }
-
-    /// Committed entries that are not applied yet, or entries that wait for room on the disk, take enough memory.
-    fn has_enough_to_do(&self) -> bool {
-        let waits = self.context.space.room() == Room::None;
-        let most = self.context.config.limits.unapplied_bytes;
-        most < self.unapplied_bytes || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
-    }
-
-    /// Carries out everything the core owes. False when the member is going down.
-    async fn discharge(&mut self) -> bool {
-        while let Some(ready) = self.raft.take_ready() {
-            let Ready { standing, configuration, messages, write, committed, reads, snapshots_wanted } = ready;
-            if let Some(standing) = standing {
-                self.standing_changed(standing);
-            }
-            if let Some(Configuration { voters, outgoing, learners }) = configuration {
-                tracing::info!(?voters, ?outgoing, ?learners, "raft configuration in force");
-                self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
-            }
-            message::send_all(&self.context, self.shared.published(), messages);
-            point!(self.context, "node.sent");
-            if let Some(write) = write {
-                if let Some(meta) = &write.snapshot {
-                    self.handed = meta.index;
-                    // The snapshot stands for them; after it they would come too late.
-                    self.unapplied.clear();
-                    self.unapplied_bytes = 0;
-                    self.consensus.waiters().in_doubt_until(meta.term);
-                }
-                let staged = match &write.snapshot {
-                    Some(meta) => match self.staged.iter().position(|staged| staged.meta == *meta) {
-                        Some(place) => {
-                            let staged = self.staged.swap_remove(place);
-                            self.staged.clear();
-                            self.receiver.installs();
-                            self.context.observe(Event::SnapshotInstalled {
-                                index: meta.index,
-                                term: meta.term,
-                                revision: staged.state.store.revision().0,
-                            });
-                            Some(staged)
-                        }
-                        None => {
-                            self.context.fail("the core installed a snapshot that has not arrived".into());
-                            return false;
-                        }
-                    },
-                    None => None,
-                };
-                // Behind the snapshot, when one write holds both.
-                if let Some(last) = write.entries.last() {
-                    self.handed = last.index;
-                    self.context.observe(Event::Appended { entries: &write.entries });
-                }
-                let seq = write.seq;
-                self.writing = seq;
-                self.silent_since.get_or_insert_with(|| self.context.now());
-                if self.log.write(write, staged).await.is_err() {
-                    return false;
-                }
-                point!(self.context, "node.handed_to_log");
-                if self.context.config.mutants.on(Mutant::SyncInDriver) {
-                    self.wait_for_disk(seq).await;
-                }
-            }
-            if !committed.is_empty() {
-                point!(self.context, "node.committed");
-                self.hand_to_apply(committed);
-            }
-            for state in reads {
-                self.reads.resolve(state);
-            }
-            for peer in snapshots_wanted {
-                if self.context.config.mutants.on(Mutant::NoSnapshots) {
-                    continue;
-                }
-                let index = self.transfers.begin(peer, self.raft.first_index());
-                if !self.context.config.mutants.on(Mutant::SnapshotNoRetention) {
-                    self.retention.began(peer, index);
-                }
-            }
-            // An entry the log task has not been given yet is not known outside the core.
-            let committed = self.raft.committed().min(self.handed);
-            self.consensus.publish_progress(committed, self.raft.last_index());
-        }
-        // What the core has moved past it will never take.
-        let committed = self.raft.committed();
-        let writing = self.raft.pending_snapshot().cloned();
-        self.staged.retain(|staged| writing.as_ref() == Some(&staged.meta) || committed < staged.meta.index);
-        if STAGED_MAX < self.staged.len() {
-            self.staged.remove(0);
-        }
-        if let Some(context) = self.reads.next_batch(self.context.now()) {
-            self.raft.step(RaftInput::Read { context });
-            return Box::pin(self.discharge()).await;
-        }
-        true
-    }
-
-    /// In order, and without waiting.
-    fn hand_to_apply(&mut self, entries: Vec<Entry>) {
-        let left = if self.unapplied.is_empty() {
-            match self.apply.try_send(ApplyWork::Entries(entries)) {
-                Err(TrySendError::Full(ApplyWork::Entries(entries))) => entries,
-                _ => return, // A closed queue means that the member goes down.
-            }
-        } else {
-            entries
-        };
-        self.unapplied_bytes += size_bytes(&left);
-        self.unapplied.push_back(left);
-    }
-
-    /// The planted bug of a driver that syncs by itself: nothing else happens meanwhile.
-    async fn wait_for_disk(&mut self, seq: WriteSeq) {
-        let _ = self.persisted.wait_for(|upto| seq <= *upto).await.is_ok();
-        self.completed();
-    }
-
-    fn standing_changed(&mut self, standing: evenkeel_raft::Standing) {
-        tracing::info!(
-            term = standing.term.0,
-            role = ?standing.role,
-            leader = standing.leader.map_or_else(|| "none".into(), |id| id.to_string()),
-            "raft standing changed"
-        );
-        self.led_by(standing.leader);
-        let reign_began = standing.role == Role::Leader && standing.term.0 != self.last_term;
-        if standing.role == Role::Leader {
-            self.last_term = standing.term.0;
-        }
-        self.consensus.publish_standing(standing);
-        if reign_began {
-            self.duties.begin();
-        } else if standing.role != Role::Leader {
-            self.duties.end();
-        }
-        if standing.leader.is_some() {
-            self.unpark();
-            self.reads.leader_known();
-            if self.context.config.mutants.on(Mutant::RetryInDoubt) {
-                self.propose_again(standing.term);
-            }
-        }
-    }
-}
-
-/// A read index not confirmed within this is asked for again, under a new context.
-const READ_RETRY: Duration = Duration::from_millis(500);
-
-fn brings_entries(message: &Message) -> bool {
-    match &message.body {
-        Body::AppendRequest { entries, .. } => !entries.is_empty(),
-        body => matches!(body, Body::Propose { .. }),
     }
 }

@@ -33,7 +33,7 @@ pub fn first(seed: u64, tick: Duration) -> Duration {
     tick + Duration::from_nanos(((u128::from(drawn) * tick.as_nanos()) >> 64) as u64)
 }
 
-/// See the module's text.
+/// The ticks by which a member that starts is ahead of its clock.
 pub struct FirstTicks {
     state: State,
     election_ticks: u32,

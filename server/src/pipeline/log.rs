@@ -20,7 +20,7 @@ use crate::disk::log::{LogWork, size_bytes};
 use crate::disk::stored::Stored;
 use crate::env::{Context, Event, point, space};
 use crate::peers::message;
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
@@ -84,7 +84,7 @@ impl LogTask {
     }
 
     /// Runs until the member stops or the disk fails. A failed write or sync is final: nothing is retried, for
-    /// after it nobody knows what the disk holds. A full disk is no such failure: see `wal/room.rs`.
+    /// after it nobody knows what the disk holds. A full disk is no such failure: see `log/room.rs`.
     pub async fn run(mut self) {
         loop {
             let outcome = match self.turn().await {
@@ -109,7 +109,7 @@ impl LogTask {
     async fn carry_out(&mut self, work: LogWork) -> Result<(), Halt> {
         let Limits { group_commit, group_commit_bytes, .. } = self.context.config.limits;
         match work {
-            LogWork::Write { write, staged: None } => {
+            LogWork::Write { write, received: None } => {
                 let mut writes = vec![write];
                 let mut bytes = size_bytes(&writes[0].entries);
                 // Only while one waits behind it: with more, a slow disk would fall behind for ever.
@@ -117,7 +117,7 @@ impl LogTask {
                 let small = self.context.config.mutants.bites(Mutant::BenignSmallBatches, one_waits);
                 while !small && writes.len() < group_commit && bytes < group_commit_bytes {
                     match self.held.next().or_else(|| self.works.try_recv().ok()) {
-                        Some(LogWork::Write { write, staged: None }) => {
+                        Some(LogWork::Write { write, received: None }) => {
                             bytes += size_bytes(&write.entries);
                             writes.push(write);
                         }
@@ -130,7 +130,7 @@ impl LogTask {
                 }
                 self.commit(writes).await
             }
-            LogWork::Write { write, staged: Some(staged) } => self.install(write, staged).await,
+            LogWork::Write { write, received: Some(received) } => self.install(write, received).await,
             LogWork::Carry { values, patient, reply } => self.carry(values, patient, reply).await,
             LogWork::Release { start, unused } => {
                 point!(self.context, "wal.before_release");
@@ -157,7 +157,7 @@ impl LogTask {
             let stored = self.store(Batch { hard_state, snapshot, entries: &entries, carries: &[] }).await;
             if let Err(WalError::NoRoom { .. }) = &stored {
                 let reason = stored.expect_err("matched").to_string();
-                let left = writes.into_iter().map(|write| LogWork::Write { write, staged: None }).collect();
+                let left = writes.into_iter().map(|write| LogWork::Write { write, received: None }).collect();
                 return Err(Halt::NoRoom { left, reason });
             }
             stored?;
@@ -207,13 +207,13 @@ impl LogTask {
 
     /// Replaces log and state by a snapshot. The rename of its checkpoint is the one moment at which it happens;
     /// the marker in the log only repeats it.
-    async fn install(&mut self, write: Write, staged: Box<Staged>) -> Result<(), Halt> {
-        let marker = (staged.meta.index, staged.meta.term);
+    async fn install(&mut self, write: Write, received: Box<ReceivedSnapshot>) -> Result<(), Halt> {
+        let marker = (received.meta.index, received.meta.term);
         // First the term: a checkpoint must never name a newer one than the log.
         if write.hard_state.is_some() {
             let batch = Batch { hard_state: write.hard_state, ..Batch::default() };
             if let Err(error) = self.wal.commit(batch).await {
-                return Err(room::held(error, LogWork::Write { write, staged: Some(staged) }));
+                return Err(room::held(error, LogWork::Write { write, received: Some(received) }));
             }
             point!(self.context, "snapshot.term_written");
         }
@@ -223,16 +223,16 @@ impl LogTask {
             self.wal.commit(batch).await?;
         }
         point!(self.context, "snapshot.before_install");
-        let start = match checkpoint::write(&self.stored, &staged.state).await {
+        let start = match checkpoint::write(&self.stored, &received.state).await {
             Ok(start) => start,
             Err(error) if space::lacks_room(&error) => {
-                let left = vec![LogWork::Write { write, staged: Some(staged) }];
+                let left = vec![LogWork::Write { write, received: Some(received) }];
                 return Err(Halt::NoRoom { left, reason: error.to_string() });
             }
             Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
         };
         point!(self.context, "snapshot.installed");
-        if self.apply.send(ApplyWork::Install { staged, start }).await.is_err() {
+        if self.apply.send(ApplyWork::Install { received, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
         point!(self.context, "snapshot.handed_over");

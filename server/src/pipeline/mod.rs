@@ -40,7 +40,7 @@ use crate::watch::hub::Hub;
 use places::Places;
 
 use apply::Applier;
-use driver::{Node, Queues};
+use driver::{Driver, Queues};
 use log::LogTask;
 
 /// What the tasks are joined to. Each keeps the handles that it needs.
@@ -114,7 +114,7 @@ impl Pipeline {
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());
         let applier = Applier::new(parts, writer, &places, apply_works, &log);
-        let driver = Node::new(parts, raft, Queues { inputs, inbox, log, apply, persisted }, answer);
+        let driver = Driver::new(parts, raft, Queues { inputs, inbox, log, apply, persisted }, answer);
         let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();
         Pipeline {
             tasks: [

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use evenkeel_raft::{Data, Term};
 
+use crate::env::queue::Limits;
+
 /// Whose request waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parked {
@@ -34,23 +36,21 @@ struct Waiting {
 pub struct Parking {
     parked: VecDeque<Waiting>,
     bytes: usize,
-    max: usize,
-    bytes_max: usize,
+    limits: Limits,
 }
 
 impl Parking {
-    /// Room for `max` requests of `bytes_max` bytes; one may always wait.
-    pub fn new(max: usize, bytes_max: usize) -> Parking {
-        Parking { parked: VecDeque::new(), bytes: 0, max, bytes_max }
+    /// Nothing waits yet.
+    pub fn new(limits: Limits) -> Parking {
+        Parking { parked: VecDeque::new(), bytes: 0, limits }
     }
 
     /// Lets a request wait from `now` on; false when too many wait.
     pub fn park(&mut self, data: Data, whose: Parked, now: Duration) -> bool {
-        let bytes = self.bytes + data.len();
-        if self.max <= self.parked.len() || (self.bytes_max < bytes && !self.parked.is_empty()) {
+        if !self.limits.has_room(self.parked.len(), self.bytes, data.len()) {
             return false;
         }
-        self.bytes = bytes;
+        self.bytes += data.len();
         self.parked.push_back(Waiting { data, whose, since: now });
         true
     }
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn waiting_requests_are_bounded_in_bytes_and_return_them() {
-        let (mut parking, now) = (Parking::new(9, 100), Duration::ZERO);
+        let (mut parking, now) = (Parking::new(Limits { items: 9, bytes: 100 }), Duration::ZERO);
         assert!(parking.park(request(101), own(1), now), "one always fits");
         assert!(!parking.park(request(1), own(2), now));
         assert_eq!(parking.expire(Duration::from_secs(9), Duration::from_secs(7)), [1]);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn waiting_requests_are_bounded_in_number() {
-        let mut parking = Parking::new(9, 100);
+        let mut parking = Parking::new(Limits { items: 9, bytes: 100 });
         let taken = (0..14).filter(|id| parking.park(request(0), own(*id), Duration::ZERO)).count();
         assert_eq!(taken, 9);
     }

@@ -19,7 +19,7 @@ struct Waiting {
     since: Duration,
 }
 
-/// See the module's text.
+/// The batch that is in flight, and the reads that wait for the next.
 #[derive(Default)]
 pub struct Reads {
     last_context: u64,

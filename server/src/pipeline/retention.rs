@@ -37,7 +37,7 @@ struct Receiver {
     following_since: Option<Duration>,
 }
 
-/// See the module's text.
+/// The receivers of snapshots for whom entries are kept.
 #[derive(Default)]
 pub struct Retention {
     receivers: BTreeMap<NodeId, Receiver>,

@@ -117,7 +117,7 @@ fn debug_vars(facts: &Facts) -> Reply {
 }
 
 fn members(facts: &Facts) -> Reply {
-    let member = |member: &crate::env::metrics::facts::MemberFacts| {
+    let member = |member: &evenkeel_proto::etcdserverpb::Member| {
         json!({
             "id": member.id,
             "name": member.name,

@@ -1,10 +1,11 @@
-//! The ports for clients and operators: gRPC and plain HTTP on the same port, and HTTP alone for metrics.
+//! What listens or dials: gRPC and plain HTTP on one port for clients, HTTP alone for metrics, and the streams between
+//! members (`peers`). Begin with `client`; `listen` takes the connections of all.
 //!
-//! Two flavours with one face, [`Listeners`]: real sockets in production (`real`), and in simulation tonic's
+//! Two flavours with one face, [`Listeners`]: real sockets in production (`client`), and in simulation tonic's
 //! simulated server (`simulated`), which knows no plain HTTP. Ports are taken first and served later, so that a
 //! port in use is found before anything is touched, and clients that come early wait instead of being refused.
 //!
-//! The front sees the member through [`Inspect`] and the services alone.
+//! Imports `service` and `env`: ports see the member through the services alone.
 
 #[cfg(not(madsim))]
 mod client;

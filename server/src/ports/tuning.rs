@@ -47,7 +47,7 @@ const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
 /// And the most often that it pings.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// See the module's text.
+/// The limits and time-outs of one port's connections.
 #[derive(Clone, Debug)]
 pub struct Tuning {
     /// HTTP/2 streams open at once on one connection; `None` is any number.

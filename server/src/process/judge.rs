@@ -62,7 +62,7 @@ struct Record {
     toiling: Duration,
 }
 
-/// See the module's text.
+/// What earlier looks showed, against which the next one is judged.
 pub struct Judge {
     patience: Patience,
     records: Vec<Record>,

@@ -3,7 +3,7 @@
 //! One line per event: `level`, `ts`, `caller`, `msg`, then the event's own fields in their order. Our own events
 //! are shown from the chosen level on, those of libraries from `warn` on.
 //!
-//! Nobody waits for whoever reads the log, however many lines there are (`log/output.rs`). Only the end of the process
+//! Nobody waits for whoever reads the log, however many lines there are (`log_lines/output.rs`). Only the end of the process
 //! and a panic do, for a short time: [`END_PATIENCE`], `PANIC_PATIENCE`.
 
 use std::io::{self, Write};
@@ -118,7 +118,8 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
     Output::new(file, move |lines| {
         let message = "dropped log lines: they were not taken in time";
         let fields = [("lines", lines.into())];
-        Line { level: "warn", since_epoch: now(), caller: "server/log.rs", message, fields: &fields }.render(format)
+        Line { level: "warn", since_epoch: now(), caller: "process/log_lines.rs", message, fields: &fields }
+            .render(format)
     })
 }
 

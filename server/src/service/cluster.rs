@@ -14,6 +14,7 @@ use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::error::RequestError;
+use crate::state::MemberInfo;
 use crate::state::shared::Shared;
 
 const SERVICE: &str = "etcdserverpb.Cluster";
@@ -54,8 +55,7 @@ impl ClusterService {
         // The time is this member's and travels in the entry. The token is not part of a later member's id.
         let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
         let new = Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() };
-        let member =
-            pb::Member { id, peer_urls: new.peer_urls.clone(), is_learner: new.is_learner, ..pb::Member::default() };
+        let member = MemberInfo::added(&new).to_client(id);
         let members = self.membership.change(Change::Add(new)).await?;
         Ok(pb::MemberAddResponse { header: self.header(), member: Some(member), members })
     }

@@ -11,7 +11,7 @@ use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::Context;
 use crate::env::metrics::Metrics;
-use crate::env::metrics::facts::{Facts, MemberFacts};
+use crate::env::metrics::facts::Facts;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
@@ -91,17 +91,7 @@ impl Inspect for Inspector {
             slow_watchers: watching.slow,
             watch_streams: watching.streams,
             pending_events: watching.pending,
-            members: cluster
-                .members
-                .iter()
-                .map(|(id, info)| MemberFacts {
-                    id: *id,
-                    name: info.name.clone(),
-                    peer_urls: info.peer_urls.clone(),
-                    client_urls: info.client_urls.clone(),
-                    is_learner: info.is_learner,
-                })
-                .collect(),
+            members: cluster.for_clients(),
         }
     }
 

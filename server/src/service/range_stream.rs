@@ -108,7 +108,7 @@ impl Source for RangeStream {
         self.query.limit = limit;
         // What is left is counted, and that takes the longer the more of it has changed since.
         let counted = self.count.map_or(0, |count| count as usize);
-        let Ok(result) = to_wire::apart(&self.shared, counted, || store.range(&self.query, &NoValues));
+        let Ok(result) = to_wire::block_in_place(&self.shared, counted, || store.range(&self.query, &NoValues));
         let result = result.map_err(RequestError::from)?;
         let kvs = to_wire::key_values(&result.rows, &self.shared).await?;
         let mut response = pb::RangeResponse { kvs, ..Default::default() };

@@ -58,6 +58,12 @@ impl MemberInfo {
         };
         (member.id, info)
     }
+
+    /// As clients see it.
+    pub fn to_client(&self, id: u64) -> pb::Member {
+        let MemberInfo { name, peer_urls, client_urls, is_learner, .. } = self.clone();
+        pb::Member { id, name, peer_urls, client_urls, is_learner }
+    }
 }
 
 /// What the cluster knows about itself.
@@ -91,6 +97,41 @@ impl Cluster {
         Cluster { members, configuration, ..Cluster::default() }
     }
 
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = (u64, &MemberInfo)> {
+        self.members.iter().filter(|(_, info)| !info.is_learner).map(|(id, info)| (*id, info))
+    }
+
+    /// It is a member, and votes.
+    pub fn is_voter(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|info| !info.is_learner)
+    }
+
+    /// It is a member, and does not vote.
+    pub fn is_learner(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|info| info.is_learner)
+    }
+
+    /// The voter whose vote this member is to take.
+    pub fn predecessor(&self, id: u64) -> Option<u64> {
+        self.members.get(&id)?.replaces
+    }
+
+    /// Another member is to take the vote of this one.
+    pub fn has_successor(&self, id: u64) -> bool {
+        self.members.values().any(|info| info.replaces == Some(id))
+    }
+
+    /// The members as they are stored and sent, by id.
+    pub fn records(&self) -> Vec<storepb::Member> {
+        self.members.iter().map(|(id, info)| info.to_proto(*id)).collect()
+    }
+
+    /// The members as clients see them, by id.
+    pub fn for_clients(&self) -> Vec<pb::Member> {
+        self.members.iter().map(|(id, info)| info.to_client(*id)).collect()
+    }
+
     /// The level that the cluster version turns on.
     pub fn level(&self) -> Release {
         Release::turned_on_by(self.version)
@@ -105,7 +146,7 @@ impl Cluster {
     pub fn to_proto(&self) -> storepb::CheckpointMeta {
         assert!(self.compaction.is_none() || level::COMPACTION_HASH <= self.level(), "stored at this cluster version");
         storepb::CheckpointMeta {
-            members: self.members.iter().map(|(id, info)| info.to_proto(*id)).collect(),
+            members: self.records(),
             cluster_version: self.version.map(|version| version.to_string()).unwrap_or_default(),
             downgrade_target: self.downgrade.map(|version| version.to_string()).unwrap_or_default(),
             compaction: self.compaction.map(|(revision, hash)| storepb::CompactionHash {

@@ -1,9 +1,62 @@
-//! What a request in the log does to the state.
+//! What a request in the log does to the state: entry and state in, effects out.
+//!
+//! Every member must decide alike here, whatever its build: what is new goes behind a [`level`].
 
+use evenkeel_mvcc::{Command, Outcome};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::{Index, Mutant, Mutants, Term};
 
+use super::lookup::{Absent, Memory};
 use super::{State, level, quota};
 use crate::error::RequestError;
+use crate::release::Release;
+
+/// What came of a request.
+pub enum Effect<'a> {
+    /// An alarm stands against it.
+    Refused(RequestError),
+    /// It was this command about keys or leases.
+    Store(&'a Command, Outcome),
+    /// It was about the cluster itself, or means nothing at the cluster's level.
+    Cluster,
+}
+
+/// What only planted bugs look at: nothing of a member's own decides what an entry does.
+#[derive(Clone, Copy)]
+pub struct Planted {
+    /// Which are switched on.
+    pub mutants: Mutants,
+    /// What this member runs.
+    pub release: Release,
+}
+
+/// Applies the request of one entry; `command` is what it means to the store. When a value is absent, nothing has changed.
+pub fn apply<'a>(
+    state: &mut State,
+    (index, term): (Index, Term),
+    request: &pb::InternalRaftRequest,
+    command: Option<&'a Command>,
+    memory: &Memory<'_>,
+    Planted { mutants, release }: Planted,
+) -> Result<Effect<'a>, Absent> {
+    let level = |state: &State| if mutants.on(Mutant::GateByRelease) { release } else { state.cluster().level() };
+    if let Some(refusal) = alarmed(state, request) {
+        state.store.note_applied(index.0, term.0);
+        return Ok(Effect::Refused(refusal));
+    }
+    let takes_effect = level::takes_effect(request, level(state));
+    let Some(command) = command.filter(|_| takes_effect) else {
+        apply_cluster(state, request);
+        state.store.note_applied(index.0, term.0);
+        return Ok(Effect::Cluster);
+    };
+    let outcome = state.store.apply(index.0, term.0, command, memory)?;
+    if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
+        level::compacted(state, level(state));
+        mutants.bites(Mutant::CompactDropsTombstone, || 0 < state.store.drop_tombstones_of_floor());
+    }
+    Ok(Effect::Store(command, outcome))
+}
 
 /// Whether what it touches has no bound but the number of keys.
 pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
@@ -28,7 +81,7 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
 
 /// With an alarm raised, some requests are refused, on every member alike: with the space alarm what would make the
 /// store grow, with the corruption alarm everything about keys and leases.
-pub fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
+fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
     let grows = quota::cost(request).is_some();
     let touches = grows
         || request.txn.is_some()
@@ -42,7 +95,7 @@ pub fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<Reque
 }
 
 /// Requests about the cluster itself.
-pub fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
+fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
     if let Some(set) = &request.cluster_version_set {
         level::set_cluster_version(state, &set.ver);
     }

@@ -11,8 +11,6 @@
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Interval, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
-use evenkeel_proto::mvccpb;
-use prost::Message;
 
 use super::lookup::NoValues;
 use super::to_wire::{self, Fetch, Shown};
@@ -22,7 +20,6 @@ use crate::error::RequestError;
 const VERSIONS_PER_TURN: usize = 256;
 
 const BUCKET: &[u8] = b"key";
-const TOMBSTONE: u8 = b't';
 
 /// A hash, and what it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,22 +99,8 @@ impl Hasher {
 
     /// Takes a version with its value, which is empty for a tombstone.
     fn version(&mut self, version: &VersionRow, value: Bytes) {
-        let mut kv = mvccpb::KeyValue { key: to_wire::key(&version.key), ..Default::default() };
         self.buffer.clear();
-        self.buffer.extend_from_slice(&version.main.0.to_be_bytes());
-        self.buffer.push(b'_');
-        self.buffer.extend_from_slice(&i64::from(version.sub).to_be_bytes());
-        match &version.kind {
-            VersionKind::Tombstone => self.buffer.push(TOMBSTONE),
-            VersionKind::Put(_) => {
-                kv.create_revision = version.create.0;
-                kv.mod_revision = version.main.0;
-                kv.version = version.version;
-                kv.value = value;
-                kv.lease = version.lease.0;
-            }
-        }
-        kv.encode(&mut self.buffer).expect("a Vec grows");
+        to_wire::bucket_row(version, value, &mut self.buffer);
         self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
     }
 }

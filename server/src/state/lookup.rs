@@ -14,7 +14,7 @@ use evenkeel_mvcc::{
 };
 use evenkeel_storage::{Purpose, ValueError};
 
-use super::values::Reader;
+use super::values::ValueReader;
 
 /// Keys whose values are compared in one go, and bytes of them, unless one has more.
 const COMPARED_KEYS: i64 = 1_024;
@@ -22,7 +22,7 @@ const COMPARED_BYTES: usize = 4 << 20;
 
 /// Values in memory: in the cache, and those read for the operation at hand.
 pub struct Memory<'a> {
-    reader: &'a Reader,
+    reader: &'a ValueReader,
     purpose: Purpose,
     read: BTreeMap<(u32, u32), Bytes>,
 }
@@ -42,7 +42,7 @@ impl Values for Memory<'_> {
 
 impl<'a> Memory<'a> {
     /// What is in memory anyway.
-    pub fn new(reader: &'a Reader, purpose: Purpose) -> Memory<'a> {
+    pub fn new(reader: &'a ValueReader, purpose: Purpose) -> Memory<'a> {
         Memory { reader, purpose, read: BTreeMap::new() }
     }
 
@@ -97,7 +97,7 @@ fn sorted(store: &Store, query: &RangeQuery) -> Vec<ValueRef> {
 pub async fn range(
     store: &Store,
     query: &RangeQuery,
-    reader: &Reader,
+    reader: &ValueReader,
 ) -> Result<Result<RangeResult, Error>, ValueError> {
     let mut memory = Memory::new(reader, Purpose::Serve);
     loop {
@@ -109,7 +109,11 @@ pub async fn range(
 }
 
 /// Answers a transaction that writes nothing.
-pub async fn read_only_txn(store: &Store, txn: &Txn, reader: &Reader) -> Result<Result<Response, Error>, ValueError> {
+pub async fn read_only_txn(
+    store: &Store,
+    txn: &Txn,
+    reader: &ValueReader,
+) -> Result<Result<Response, Error>, ValueError> {
     let mut memory = Memory::new(reader, Purpose::Serve);
     let mut absent = match store.read_only_txn(txn, &memory) {
         Ok(answer) => return Ok(answer),

@@ -1,6 +1,11 @@
 //! Everything that entries change: the key space with its leases, and what the cluster knows about itself.
 //!
 //! Applying reads nothing local: equal entries give equal states, and equal hashes, on every member.
+//!
+//! Begin with [`entry`], what a request does, and [`shared`], how everybody else reads. [`from_wire`] and [`to_wire`] translate;
+//! the bytes of values stay in the log ([`values`], [`lookup`]).
+//!
+//! Imports `env`.
 
 mod cluster;
 pub mod entry;

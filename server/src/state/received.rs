@@ -7,7 +7,7 @@ use super::State;
 use super::values::Pin;
 
 /// A snapshot that has arrived completely: its values are durable in the log, its index is in memory.
-pub struct Staged {
+pub struct ReceivedSnapshot {
     /// The leader that sent it.
     pub from: NodeId,
     /// The leader's term when it did.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::State;
 use super::published::Published;
-use super::values::Reader;
+use super::values::ValueReader;
 use crate::env::{Clock, Context};
 use crate::error::RequestError;
 use crate::release::Version;
@@ -38,7 +38,7 @@ fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl F
         }
     }
     let mut state = None;
-    clock.blocked(&mut || state = Some(wait().expect("not poisoned")));
+    clock.block_in_place(&mut || state = Some(wait().expect("not poisoned")));
     state.expect("it was waited for")
 }
 
@@ -47,7 +47,7 @@ pub struct Shared {
     context: Arc<Context>,
     state: RwLock<State>,
     applied: watch::Sender<Index>,
-    values: Reader,
+    values: ValueReader,
     published: Published,
 }
 
@@ -67,7 +67,7 @@ impl Shared {
     pub fn open(context: &Arc<Context>, state: State, log: Arc<ValueLog>) -> Result<(Arc<Shared>, Writer), ValueError> {
         let shared = Arc::new(Shared {
             context: context.clone(),
-            values: Reader::new(log, &state.store)?,
+            values: ValueReader::new(log, &state.store)?,
             applied: watch::Sender::new(Index(state.store.applied().0)),
             published: Published::of(&state, context),
             state: RwLock::new(state),
@@ -81,7 +81,7 @@ impl Shared {
     }
 
     /// The values in its log.
-    pub fn values(&self) -> &Reader {
+    pub fn values(&self) -> &ValueReader {
         &self.values
     }
 
@@ -156,17 +156,7 @@ impl Shared {
 
     /// The members, by id.
     pub fn members(&self) -> Vec<pb::Member> {
-        let state = self.read();
-        let members = state.cluster().members.iter();
-        members
-            .map(|(id, info)| pb::Member {
-                id: *id,
-                name: info.name.clone(),
-                peer_urls: info.peer_urls.clone(),
-                client_urls: info.client_urls.clone(),
-                is_learner: info.is_learner,
-            })
-            .collect()
+        self.read().cluster().for_clients()
     }
 
     /// Active alarms.

@@ -4,21 +4,25 @@
 //! composing never waits, and reading keeps no thread.
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Event, EventKind, Key, Response, Revision, Row, ValueRef};
+use evenkeel_mvcc::{Event, EventKind, Key, Response, Revision, Row, ValueRef, VersionKind, VersionRow};
 use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use evenkeel_storage::{Purpose, ValueError};
 use pb::response_op::Response as PbOp;
+use prost::Message;
 
 use super::shared::Shared;
 use crate::env;
 use crate::error::RequestError;
 
+/// Ends the key of a deletion in etcd's bucket.
+const TOMBSTONE: u8 = b't';
+
 /// Rows fetched or composed between two moments at which other tasks get their turn.
 const ROWS_PER_TURN: usize = 256;
 
 /// Work on so many rows, which other tasks on this thread do not have to wait for.
-pub fn apart<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A) -> A {
-    env::apart(shared.clock(), ROWS_PER_TURN < rows, work)
+pub fn block_in_place<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A) -> A {
+    env::block_in_place(shared.clock(), ROWS_PER_TURN < rows, work)
 }
 
 /// A value that an answer shows: the one that `key` got at revision `modified`, last seen at `at`.
@@ -166,7 +170,7 @@ pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Resu
             prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, &mut values)),
         }
     };
-    Ok(apart(shared, shown.len(), || events.iter().map(compose).collect()))
+    Ok(block_in_place(shared, shown.len(), || events.iter().map(compose).collect()))
 }
 
 type Header = Option<pb::ResponseHeader>;
@@ -198,7 +202,7 @@ pub async fn txn(
     let mut shown = Vec::new();
     show(responses, &mut shown);
     let mut values = Values::of(&shown, shared).await?;
-    Ok(apart(shared, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
+    Ok(block_in_place(shared, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
 }
 
 /// What the answers to operations show, in the order in which [`response_op`] composes them.
@@ -247,4 +251,23 @@ fn response_op(response: &Response, revision: Revision, values: &mut Values) -> 
         other => unreachable!("{other:?} answers no operation of a transaction"),
     };
     pb::ResponseOp { response: Some(response) }
+}
+
+/// Appends a version as etcd's bucket holds it: its revision as the key, then the encoded `KeyValue`.
+pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) {
+    let mut kv = mvccpb::KeyValue { key: key(&version.key), ..Default::default() };
+    out.extend_from_slice(&version.main.0.to_be_bytes());
+    out.push(b'_');
+    out.extend_from_slice(&i64::from(version.sub).to_be_bytes());
+    match &version.kind {
+        VersionKind::Tombstone => out.push(TOMBSTONE),
+        VersionKind::Put(_) => {
+            kv.create_revision = version.create.0;
+            kv.mod_revision = version.main.0;
+            kv.version = version.version;
+            kv.value = value;
+            kv.lease = version.lease.0;
+        }
+    }
+    kv.encode(out).expect("a Vec grows");
 }

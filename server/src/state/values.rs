@@ -9,14 +9,14 @@ use evenkeel_storage::{Hold, Place, Purpose, ValueError, ValueLog, Wanted};
 
 /// Reads values and keeps count of how many bytes of each segment still live.
 #[derive(Clone)]
-pub struct Reader {
+pub struct ValueReader {
     log: Arc<ValueLog>,
 }
 
-impl Reader {
+impl ValueReader {
     /// A reader of `log`, whose counts become those of `store`.
-    pub fn new(log: Arc<ValueLog>, store: &Store) -> Result<Reader, ValueError> {
-        let reader = Reader { log };
+    pub fn new(log: Arc<ValueLog>, store: &Store) -> Result<ValueReader, ValueError> {
+        let reader = ValueReader { log };
         for (_, at) in values_of(store) {
             reader.log.add_live(at.segment, u64::from(at.len))?;
         }
@@ -86,7 +86,7 @@ impl Reader {
     }
 
     /// Keeps the segments with the values that an answer shows, which may be read long after the state has moved on.
-    /// Not the whole log, as [`Reader::hold`] does: with steady transactions some answer is always under way, and nothing
+    /// Not the whole log, as [`ValueReader::hold`] does: with steady transactions some answer is always under way, and nothing
     /// would ever be freed.
     pub fn pin_shown(&self, answer: &Response) -> Option<Pin> {
         let mut places: Vec<Place> = Vec::new();
@@ -117,9 +117,9 @@ impl Reader {
     }
 }
 
-impl std::fmt::Debug for Reader {
+impl std::fmt::Debug for ValueReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Reader")
+        f.write_str("ValueReader")
     }
 }
 

@@ -23,7 +23,7 @@ pub const STREAM_WATCHERS_MAX: usize = 1 << 17;
 /// Watchers on one member.
 pub const MEMBER_WATCHERS_MAX: usize = 1 << 20;
 
-/// See the module's text.
+/// Where the apply task publishes events, and streams pull them.
 pub struct Hub {
     inner: Mutex<Inner>,
     large_slices: Arc<Semaphore>,

@@ -19,7 +19,7 @@ enum Kind {
     Library(PathBuf),
 }
 
-/// See the module's text. Dropped before the directory it is in.
+/// A directory that a test can fill. Dropped before the directory it is in.
 pub struct SmallDisk(Kind);
 
 impl SmallDisk {

@@ -20,14 +20,14 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
-use super::observer::{Agreement, Look};
+use super::observer::{Agreement, MemberObserver};
 use super::ports;
 use super::process::Process;
 use crate::disk::Crash;
 use crate::draw::Draws;
 use crate::world::connection::Connection;
 use crate::world::names::{Names, release};
-use crate::world::run_log::Feed;
+use crate::world::run_log::RunLog;
 
 /// The cluster token of every run.
 const TOKEN: &str = "parity";
@@ -50,7 +50,7 @@ pub struct Machine {
     /// n1 is 1.
     pub number: u64,
     /// What is known of its member.
-    pub look: Arc<Look>,
+    pub look: Arc<MemberObserver>,
     client: u16,
     peer: u16,
     /// Another port of its, for a member that tells a second address.
@@ -98,7 +98,7 @@ pub struct Cluster {
     pub machines: Vec<Machine>,
     /// Who is who.
     pub names: Names,
-    feed: Feed,
+    run_log: RunLog,
     settings: Settings,
     ground: Ground,
     agreement: Arc<Agreement>,
@@ -132,13 +132,13 @@ pub fn oracles(config: OracleConfig) -> OracleConfig {
 impl Cluster {
     /// Places with empty directories and no process: one for each founder, and as many more as will join. One
     /// port is enough for a real one's clients.
-    pub fn new(settings: &Settings, joiners: u64, _: u16, feed: &Feed, _: &Draws, ground: &Ground) -> Cluster {
+    pub fn new(settings: &Settings, joiners: u64, _: u16, run_log: &RunLog, _: &Draws, ground: &Ground) -> Cluster {
         let directory = TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
         let names = Names::default();
         let agreement = Arc::<Agreement>::default();
         let machine = |number: u64| Machine {
             number,
-            look: Look::new(number, feed.clone(), names.clone(), Arc::clone(&agreement)),
+            look: MemberObserver::new(number, run_log.clone(), names.clone(), Arc::clone(&agreement)),
             client: ports::free(),
             peer: ports::free(),
             spare: ports::free(),
@@ -158,8 +158,8 @@ impl Cluster {
             names.learn(machine.number, member_id(&[url(machine.peer)], TOKEN));
             names.joined(machine.number);
         }
-        let (feed, settings, ground) = (feed.clone(), settings.clone(), ground.clone());
-        Cluster { machines, names, feed, settings, ground, agreement, directory }
+        let (run_log, settings, ground) = (run_log.clone(), settings.clone(), ground.clone());
+        Cluster { machines, names, run_log, settings, ground, agreement, directory }
     }
 
     /// Runs something beside the members.
@@ -225,8 +225,8 @@ impl Cluster {
         let before = machine.before.lock().expect("one thread").take();
         let (server, arguments) = (self.ground.server.clone(), self.arguments(number));
         let log = self.directory.path().join(format!("{}.log", name(number)));
-        let (look, feed, port) = (Arc::clone(&machine.look), self.feed.clone(), machine.client);
-        let connection = Connection::lazy(&self.client_urls(number), self.feed.time().clone());
+        let (look, run_log, port) = (Arc::clone(&machine.look), self.run_log.clone(), machine.client);
+        let connection = Connection::lazy(&self.client_urls(number), self.run_log.time().clone());
         tokio::spawn(async move {
             if let Some(before) = before {
                 let _ = before.ended().wait_for(Option::is_some).await;
@@ -237,8 +237,8 @@ impl Cluster {
             };
             *life.process.lock().expect("one thread") = Some(Arc::clone(&process));
             look.started();
-            feed.happened("boot", Some(number));
-            feed.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
+            run_log.happened("boot", Some(number));
+            run_log.observe(Observation::Booted { member: MemberId(number), found: Booted::default() });
             let (alive, over) = (Arc::clone(&process), Arc::clone(&life.over));
             let lives = move || alive.end().is_none() && !over.load(std::sync::atomic::Ordering::Relaxed);
             tokio::spawn(Arc::clone(&look).watch(connection, port, lives));
@@ -247,7 +247,7 @@ impl Cluster {
             life.over.store(true, std::sync::atomic::Ordering::Relaxed);
             if let Some(end) = end.filter(|_| !process.is_signalled()) {
                 if end.panicked {
-                    feed.happened("panic", Some(number));
+                    run_log.happened("panic", Some(number));
                 }
                 match end.succeeded {
                     true => look.exited(0),
@@ -299,7 +299,7 @@ impl Cluster {
             *machine.before.lock().expect("one thread") = Some(process);
         }
         machine.look.stopped();
-        self.feed.happened("fault.kill", Some(number));
+        self.run_log.happened("fault.kill", Some(number));
     }
 
     /// Asks a member to stop, and waits until it has.
@@ -309,7 +309,7 @@ impl Cluster {
         self.machine(number).look.stopping();
         // It hands over and is gone before anybody has asked it again.
         if self.leader() == Some(number) {
-            self.feed.happened("step_down", Some(number));
+            self.run_log.happened("step_down", Some(number));
         }
         process.signal(Signal::TERM);
         let mut ended = process.ended();
@@ -383,7 +383,7 @@ impl Cluster {
     /// looked at in one moment, and the load may go on: more cannot be seen. (That equal revisions have equal hashes is
     /// looked at all the time.)
     pub fn converged(&self) -> bool {
-        let goal = self.agreement.committed(self.feed.now().saturating_sub(CATCH_UP));
+        let goal = self.agreement.committed(self.run_log.now().saturating_sub(CATCH_UP));
         let mut terms = self.members().map(|machine| machine.look.standing().term);
         let first = terms.next();
         terms.all(|term| Some(term) == first)

@@ -18,8 +18,8 @@ use evenkeel_raft::{NodeId, Standing, Term};
 use super::page::Page;
 use crate::world::connection::Connection;
 use crate::world::names::Names;
-use crate::world::run_log::Feed;
-use crate::world::status::Witness;
+use crate::world::run_log::RunLog;
+use crate::world::status::StatusReporter;
 
 /// Between two questions for a member's status.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -95,28 +95,28 @@ impl Agreement {
     }
 }
 
-/// One member's witness, and what it needs to ask.
-pub struct Look {
-    witness: Witness,
+/// One member's reporter, and what it needs to ask.
+pub struct MemberObserver {
+    reporter: StatusReporter,
     page: Mutex<Page>,
     agreement: Arc<Agreement>,
     /// Entries that were counted as appended: those that were committed, since a process tells of no others.
     counted: AtomicU64,
 }
 
-impl Deref for Look {
-    type Target = Witness;
+impl Deref for MemberObserver {
+    type Target = StatusReporter;
 
-    fn deref(&self) -> &Witness {
-        &self.witness
+    fn deref(&self) -> &StatusReporter {
+        &self.reporter
     }
 }
 
-impl Look {
+impl MemberObserver {
     /// Of the member with this number nothing is known yet.
-    pub fn new(number: u64, feed: Feed, names: Names, agreement: Arc<Agreement>) -> Arc<Look> {
-        Arc::new(Look {
-            witness: Witness::new(number, feed, names),
+    pub fn new(number: u64, run_log: RunLog, names: Names, agreement: Arc<Agreement>) -> Arc<MemberObserver> {
+        Arc::new(MemberObserver {
+            reporter: StatusReporter::new(number, run_log, names),
             page: Mutex::default(),
             agreement,
             counted: AtomicU64::default(),
@@ -135,8 +135,8 @@ impl Look {
     }
 
     /// Looks at a member for as long as the process lives that `lives` tells of.
-    pub async fn watch(self: Arc<Look>, connection: Connection, port: u16, lives: impl Fn() -> bool) {
-        let time = self.feed.time().clone();
+    pub async fn watch(self: Arc<MemberObserver>, connection: Connection, port: u16, lives: impl Fn() -> bool) {
+        let time = self.run_log.time().clone();
         let mut page_due = Duration::ZERO;
         while lives() {
             let next = time.now() + LOOK_INTERVAL;
@@ -175,9 +175,9 @@ impl Look {
             self.agreement.leads(number, status.raft_term);
         }
         if let Some(release) = minor(&status.version) {
-            self.feed.runs(number, release);
+            self.run_log.runs(number, release);
         }
-        let now = self.feed.now();
+        let now = self.run_log.now();
         self.agreement.commits(now, status.raft_index);
         self.change(|seen| {
             // A process that has just started knows little of what was committed; it was counted before.
@@ -217,14 +217,14 @@ impl Look {
         let Ok(Ok(after)) = tokio::time::timeout(PATIENCE, service.status(pb::StatusRequest {})).await else { return };
         let after = after.into_inner();
         // A member of release 3.5 does not tell. While somebody runs another one, that one does; else none can be under way.
-        let mut releases = self.names.present().into_iter().filter_map(|number| self.feed.release_of(number));
+        let mut releases = self.names.present().into_iter().filter_map(|number| self.run_log.release_of(number));
         let mixed = releases.next().is_some_and(|first| releases.any(|other| other != first));
         if before.downgrade_info != after.downgrade_info || before.downgrade_info.is_none() && mixed {
             return;
         }
         let downgrade = before.downgrade_info.as_ref().is_some_and(|info| info.enabled);
-        if self.feed.agreed(before.raft_applied_index..=after.raft_index, Some(version), downgrade) {
-            self.feed.happened("downgrade.enabled", None);
+        if self.run_log.agreed(before.raft_applied_index..=after.raft_index, Some(version), downgrade) {
+            self.run_log.happened("downgrade.enabled", None);
         }
     }
 

@@ -7,7 +7,7 @@ use evenkeel_raft::ready::Role;
 use evenkeel_scenario::Selector;
 
 use super::client::Client;
-use super::observer::Look;
+use super::observer::MemberObserver;
 
 /// Between two looks whether a name is bound.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -45,7 +45,7 @@ impl Client {
     /// Waits until the names are bound that stand in a selector. Once all faults have ended nobody binds any more, and they mean
     /// anybody.
     pub(super) async fn aims(&self, selector: &Selector) {
-        while !self.is_bound(selector) && !self.stopped() && self.shared.feed.lock().healed().is_none() {
+        while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
             self.pause(LOOK_INTERVAL).await;
         }
     }
@@ -100,7 +100,7 @@ impl Client {
     }
 
     fn leader(&self) -> Option<MemberId> {
-        let leads = |look: &&std::sync::Arc<Look>| look.standing().role == Role::Leader;
+        let leads = |look: &&std::sync::Arc<MemberObserver>| look.standing().role == Role::Leader;
         let leaders = self.shared.looks.iter().zip(1..).filter(|(look, _)| leads(look));
         leaders.max_by_key(|(look, _)| look.standing().term).map(|(_, number)| MemberId(number))
     }

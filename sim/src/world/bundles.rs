@@ -17,10 +17,10 @@ impl Stage {
 
     /// Restarts drawn members until its time is over.
     pub(super) async fn attrition(self: &Arc<Self>, step: &Attrition, id: &str) {
-        let until = self.feed.now() + step.hold.to_std();
+        let until = self.run_log.now() + step.hold.to_std();
         loop {
-            self.feed.time().sleep(self.gap(id, &step.gap)).await;
-            if until <= self.feed.now() || self.is_calm() {
+            self.run_log.time().sleep(self.gap(id, &step.gap)).await;
+            if until <= self.run_log.now() || self.is_calm() {
                 return;
             }
             let Some(number) = self.members(&step.node, id, &[]).first().copied() else { continue };

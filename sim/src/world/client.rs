@@ -16,8 +16,8 @@ use evenkeel_scenario::{Label, Scalar, Spread};
 
 use super::connection::Connection;
 use super::names::Names;
-use super::observer::Look;
-use super::run_log::Feed;
+use super::observer::MemberObserver;
+use super::run_log::RunLog;
 use super::{keys, leases, watcher};
 use crate::draw::Draws;
 
@@ -39,7 +39,7 @@ pub const LINE: u64 = 10_000;
 /// What all clients of a run share.
 pub struct Shared {
     /// The record.
-    pub feed: Feed,
+    pub run_log: RunLog,
     /// Who is who.
     pub names: Names,
     /// The run's choices.
@@ -47,7 +47,7 @@ pub struct Shared {
     /// One per member, n1 first.
     pub connections: Vec<Connection>,
     /// One per member, n1 first.
-    pub looks: Vec<Arc<Look>>,
+    pub looks: Vec<Arc<MemberObserver>>,
     /// Set when clients are to end.
     pub stop: tokio::sync::watch::Receiver<bool>,
     /// Set when watches are to end, too.
@@ -159,7 +159,7 @@ impl Client {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => {}
-            () = self.shared.feed.time().sleep(duration) => {}
+            () = self.shared.run_log.time().sleep(duration) => {}
         }
     }
 
@@ -209,7 +209,7 @@ impl Client {
     /// Sends a request and records it.
     pub async fn call(&self, member: MemberId, request: Request) -> (OpId, Outcome) {
         let shared = &self.shared;
-        let op = shared.feed.call(self.group_index, self.id, member, &request);
+        let op = shared.run_log.call(self.group_index, self.id, member, &request);
         shared.names.called(op, &request);
         let connection = &shared.connections[member.0 as usize - 1];
         let patience = self.group.knobs.timeout.to_std();
@@ -220,7 +220,7 @@ impl Client {
         if let Outcome::Ok(header, _) = &outcome {
             shared.newest.fetch_max(header.revision.0, Ordering::Relaxed);
         }
-        shared.feed.returned(op, outcome.clone());
+        shared.run_log.returned(op, outcome.clone());
         (op, outcome)
     }
 
@@ -231,7 +231,7 @@ impl Client {
         self.aims(&self.group.knobs.on).await;
         let mut member = self.member();
         self.pause(self.between("start", Duration::ZERO, interval)).await;
-        let mut due = self.shared.feed.now();
+        let mut due = self.shared.run_log.now();
         while !self.stopped() {
             due += self.between("pace", interval / 2, interval * 3 / 2);
             let moves = match self.answered(member).await {
@@ -244,7 +244,7 @@ impl Client {
             if moves || !self.is_meant(member) {
                 member = self.member();
             }
-            let now = self.shared.feed.now();
+            let now = self.shared.run_log.now();
             if due < now {
                 due = now; // a slow answer is not made up for by a burst
             }
@@ -261,7 +261,7 @@ impl Client {
             tokio::select! {
                 biased;
                 ended = &mut step => return Some(ended),
-                () = self.shared.feed.time().sleep(LATE_AFTER) => {}
+                () = self.shared.run_log.time().sleep(LATE_AFTER) => {}
             }
             let late = Arc::clone(&self.late);
             late.fetch_add(1, Ordering::Relaxed);
@@ -291,7 +291,7 @@ impl Client {
     async fn step(&self, member: MemberId) -> Outcome {
         let prev_kv = self.chance("prev_kv", 0.2);
         // With all faults over, what must work is tried first.
-        match self.shared.feed.owed(self.group_index) {
+        match self.shared.run_log.owed(self.group_index) {
             Some(Asked::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
             Some(Asked::Read) => {
                 let read = Request::Range(Range::of(KeyRange::one(self.key())));

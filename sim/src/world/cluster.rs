@@ -26,8 +26,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::names::{Names, release};
-use super::observer::{Look, is_out_of_space};
-use super::run_log::Feed;
+use super::observer::{MemberObserver, is_out_of_space};
+use super::run_log::RunLog;
 use super::{mutants, traffic};
 use crate::clock::SimClock;
 use crate::disk::{Crash, Faults, Pace, SimDisk};
@@ -60,7 +60,7 @@ pub struct Machine {
     /// Its clocks.
     pub clock: SimClock,
     /// What it reports.
-    pub look: Arc<Look>,
+    pub look: Arc<MemberObserver>,
     /// What its clock gains, as a share, when no step says otherwise.
     drift: f64,
     /// The share of writes and syncs that fail, likewise.
@@ -86,7 +86,7 @@ pub struct Cluster {
     pub net: SimNet,
     /// Who is who.
     pub names: Names,
-    feed: Feed,
+    run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
     doors: u16,
@@ -134,7 +134,7 @@ fn station(number: u64) -> NodeId {
 impl Cluster {
     /// Machines with empty disks, switched off: one for each founder, and as many more as will join. Each listens for
     /// clients on `doors` ports.
-    pub fn new(settings: &Settings, joiners: u64, doors: u16, feed: &Feed, draws: &Draws, _: &Ground) -> Cluster {
+    pub fn new(settings: &Settings, joiners: u64, doors: u16, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
         let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
         let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
         let quality = Quality {
@@ -144,9 +144,9 @@ impl Cluster {
             reorder: settings.net.reorder.0,
             bandwidth: None,
         };
-        let (record, who) = (feed.clone(), names.clone());
+        let (record, who) = (run_log.clone(), names.clone());
         let net = SimNet::start(draws, quality, Box::new(move |event| traffic::report(&record, &who, event)));
-        let machine = |number| Machine::new(config(number, settings, doors), settings, number, feed, draws, &names);
+        let machine = |number| Machine::new(config(number, settings, doors), settings, number, run_log, draws, &names);
         let machines = (1..=settings.nodes + joiners).map(machine).collect();
         for number in 1..=settings.nodes + joiners {
             net.add(station(number), &name(number));
@@ -154,7 +154,7 @@ impl Cluster {
         }
         let clients = create_node("clients", CLIENT_MACHINE);
         let caught_up = Mutex::default();
-        Cluster { machines, net, names, feed: feed.clone(), draws: draws.clone(), clients, doors, caught_up }
+        Cluster { machines, net, names, run_log: run_log.clone(), draws: draws.clone(), clients, doors, caught_up }
     }
 
     /// Runs something on the clients' machine.
@@ -233,7 +233,7 @@ impl Cluster {
             seed,
             observer: machine.look.clone(),
         };
-        self.feed.aside("starting", || json!({"node": number, "release": machine.config().release.minor()}));
+        self.run_log.aside("starting", || json!({"node": number, "release": machine.config().release.minor()}));
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
         let config = machine.config();
@@ -292,9 +292,9 @@ impl Cluster {
         handle.kill(machine.node.id());
         handle.restart(machine.node.id());
         if matches!(crash, Crash::PowerLoss(_)) {
-            self.feed.happened("fault.power_loss", Some(number));
+            self.run_log.happened("fault.power_loss", Some(number));
         } else {
-            self.feed.happened("fault.kill", Some(number));
+            self.run_log.happened("fault.kill", Some(number));
         }
     }
 
@@ -306,7 +306,7 @@ impl Cluster {
             let Some(life) = life.as_mut() else { return };
             (life.stop.take(), life.ended.clone())
         };
-        self.feed.aside("stopping", || json!({"node": number}));
+        self.run_log.aside("stopping", || json!({"node": number}));
         machine.look.stopping();
         if let Some(stop) = stop {
             let _ = stop.send(());
@@ -314,21 +314,21 @@ impl Cluster {
         tokio::select! {
             biased;
             _ = ended.wait_for(|ended| *ended) => {}
-            () = self.feed.time().sleep(STOP_PATIENCE) => {}
+            () = self.run_log.time().sleep(STOP_PATIENCE) => {}
         }
-        self.feed.time().sleep(LAST_PACKETS).await;
+        self.run_log.time().sleep(LAST_PACKETS).await;
         self.kill(number, Crash::Kill);
     }
 
     /// Stops a member's tasks where they are.
     pub fn pause(&self, number: u64) {
-        self.feed.aside("paused", || json!({"node": number}));
+        self.run_log.aside("paused", || json!({"node": number}));
         Handle::current().pause(self.machine(number).node.id());
     }
 
     /// Lets them go on.
     pub fn resume(&self, number: u64) {
-        self.feed.aside("resumed", || json!({"node": number}));
+        self.run_log.aside("resumed", || json!({"node": number}));
         Handle::current().resume(self.machine(number).node.id());
     }
 
@@ -392,7 +392,7 @@ impl Cluster {
     /// Since that may never be so at one moment while there is load, it is enough that all follow in one term and have
     /// applied whatever was committed when this was asked before.
     pub fn converged(&self) -> bool {
-        let now = self.feed.now();
+        let now = self.run_log.now();
         let mut caught_up = self.caught_up.lock().expect("one thread");
         let (asked, mark) = *caught_up;
         let fresh = asked <= now && now <= asked + CAUGHT_UP_MAX;
@@ -418,7 +418,14 @@ impl Cluster {
 }
 
 impl Machine {
-    fn new(config: Config, settings: &Settings, number: u64, feed: &Feed, draws: &Draws, names: &Names) -> Machine {
+    fn new(
+        config: Config,
+        settings: &Settings,
+        number: u64,
+        run_log: &RunLog,
+        draws: &Draws,
+        names: &Names,
+    ) -> Machine {
         let time = |spread: &Spread<Nanos>| spread.low.to_std()..spread.high.to_std();
         let usual = Pace {
             sync: time(&settings.disk.fsync),
@@ -430,7 +437,7 @@ impl Machine {
         let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
         let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
         let clock = SimClock::new(offset.0);
-        let look = Look::new(number, feed.clone(), names.clone(), disk.clone());
+        let look = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
         let node = create_node(&name(number), number as u8);
         let machine = Machine {
             number,

@@ -2,15 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use evenkeel_check::hash_kv::HashKv;
-use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
-use evenkeel_check::linearizable::FinalRead;
 use evenkeel_check::observation::Observation;
-use evenkeel_check::suite::{Config as OracleConfig, Finish};
-use evenkeel_check::{MemberId, Oracles, Revision, Violation};
+use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_check::{MemberId, Oracles, Violation};
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
@@ -21,10 +17,9 @@ use super::client::{self, Client, Shared};
 use super::cluster::{self, Cluster, Ground};
 use super::connection::{Connection, doors};
 use super::coverage::Stands;
-use super::names::Names;
-use super::probes::{MISSED, View};
-use super::run_log::{Feed, TXN};
-use super::steps::{self, DRIFT_BORNE, Power, Stage};
+use super::probes::{MISSED, RunProbes};
+use super::run_log::{RunLog, TXN};
+use super::steps::{DRIFT_BORNE, Power, Stage};
 use super::{figures, operate, scripted, watcher};
 use crate::draw::Draws;
 use crate::report::{INCONCLUSIVE, SharedRecorder};
@@ -34,25 +29,9 @@ use crate::timer::Time;
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Members that ended by themselves are started again so often, once the cluster must work.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the last reads may take in all.
-const LAST_READS_MAX: Duration = Duration::from_secs(30);
-/// A client that waits for an answer gives up so much later than it meant to, at most.
-const LATE_AT_MOST: Duration = Duration::from_secs(1);
-/// With no load, so long at most until all watches have caught up and all leases have ended.
-const QUIET_MAX: Duration = Duration::from_secs(12);
-/// Rounds of last reads: the longest lease is over before the last of them.
-const LAST_ROUNDS: usize = 60;
-/// How long one of them may take.
-const LAST_READ_PATIENCE: Duration = Duration::from_secs(8);
-/// After the load has ended, answers may still come for so long.
-const LAST_ANSWERS: Duration = Duration::from_secs(10);
-/// An operator who is at work at the end of a run has so long to find out what came of it.
-const LAST_OPERATION: Duration = Duration::from_secs(100);
 
 /// Members that are watched through the whole run where members' own word does not count.
 const AUDITS_MAX: usize = 3;
-/// How long the last events may take to arrive.
-const LAST_EVENTS_MAX: Duration = Duration::from_secs(5);
 
 /// The run ended too soon to show something.
 pub const UNDECIDED: &str = "undecided";
@@ -62,6 +41,8 @@ const BROKE_OFF: &str = "the run ended before";
 pub const STEP_CLAIM: &str = "step ";
 /// A removed member's process does not end.
 const OVERSTAYS: &str = "overstays";
+
+mod close;
 
 /// A promise of the system, or an expectation of the scenario, that was broken.
 #[derive(Clone, Debug)]
@@ -134,10 +115,10 @@ pub async fn run(
 
 struct Course {
     resolved: Resolved,
-    feed: Feed,
+    run_log: RunLog,
     cluster: Arc<Cluster>,
     stage: Arc<Stage>,
-    view: View,
+    view: RunProbes,
     shared: Arc<Shared>,
     stop: tokio::sync::watch::Sender<bool>,
     finish: tokio::sync::watch::Sender<bool>,
@@ -153,27 +134,27 @@ impl Course {
     fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, ground: &Ground) -> Course {
         let time = Time::current();
         let oracles = Oracles::new(&oracle_config(&resolved)).expect("no oracle is switched off");
-        let feed = Feed::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
-        feed.points().learn(&resolved);
+        let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
+        run_log.points().learn(&resolved);
         for (index, group) in resolved.clients.iter().enumerate() {
-            let mut feed = feed.lock();
-            feed.stats.will_ask(index, client::asks(group));
+            let mut run_log = run_log.lock();
+            run_log.stats.will_ask(index, client::asks(group));
             if let Some(last) = group.knobs.ops.0.iter().map(|op| op.at).max() {
-                feed.stats.will_stop(index, last.to_std());
+                run_log.stats.will_stop(index, last.to_std());
             }
         }
         let doors = doors(resolved.clients.iter().map(|group| group.knobs.rate).sum());
         let joiners = operate::joiners(&resolved.steps);
-        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, doors, &feed, &draws, ground));
+        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, doors, &run_log, &draws, ground));
         let connections: Vec<Connection> = (cluster.machines.iter())
             .map(|machine| machine.number)
             .map(|number| Connection::lazy(&cluster.client_urls(number), time.clone()))
             .collect();
-        feed.lock().tells_branches = resolved.mentions(TXN);
+        run_log.lock().tells_branches = resolved.mentions(TXN);
         let bound = client::Bound::default();
-        let view = View {
+        let view = RunProbes {
             cluster: Arc::clone(&cluster),
-            feed: feed.clone(),
+            run_log: run_log.clone(),
             bound: Arc::clone(&bound),
             groups: Arc::new(resolved.clients.iter().map(|group| group.id.clone()).collect()),
         };
@@ -182,7 +163,7 @@ impl Course {
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let (finish, finished) = tokio::sync::watch::channel(false);
         let shared = Arc::new(Shared {
-            feed: feed.clone(),
+            run_log: run_log.clone(),
             names: cluster.names.clone(),
             draws: draws.clone(),
             connections: connections.clone(),
@@ -199,7 +180,7 @@ impl Course {
         });
         let stage = Arc::new(Stage::new(
             Arc::clone(&cluster),
-            feed.clone(),
+            run_log.clone(),
             draws.clone(),
             connections,
             bound,
@@ -209,7 +190,7 @@ impl Course {
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
         let (calm_since, loaded) = Default::default();
-        Course { resolved, feed, cluster, stage, view, shared, stop, finish, load, monitors, calm_since, loaded }
+        Course { resolved, run_log, cluster, stage, view, shared, stop, finish, load, monitors, calm_since, loaded }
     }
 
     /// Runs load and script for the scenario's time, or until something is broken.
@@ -221,7 +202,7 @@ impl Course {
         for number in self.cluster.numbers() {
             self.cluster.start(number);
         }
-        self.feed.observe(Observation::Calm);
+        self.run_log.observe(Observation::Calm);
         let mut next_client = 1;
         for (index, group) in self.resolved.clients.iter().enumerate() {
             let group = Arc::new(group.clone());
@@ -255,13 +236,13 @@ impl Course {
         let mut revived = Duration::ZERO;
         let mut drawn = BTreeMap::new();
         loop {
-            self.feed.time().sleep(LOOK_INTERVAL).await;
+            self.run_log.time().sleep(LOOK_INTERVAL).await;
             self.tell_draws(&mut drawn);
             if let Some(broken) = self.look() {
                 return Some(broken);
             }
             self.note_state();
-            let now = self.feed.now();
+            let now = self.run_log.now();
             if revived + REVIVE_INTERVAL <= now {
                 self.stage.revive();
                 revived = now;
@@ -306,7 +287,7 @@ impl Course {
                 release: seen.release,
             })
         };
-        self.feed.coverage().state(self.cluster.members().map(stands));
+        self.run_log.coverage().state(self.cluster.members().map(stands));
     }
 
     /// Calm has lasted as long as the scenario asks for at least, and nothing has still to come true.
@@ -322,7 +303,7 @@ impl Course {
 
     /// Which choices were made since it was told last, for who wants to change one of them.
     fn tell_draws(&self, before: &mut BTreeMap<String, u64>) {
-        self.feed.aside("draws", || {
+        self.run_log.aside("draws", || {
             self.stage.draws.with(|decisions| {
                 let new = decisions.drawn().filter(|(label, count)| before.get(*label) != Some(count));
                 let new: BTreeMap<String, u64> = new.map(|(label, count)| (label.to_owned(), count)).collect();
@@ -337,13 +318,13 @@ impl Course {
         // What a member thinks of itself no client sees.
         let sees_inside = cluster::FROM_OUTSIDE || !self.resolved.is_black_box();
         if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
-            return Some(Broken { what: oracle.to_owned(), at: self.feed.now(), message });
+            return Some(Broken { what: oracle.to_owned(), at: self.run_log.now(), message });
         }
         if let Some((stray, cluster)) = self.shared.names.stray() {
             let message = format!("an answer is signed by the cluster {stray:x}, and the first one was by {cluster:x}");
-            return Some(Broken { what: "cluster id".into(), at: self.feed.now(), message });
+            return Some(Broken { what: "cluster id".into(), at: self.run_log.now(), message });
         }
-        if let Some(violation) = self.feed.violation() {
+        if let Some(violation) = self.run_log.violation() {
             return Some(Broken::by(&violation));
         }
         // A value that cannot be read is not served.
@@ -352,7 +333,7 @@ impl Course {
         if let Some((code, message)) = told
             && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
         {
-            return Some(Broken { what: "answers".into(), at: self.feed.now(), message });
+            return Some(Broken { what: "answers".into(), at: self.run_log.now(), message });
         }
         None
     }
@@ -362,7 +343,7 @@ impl Course {
             return Some(broken);
         }
         if let Some(message) = self.stage.overstays() {
-            return Some(Broken { what: OVERSTAYS.to_owned(), at: self.feed.now(), message });
+            return Some(Broken { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
         }
         for monitor in &mut self.monitors {
             match monitor.observe(&self.view) {
@@ -373,161 +354,11 @@ impl Course {
                 }
                 Err(error) => {
                     let what = monitor.id().to_owned();
-                    return Some(Broken { what, at: self.feed.now(), message: error.to_string() });
+                    return Some(Broken { what, at: self.run_log.now(), message: error.to_string() });
                 }
             }
         }
         None
-    }
-
-    /// Ends the load, heals everything, reads everything once more on each member.
-    async fn close(&mut self) -> Option<Broken> {
-        let _ = self.stop.send(true);
-        let now = self.feed.now();
-        self.loaded = Some(now);
-        self.feed.lock().stats.stopped(now);
-        if !self.stage.is_calm() {
-            self.stage.quiesce();
-        }
-        let give_up = self.feed.now() + LAST_ANSWERS;
-        while !self.load.iter().all(|task| task.is_finished()) && self.feed.now() < give_up {
-            self.feed.time().sleep(LOOK_INTERVAL).await;
-        }
-        // Who is asked depends on who belongs.
-        let give_up = self.feed.now() + LAST_OPERATION;
-        while self.stage.is_operated() && self.feed.now() < give_up {
-            self.stage.revive();
-            self.feed.time().sleep(LOOK_INTERVAL).await;
-        }
-        self.quiet().await;
-        let answers = self.last_reads().await;
-        if let Some(broken) = self.judged() {
-            return Some(broken);
-        }
-        let (reads, hashes) = match answers {
-            Ok(answers) => answers,
-            Err(message) => return Some(Broken { what: "availability".into(), at: self.feed.now(), message }),
-        };
-        let now = self.feed.now();
-        let mut inner = self.feed.lock();
-        let moment = inner.moment(now);
-        let timeouts = self.resolved.clients.iter().map(|group| group.knobs.timeout.to_std());
-        let longest = timeouts.fold(steps::REQUEST_PATIENCE, Duration::max);
-        // Real machines have more to do than to look at the clock.
-        let patience_nanos = (!cluster::FROM_OUTSIDE).then_some((longest + LATE_AT_MOST).as_nanos() as u64);
-        let report = inner.oracles.finish(moment, &Finish { reads, hashes, patience_nanos });
-        drop(inner);
-        let _ = self.finish.send(true);
-        report.first().map(Broken::by)
-    }
-
-    /// Waits until it can be said whether watches catch up and leases end. It costs little: nobody asks for anything.
-    /// Real machines would have to be waited for.
-    async fn quiet(&self) {
-        if cluster::FROM_OUTSIDE {
-            return;
-        }
-        self.shared.quiet.store(true, Ordering::Relaxed);
-        let latest = self.feed.now() + QUIET_MAX;
-        loop {
-            let judged = self.feed.lock().oracles.judged_from(latest.as_nanos() as u64);
-            let judged = judged.map_or(Duration::ZERO, Duration::from_nanos).min(latest);
-            if judged <= self.feed.now() {
-                return;
-            }
-            self.stage.revive();
-            self.feed.time().sleep((judged - self.feed.now()).min(REVIVE_INTERVAL)).await;
-        }
-    }
-
-    /// Members' own word does not count: watches tell what each revision did, so that an operation whose answer was
-    /// lost is found, not guessed.
-    fn is_audited(&self) -> bool {
-        cluster::FROM_OUTSIDE || self.resolved.is_black_box()
-    }
-
-    /// The newest revision that any member has applied.
-    fn newest(&self) -> i64 {
-        self.cluster.members().map(|machine| machine.look.with(|seen| seen.revision)).max().unwrap_or_default()
-    }
-
-    /// Waits, within limits, until a watch has shown everything up to a revision.
-    async fn last_events(&self, newest: i64) {
-        let give_up = self.feed.now() + LAST_EVENTS_MAX;
-        while self.shared.audited.load(Ordering::Relaxed) <= newest && self.feed.now() < give_up {
-            self.feed.time().sleep(LOOK_INTERVAL).await;
-        }
-    }
-
-    /// One read of everything on each member, all at the same revision (leases may still end and move it), and a hash of
-    /// the history.
-    async fn last_reads(&self) -> Result<(Vec<FinalRead>, Vec<HashKv>), String> {
-        for _ in 0..LAST_ROUNDS {
-            let mut reads = Vec::new();
-            for number in self.cluster.names.voters() {
-                reads.push(self.last_read(number).await?);
-            }
-            let newest = self.newest();
-            if reads.iter().all(|read| read.header.revision.0 == newest) {
-                let mut hashes = Vec::new();
-                for number in self.cluster.names.voters() {
-                    hashes.push(self.last_hash(number).await?);
-                }
-                if self.is_audited() {
-                    self.last_events(newest).await;
-                }
-                if self.newest() == newest {
-                    return Ok((reads, hashes));
-                }
-            }
-            self.feed.time().sleep(Duration::from_millis(500)).await;
-        }
-        Err("with all faults healed and no load, the revision does not come to rest".into())
-    }
-
-    async fn last_read(&self, number: u64) -> Result<FinalRead, String> {
-        // Not part of the history: the order of these reads is no client's, and leases may end between them.
-        let outcome = self.last_answer(number, |connection, names| async move {
-            let everything = Request::Range(Range::of(KeyRange::all()));
-            match connection.call(&everything, LAST_READ_PATIENCE, &move |header| names.signer(header)).await {
-                Outcome::Ok(header, Body::Range(reply)) => Ok(FinalRead { header, kvs: reply.kvs }),
-                other => Err(format!("{other:?}")),
-            }
-        });
-        outcome.await
-    }
-
-    async fn last_hash(&self, number: u64) -> Result<HashKv, String> {
-        let member = MemberId(number);
-        let outcome = self.last_answer(number, move |connection, _| async move {
-            let answer = connection.hash_kv(LAST_READ_PATIENCE).await?;
-            let (revision, compacted) = (Revision(answer.hash_revision), Revision(answer.compact_revision));
-            Ok(HashKv { member, revision, compacted, hash: answer.hash })
-        });
-        outcome.await
-    }
-
-    /// Asks a member, from the clients' machine, until it answers or patience is over.
-    async fn last_answer<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
-        &self,
-        number: u64,
-        ask: impl Fn(Connection, Names) -> F,
-    ) -> Result<T, String> {
-        let give_up = self.feed.now() + LAST_READS_MAX;
-        let mut last = String::new();
-        while self.feed.now() < give_up {
-            let connection = self.shared.connections[number as usize - 1].clone();
-            let call = self.cluster.spawn(ask(connection, self.cluster.names.clone()));
-            match call.await.map_err(|error| error.to_string())? {
-                Ok(answer) => return Ok(answer),
-                Err(reason) => last = reason,
-            }
-            self.stage.revive();
-            self.feed.time().sleep(Duration::from_millis(200)).await;
-        }
-        let reason = self.cluster.machine(number).look.with(|seen| seen.fatal.clone());
-        let why = reason.map_or_else(String::new, |reason| format!("; it stopped: {reason}"));
-        Err(format!("with all faults healed, n{number} does not answer a read: {last}{why}"))
     }
 
     fn end(mut self, mut broken: Option<Broken>, metrics: Vec<(String, Expr)>) -> Ended {
@@ -561,34 +392,34 @@ impl Course {
                         && !cluster::FROM_OUTSIDE
                     {
                         let message = format!("{id}: {why}");
-                        broken = Some(Broken { what: UNDECIDED.to_owned(), at: self.feed.now(), message });
+                        broken = Some(Broken { what: UNDECIDED.to_owned(), at: self.run_log.now(), message });
                     }
                     outcomes.push((id, outcome));
                 }
                 Err(error) if broken.is_none() => {
-                    broken = Some(Broken { what: id, at: self.feed.now(), message: error.to_string() });
+                    broken = Some(Broken { what: id, at: self.run_log.now(), message: error.to_string() });
                 }
                 Err(_) => {}
             }
         }
         outcomes.extend(self.stepped(broke_off));
         if let Some(Broken { what, at, message }) = &broken {
-            self.feed.broken(what, *at, message);
+            self.run_log.broken(what, *at, message);
         }
         let mut memory = eval::Memory::default();
         let values = metrics
             .into_iter()
             .map(|(name, expr)| (name, eval::value(&expr, &self.view, &mut memory).unwrap_or(Value::Missing)));
         let metrics = values.collect();
-        let simulated = self.feed.now();
+        let simulated = self.run_log.now();
         let counters = self.counters();
-        let coverage = self.feed.coverage().places();
+        let coverage = self.run_log.coverage().places();
         Ended { broken, simulated, outcomes, metrics, counters, coverage }
     }
 
     /// Whether each step came to its turn, and hit somebody: else what the scenario claims about it says nothing.
     fn stepped(&self, broke_off: bool) -> Vec<(String, monitor::Outcome)> {
-        let inner = self.feed.lock();
+        let inner = self.run_log.lock();
         let outcome = |step: &Step| {
             let mut own = inner.happenings.named(STEP_EVENT).filter(|event| event.step.as_ref() == Some(&step.id));
             let why = match own.next() {
@@ -609,9 +440,10 @@ impl Course {
         for machine in &self.cluster.machines {
             *counters.entry("syncs".to_owned()).or_default() += machine.syncs();
         }
-        counters.extend(self.feed.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
-        let inner = self.feed.lock();
-        let until = self.loaded.unwrap_or_else(|| self.feed.now());
+        counters
+            .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
+        let inner = self.run_log.lock();
+        let until = self.loaded.unwrap_or_else(|| self.run_log.now());
         counters.extend(figures::figures(&inner.happenings, &inner.stats, self.resolved.clients.len(), until));
         for event in inner.happenings.iter() {
             *counters.entry(format!("event {}", event.name)).or_default() += 1;
@@ -622,7 +454,7 @@ impl Course {
 
 /// What the language knows and this simulator does not do: a run that left it out in silence would claim too much.
 fn not_simulated(resolved: &Resolved) -> Option<String> {
-    use evenkeel_scenario::{Action, MessageKind};
+    use evenkeel_scenario::MessageKind;
     if resolved.swarm.is_some() {
         return Some("[swarm]: nothing is generated from it".into());
     }

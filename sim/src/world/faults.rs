@@ -54,7 +54,7 @@ impl Stage {
                     let machine = self.cluster.machine(*number);
                     let told =
                         || json!({"node": number, "offset_ns": clock.offset.map(|by| by.0), "drift": clock.drift});
-                    self.feed.aside("clock", told);
+                    self.run_log.aside("clock", told);
                     if let Some(offset) = clock.offset {
                         machine.clock.jump(offset.0);
                     }
@@ -63,13 +63,13 @@ impl Stage {
                     }
                 }
                 if let (Some(hold), Some(_)) = (hold, clock.drift) {
-                    self.feed.time().sleep(hold).await;
+                    self.run_log.time().sleep(hold).await;
                     if self.is_calm() {
                         return;
                     }
                     for number in &members {
                         let drift = self.cluster.machine(*number).reset_drift();
-                        self.feed.aside("clock", || json!({"node": number, "drift": drift}));
+                        self.run_log.aside("clock", || json!({"node": number, "drift": drift}));
                     }
                     if is_trouble {
                         self.relief();
@@ -90,26 +90,26 @@ impl Stage {
         let wait =
             move |node| (members.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
         self.trouble();
-        let stall = self.feed.points().stall(&step.point.0, Box::new(wait));
+        let stall = self.run_log.points().stall(&step.point.0, Box::new(wait));
         let Some(hold) = hold else { return };
-        self.feed.time().sleep(hold).await;
+        self.run_log.time().sleep(hold).await;
         if self.is_calm() {
             return;
         }
-        self.feed.points().end(stall);
+        self.run_log.points().end(stall);
         self.relief();
-        self.feed.happened("heal", None);
+        self.run_log.happened("heal", None);
     }
 
     /// Ends the faults of links, disks and clocks.
     pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
-        self.feed.points().release();
+        self.run_log.points().release();
         for rule in rules {
             self.cluster.net.remove_rule(rule);
         }
         for machine in &self.cluster.machines {
             machine.disk.set_faults(|faults| *faults = Default::default());
-            self.feed.aside("disk_relief", || json!({"node": machine.number}));
+            self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);
         }
     }
@@ -165,7 +165,7 @@ impl Stage {
         self.trouble();
         self.remember(&rules);
         if let Some(hold) = hold {
-            self.feed.time().sleep(hold).await;
+            self.run_log.time().sleep(hold).await;
             if self.is_calm() {
                 return;
             }
@@ -173,7 +173,7 @@ impl Stage {
                 self.cluster.net.remove_rule(rule);
             }
             self.relief();
-            self.feed.happened("heal", None);
+            self.run_log.happened("heal", None);
         }
     }
 
@@ -208,7 +208,7 @@ impl Stage {
                 }
                 told = faults.to_string();
             });
-            self.feed.aside("disk_trouble", || json!({"node": number, "what": told}));
+            self.run_log.aside("disk_trouble", || json!({"node": number, "what": told}));
             if step.copied == Some(true) {
                 machine.disk.copy();
             }
@@ -228,21 +228,21 @@ impl Stage {
             self.hits(id, 0 < copies);
         }
         if let Some(hold) = hold {
-            self.feed.time().sleep(hold).await;
+            self.run_log.time().sleep(hold).await;
             if self.is_calm() {
                 return;
             }
             for number in &members {
                 let machine = self.cluster.machine(*number);
                 machine.reset_disk();
-                self.feed.aside("disk_relief", || json!({"node": number}));
+                self.run_log.aside("disk_relief", || json!({"node": number}));
                 if machine.is_meant_to_run() && !machine.is_up() {
                     self.cluster.kill(*number, Crash::Kill);
                     self.cluster.start(*number);
                 }
             }
             self.relief();
-            self.feed.happened("heal", None);
+            self.run_log.happened("heal", None);
         }
     }
 
@@ -262,7 +262,7 @@ impl Stage {
         let mut cuts: Vec<(u64, Vec<RuleId>)> = Vec::new();
         for (place, number) in self.shuffled(members.clone(), &format!("step/{id}/out")).into_iter().enumerate() {
             if place > 0 {
-                self.feed.time().sleep(self.gap(id, &step.gap)).await;
+                self.run_log.time().sleep(self.gap(id, &step.gap)).await;
             }
             if self.is_calm() {
                 return;
@@ -277,7 +277,7 @@ impl Stage {
             cuts.push((number, rules));
         }
         let Some(hold) = step.hold else { return };
-        self.feed.time().sleep(hold.to_std()).await;
+        self.run_log.time().sleep(hold.to_std()).await;
         for number in self.shuffled(members, &format!("step/{id}/back")) {
             if self.is_calm() {
                 return;
@@ -285,9 +285,9 @@ impl Stage {
             for (_, rules) in cuts.iter().filter(|(cut, _)| *cut == number) {
                 rules.iter().for_each(|rule| _ = self.cluster.net.remove_rule(*rule));
             }
-            self.feed.time().sleep(self.gap(id, &step.gap)).await;
+            self.run_log.time().sleep(self.gap(id, &step.gap)).await;
         }
         self.relief();
-        self.feed.happened("heal", None);
+        self.run_log.happened("heal", None);
     }
 }

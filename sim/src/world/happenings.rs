@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use evenkeel_scenario::Event;
 use evenkeel_scenario::expr::STEP_EVENT;
 
-/// See the module's text. As a slice it is all of it, oldest first.
+/// What has happened so far. As a slice it is all of it, oldest first.
 #[derive(Default)]
 pub struct Happenings {
     all: Vec<Event>,

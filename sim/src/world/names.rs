@@ -14,7 +14,7 @@ use evenkeel_check::observation::Cause;
 use evenkeel_check::{MemberId, OpId};
 use evenkeel_proto::etcdserverpb::ResponseHeader;
 
-/// See the module's text.
+/// The ids, machines and operations of one run.
 #[derive(Clone, Default)]
 pub struct Names {
     people: Arc<Mutex<People>>,

@@ -82,8 +82,8 @@ impl Stage {
     fn ended(&self, id: &str, refused: Option<&str>) {
         let mut event = Event {
             name: if refused.is_some() { "refused" } else { "done" }.to_owned(),
-            at: self.feed.nanos(),
-            until: Some(self.feed.nanos()),
+            at: self.run_log.nanos(),
+            until: Some(self.run_log.nanos()),
             node: None,
             step: Some(id.to_owned()),
             fields: Default::default(),
@@ -91,16 +91,16 @@ impl Stage {
         if let Some(reason) = refused {
             event.fields.insert("reason".to_owned(), Value::Text(reason.to_owned()));
             let text = crate::chain::Value::Text;
-            self.feed.log("step_refused", &[("step", text(id)), ("reason", text(reason))]);
+            self.run_log.log("step_refused", &[("step", text(id)), ("reason", text(reason))]);
         }
-        self.feed.note(event);
+        self.run_log.note(event);
     }
 
     async fn bounded<T>(&self, call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Told<T> {
         tokio::select! {
             biased;
             outcome = call => Told::of(outcome),
-            () = self.feed.time().sleep(REQUEST_PATIENCE) => Told::Silence,
+            () = self.run_log.time().sleep(REQUEST_PATIENCE) => Told::Silence,
         }
     }
 
@@ -110,9 +110,9 @@ impl Stage {
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {
-        let give_up = self.feed.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
         let (mut last, mut silent, mut turn) = (String::from("nobody answers"), false, 0);
-        while self.feed.now() < give_up {
+        while self.run_log.now() < give_up {
             let serving: Vec<u64> = self.cluster.members().filter(|m| m.is_up()).map(|m| m.number).collect();
             let leader = self.cluster.leader().filter(|leader| serving.contains(leader));
             let asked = leader.or_else(|| serving.get(turn % serving.len().max(1)).copied());
@@ -125,7 +125,7 @@ impl Stage {
                     Told::Silence => silent = true,
                 }
             }
-            self.feed.time().sleep(RETRY_INTERVAL).await;
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
         (Err(last), silent)
     }
@@ -154,12 +154,12 @@ impl Stage {
     }
 
     pub(super) async fn disarm(&self, step: &verb::Disarm, id: &str) {
-        let give_up = self.feed.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
         while step.compact && !self.compact(0).await {
-            if give_up <= self.feed.now() {
+            if give_up <= self.run_log.now() {
                 return self.ended(id, Some("history could not be compacted"));
             }
-            self.feed.time().sleep(RETRY_INTERVAL).await;
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
         let send = |action: AlarmAction, of: pb::AlarmMember| {
             let request = pb::AlarmRequest { action: action as i32, member_id: of.member_id, alarm: of.alarm };
@@ -282,7 +282,7 @@ impl Stage {
     /// Whether such a member belongs, once nobody works any more on a change that got no answer: that a second try was
     /// refused says nothing of the first. `None` when nobody tells.
     async fn settled(&self, who: impl Fn(&pb::Member) -> bool) -> Option<bool> {
-        self.feed.time().sleep(REQUEST_PATIENCE).await;
+        self.run_log.time().sleep(REQUEST_PATIENCE).await;
         let list = |connection: Connection| async move {
             connection.cluster().member_list(pb::MemberListRequest { linearizable: true }).await
         };
@@ -326,7 +326,7 @@ impl Stage {
             (Err(reason), _) => return Err(reason),
         }
         self.cluster.names.left(number);
-        self.leaving.lock().expect("one thread").insert(number, self.feed.now());
+        self.leaving.lock().expect("one thread").insert(number, self.run_log.now());
         Ok(())
     }
 
@@ -345,7 +345,7 @@ impl Stage {
         if !self.is_calm() {
             return None;
         }
-        let now = self.feed.now();
+        let now = self.run_log.now();
         let leaving = self.leaving.lock().expect("one thread");
         let stays = |(number, since): &(&u64, &Duration)| {
             self.cluster.machine(**number).is_up() && **since + REMOVED_PATIENCE < now
@@ -385,9 +385,9 @@ impl Stage {
 
     /// Cluster and stored data have come down to where a member of release `to` can open them; or patience is over.
     async fn ready_for(&self, number: u64, to: Release) {
-        let give_up = self.feed.now() + AGREEMENT_PATIENCE;
-        while !self.may_run(number, to) && self.feed.now() < give_up {
-            self.feed.time().sleep(RETRY_INTERVAL).await;
+        let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
+        while !self.may_run(number, to) && self.run_log.now() < give_up {
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -395,20 +395,20 @@ impl Stage {
     pub(super) fn may_run(&self, number: u64, release: Release) -> bool {
         let reached = |level: Option<&str>| Release::ALL.iter().any(|r| *r <= release && level == Some(r.minor()));
         let storage = self.cluster.machine(number).look.with(|seen| seen.storage);
-        reached(self.feed.lock().agreed.version.as_deref()) && reached(storage)
+        reached(self.run_log.lock().agreed.version.as_deref()) && reached(storage)
     }
 
     /// The cluster version is what all members run now; or patience is over. A downgrade lowers it beforehand.
     async fn agreed(&self, to: Release) {
-        let give_up = self.feed.now() + AGREEMENT_PATIENCE;
-        while self.feed.lock().agreed.version.as_deref() != Some(to.minor()) && self.feed.now() < give_up {
-            self.feed.time().sleep(RETRY_INTERVAL).await;
+        let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
+        while self.run_log.lock().agreed.version.as_deref() != Some(to.minor()) && self.run_log.now() < give_up {
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// All members run, serve and follow one leader; or patience is over.
     pub(super) async fn healthy(&self) -> bool {
-        let give_up = self.feed.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
         let healthy = || {
             let leader = self.cluster.leader().map(|number| NodeId(self.cluster.names.id(number)));
             leader.is_some()
@@ -416,12 +416,12 @@ impl Stage {
                     machine.is_up() && machine.look.with(|seen| seen.ready && seen.standing.leader == leader)
                 })
         };
-        while self.feed.now() < give_up {
+        while self.run_log.now() < give_up {
             if healthy() {
                 return true;
             }
             self.start_again();
-            self.feed.time().sleep(RETRY_INTERVAL).await;
+            self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
         false
     }
@@ -452,10 +452,10 @@ impl Stage {
                 self.healthy().await;
             }
             swapped += 1;
-            self.feed.note(Event {
+            self.run_log.note(Event {
                 name: "swapped".to_owned(),
-                at: self.feed.nanos(),
-                until: Some(self.feed.nanos()),
+                at: self.run_log.nanos(),
+                until: Some(self.run_log.nanos()),
                 node: Some(number),
                 step: Some(id.to_owned()),
                 fields: [("n".to_owned(), Value::Number(f64::from(swapped)))].into(),

@@ -19,7 +19,7 @@ use evenkeel_scenario::verb::covers;
 use evenkeel_scenario::{Event, EventFilter, Expr, Resolved, Selector, Value, Window};
 use tokio::sync::oneshot;
 
-use super::run_log::Feed;
+use super::run_log::RunLog;
 
 /// How long a member stands at a point for a step.
 pub const HOLD: Duration = Duration::from_millis(1);
@@ -141,8 +141,8 @@ impl Points {
     }
 
     /// A task of a member has come to a point.
-    pub fn visit(&self, feed: &Feed, node: u64, name: &'static str) -> Option<Pause> {
-        feed.coverage().point(name);
+    pub fn visit(&self, run_log: &RunLog, node: u64, name: &'static str) -> Option<Pause> {
+        run_log.coverage().point(name);
         let (mentioned, stalled) = {
             let mut inner = self.lock();
             match inner.visits.iter_mut().find(|(known, _)| std::ptr::eq(*known, name)) {
@@ -152,19 +152,19 @@ impl Points {
             let here = inner.stalls.iter().filter(|(_, stalled, _)| covers(stalled, name));
             (inner.mentioned.contains(name), here.filter_map(|(.., wait)| wait(node)).max())
         };
-        let stall = stalled.map(|stalled| feed.time().sleep(stalled));
+        let stall = stalled.map(|stalled| run_log.time().sleep(stalled));
         if !mentioned {
             return stall.map(|stall| Box::pin(stall) as Pause);
         }
         let event = Event {
             name: POINT.to_owned(),
-            at: feed.nanos(),
-            until: Some(feed.nanos()),
+            at: run_log.nanos(),
+            until: Some(run_log.nanos()),
             node: Some(node),
             step: None,
             fields: [("point".to_owned(), Value::Text(name.to_owned()))].into(),
         };
-        feed.note(event.clone());
+        run_log.note(event.clone());
         // Selectors are evaluated without the lock: they look at members.
         let waiting = std::mem::take(&mut self.lock().waiting);
         let mut holds = Vec::new();

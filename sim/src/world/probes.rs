@@ -8,27 +8,27 @@ use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeC
 
 use super::client::Bound;
 use super::cluster::{Cluster, Machine};
-use super::run_log::Feed;
+use super::run_log::RunLog;
 use super::stats::Group;
-use super::status::Seen;
+use super::status::Status;
 
-/// See the module's text.
+/// Answers what expressions ask about the run.
 #[derive(Clone)]
-pub struct View {
+pub struct RunProbes {
     /// The members.
     pub cluster: Arc<Cluster>,
     /// The record.
-    pub feed: Feed,
+    pub run_log: RunLog,
     /// Names given by `bind`.
     pub bound: Bound,
     /// Client groups by id, in order.
     pub groups: Arc<Vec<String>>,
 }
 
-impl View {
+impl RunProbes {
     /// The member at which such an event happened last.
     pub fn last_at(&self, filter: &EventFilter) -> Option<u64> {
-        let inner = self.feed.lock();
+        let inner = self.run_log.lock();
         let meant = EventFilter { name: alias(&filter.name).to_owned(), ..filter.clone() };
         let mut named = inner.happenings.meant_by(&meant.name).rev();
         let found = named.find(|event| meant.matches(event, |selector| self.members(selector)));
@@ -60,7 +60,7 @@ impl View {
     }
 
     fn of_clients(&self, call: &ProbeCall, value: impl Fn(&Group) -> Value) -> Value {
-        let inner = self.feed.lock();
+        let inner = self.run_log.lock();
         let wanted = call.client().flatten();
         let mut values = (self.groups.iter().enumerate())
             .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == id.as_str()))
@@ -69,7 +69,7 @@ impl View {
     }
 
     fn no_violation_of(&self, oracle: &str) -> Value {
-        let inner = self.feed.lock();
+        let inner = self.run_log.lock();
         Value::Bool(!inner.oracles.violations().iter().any(|violation| violation.oracle == oracle))
     }
 }
@@ -105,13 +105,13 @@ fn version(release: Option<&str>) -> Value {
     Value::Text(release.unwrap_or(UNDECIDED).to_owned())
 }
 
-impl Probes for View {
+impl Probes for RunProbes {
     fn now(&self) -> Nanos {
-        self.feed.nanos()
+        self.run_log.nanos()
     }
 
     fn value(&self, call: &ProbeCall) -> Result<Value, EvalError> {
-        let now = self.feed.now();
+        let now = self.run_log.now();
         let window = call.window.unwrap_or(Window { from: Nanos::ZERO, to: self.now() });
         let (from, to) = (std(window.from), std(window.to).min(now));
         let known: Option<fn(&Group, Duration) -> bool> = match call.name {
@@ -120,7 +120,7 @@ impl Probes for View {
             name => COUNTED.contains(&name).then_some(Group::knows_from),
         };
         if let Some(known) = known {
-            let inner = self.feed.lock();
+            let inner = self.run_log.lock();
             if !(0..self.groups.len()).all(|index| known(inner.stats.group(index), from)) {
                 return Err(EvalError::Forgotten(format!("{} in {}..", call.name, window.from)));
             }
@@ -135,10 +135,10 @@ impl Probes for View {
             "release" => self.of_members(call, |m| version(m.look.with(|seen| seen.release))),
             "storage_version" => self.of_members(call, |m| version(m.look.with(|seen| seen.storage))),
             "cluster_version" => {
-                let agreed = self.feed.lock().agreed.version.clone();
+                let agreed = self.run_log.lock().agreed.version.clone();
                 Value::Text(agreed.unwrap_or_else(|| UNDECIDED.to_owned()))
             }
-            "downgrade.enabled" => Value::Bool(self.feed.lock().agreed.downgrade),
+            "downgrade.enabled" => Value::Bool(self.run_log.lock().agreed.downgrade),
             "who" => {
                 let members = self.members(call.nodes().unwrap_or(&Selector::All));
                 let mut names = members.into_iter().map(|number| Value::Text(format!("n{number}")));
@@ -163,7 +163,7 @@ impl Probes for View {
             "disk_bytes" => self.of_members(call, |m| number(m.disk_bytes())),
             "wal_appends" => self.of_members(call, |m| {
                 let inside = |at: &Duration| from <= *at && *at <= to;
-                let appended = |seen: &Seen| {
+                let appended = |seen: &Status| {
                     seen.appended.iter().filter(|(at, _)| inside(at)).map(|(_, count)| count).sum::<u64>()
                 };
                 number(m.look.with(appended))
@@ -190,7 +190,7 @@ impl Probes for View {
                 self.of_clients(call, |group| group.latency(share, from, to).map_or(Value::Missing, duration))
             }
             "errors" => {
-                let inner = self.feed.lock();
+                let inner = self.run_log.lock();
                 let wanted = call.client().flatten();
                 let kinds = (self.groups.iter().enumerate())
                     .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == id.as_str()))
@@ -201,7 +201,7 @@ impl Probes for View {
             "writes" => self.of_clients(call, |g| number(g.acks(from, to).iter().filter(|a| a.changed).count() as u64)),
             "acks" => self.of_clients(call, |group| number(group.acks(from, to).len() as u64)),
             "leaders_per_term" => {
-                let two = self.feed.lock().oracles.violations().iter().any(|v| v.oracle == "raft");
+                let two = self.run_log.lock().oracles.violations().iter().any(|v| v.oracle == "raft");
                 Value::Number(if two { 2.0 } else { 1.0 })
             }
             "log_match" | "committed_never_lost" => self.no_violation_of(evenkeel_check::raft::NAME),
@@ -216,7 +216,7 @@ impl Probes for View {
     }
 
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence> {
-        let inner = self.feed.lock();
+        let inner = self.run_log.lock();
         let meant = EventFilter { name: alias(&filter.name).to_owned(), ..filter.clone() };
         // Selectors are looked up without the record's lock.
         let named = inner.happenings.named(&meant.name);

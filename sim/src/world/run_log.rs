@@ -29,7 +29,7 @@ pub const TXN: &str = "txn";
 
 /// A handle to the run's record.
 #[derive(Clone)]
-pub struct Feed {
+pub struct RunLog {
     inner: Arc<Mutex<Inner>>,
     recorder: SharedRecorder,
     time: Time,
@@ -78,9 +78,9 @@ impl Agreed {
     }
 }
 
-impl Feed {
+impl RunLog {
     /// An empty record of a run with so many groups of clients.
-    pub fn new(recorder: SharedRecorder, oracles: Oracles, groups: usize, time: Time) -> Feed {
+    pub fn new(recorder: SharedRecorder, oracles: Oracles, groups: usize, time: Time) -> RunLog {
         let inner = Inner {
             oracles,
             happenings: Happenings::default(),
@@ -93,7 +93,7 @@ impl Feed {
             broken: false,
             tells_branches: false,
         };
-        Feed { inner: Arc::new(Mutex::new(inner)), recorder, time, points: Arc::default(), coverage: Arc::default() }
+        RunLog { inner: Arc::new(Mutex::new(inner)), recorder, time, points: Arc::default(), coverage: Arc::default() }
     }
 
     /// The run's clock.
@@ -211,7 +211,7 @@ impl Feed {
         })
     }
 
-    /// As [`Feed::happened`], with everything given.
+    /// As [`RunLog::happened`], with everything given.
     pub fn note(&self, event: Event) -> usize {
         let fields = [
             ("what", Value::Text(&event.name)),
@@ -245,7 +245,7 @@ impl Feed {
         }
     }
 
-    /// Something goes on until [`Feed::ended`].
+    /// Something goes on until [`RunLog::ended`].
     pub fn goes_on(&self, place: usize) {
         self.lock().happenings[place].until = None;
     }

@@ -20,7 +20,7 @@ pub type Leases = Arc<Mutex<BTreeMap<String, LeaseId>>>;
 
 /// Waits for the time of one operation and does it.
 pub async fn play(client: Client, op: Op, leases: Leases) {
-    client.shared.feed.time().alarm(op.at.to_std()).await;
+    client.shared.run_log.time().alarm(op.at.to_std()).await;
     if client.stopped() {
         return;
     }
@@ -66,11 +66,11 @@ impl Scripted {
             Ask::Put { lease: Some(name), .. } | Ask::KeepAlive(name) | Ask::Revoke(name) | Ask::TimeToLive(name)
                 if self.lease(&name).is_none() =>
             {
-                self.client.shared.feed.happened("lease_unknown", None);
+                self.client.shared.run_log.happened("lease_unknown", None);
                 return;
             }
             Ask::Txn(txn) if !self.has_leases_of(&txn) => {
-                self.client.shared.feed.happened("lease_unknown", None);
+                self.client.shared.run_log.happened("lease_unknown", None);
                 return;
             }
             Ask::Watch(watch) => return self.watch(watch).await,
@@ -180,7 +180,7 @@ impl Scripted {
             progress_notify: watch.progress,
             fragment: watch.fragment,
         };
-        let until = self.client.shared.feed.now() + watch.hold.to_std();
+        let until = self.client.shared.run_log.now() + watch.hold.to_std();
         watcher::follow(&self.client, vec![request], watcher::Pace::STEADY, until, Some(self.member)).await;
     }
 }

@@ -12,12 +12,12 @@ use evenkeel_raft::ready::Role;
 use evenkeel_scenario::{Event as Happening, Value as Told};
 
 use super::names::Names;
-use super::run_log::Feed;
+use super::run_log::RunLog;
 use crate::chain::Value;
 
 /// What expressions may ask about one member, as last reported.
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct Status {
     /// Term, role, leader.
     pub standing: Standing,
     /// Commit index.
@@ -53,7 +53,7 @@ pub struct Seen {
 /// So many of the newest appends are known one by one; older ones count as one.
 const APPENDS_KEPT: usize = 1 << 16;
 
-impl Seen {
+impl Status {
     /// Entries enter its log.
     pub(crate) fn appended(&mut self, at: Duration, entries: u64) {
         self.appended.push((at, entries));
@@ -64,22 +64,22 @@ impl Seen {
     }
 }
 
-/// One member's witness; lives as long as the run, over restarts of the member.
-pub struct Witness {
+/// One member's reporter; lives as long as the run, over restarts of the member.
+pub struct StatusReporter {
     pub(crate) number: MemberId,
-    pub(crate) feed: Feed,
+    pub(crate) run_log: RunLog,
     pub(crate) names: Names,
-    seen: Mutex<Seen>,
+    seen: Mutex<Status>,
 }
 
-impl Witness {
+impl StatusReporter {
     /// Of the member with this number nothing is known yet.
-    pub fn new(number: u64, feed: Feed, names: Names) -> Witness {
-        Witness { number: MemberId(number), feed, names, seen: Mutex::default() }
+    pub fn new(number: u64, run_log: RunLog, names: Names) -> StatusReporter {
+        StatusReporter { number: MemberId(number), run_log, names, seen: Mutex::default() }
     }
 
     /// Looks at what was reported last.
-    pub fn with<T>(&self, look: impl FnOnce(&Seen) -> T) -> T {
+    pub fn with<T>(&self, look: impl FnOnce(&Status) -> T) -> T {
         look(&self.seen.lock().expect("one thread"))
     }
 
@@ -93,46 +93,46 @@ impl Witness {
         let led = {
             let mut seen = self.seen.lock().expect("one thread");
             let led = seen.standing.role == Role::Leader;
-            seen.migration.take().into_iter().for_each(|place| self.feed.ended(place));
+            seen.migration.take().into_iter().for_each(|place| self.run_log.ended(place));
             seen.standing = Standing { term: seen.standing.term, ..Standing::default() };
             seen.ready = false;
             led
         };
         if led {
-            self.feed.observe(Observation::SteppedDown { member: self.number });
+            self.run_log.observe(Observation::SteppedDown { member: self.number });
         }
-        self.feed.observe(Observation::Stopped { member: self.number });
+        self.run_log.observe(Observation::Stopped { member: self.number });
     }
 
     /// The process is asked to stop. It may take as long as a request may, serving nobody: nobody counts on it any more.
     pub fn stopping(&self) {
-        self.feed.observe(Observation::Stopping { member: self.number });
+        self.run_log.observe(Observation::Stopping { member: self.number });
     }
 
     /// The server would not start.
     pub fn refused(&self, reason: &str) {
         self.change(|seen| seen.fatal = Some(reason.to_owned()));
         self.exited(1);
-        self.feed.log("refused", &[("node", Value::U64(self.number.0)), ("reason", Value::Text(reason))]);
+        self.run_log.log("refused", &[("node", Value::U64(self.number.0)), ("reason", Value::Text(reason))]);
     }
 
     /// Something new is known.
-    pub(crate) fn change(&self, change: impl FnOnce(&mut Seen)) {
+    pub(crate) fn change(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.seen.lock().expect("one thread"));
     }
 
     /// The server ended by itself, and not because it was asked to. It serves nobody until it is started again.
     pub(crate) fn exited(&self, code: u8) {
-        self.feed.observe(Observation::Stopped { member: self.number });
+        self.run_log.observe(Observation::Stopped { member: self.number });
         self.happened("exit", [("code", Told::Number(code.into()))]);
     }
 
     /// Something happened at this member. Gives its place among what happened.
     pub(crate) fn happened<const N: usize>(&self, name: &str, fields: [(&str, Told); N]) -> usize {
-        self.feed.note(Happening {
+        self.run_log.note(Happening {
             name: name.to_owned(),
-            at: self.feed.nanos(),
-            until: Some(self.feed.nanos()),
+            at: self.run_log.nanos(),
+            until: Some(self.run_log.nanos()),
             node: Some(self.number.0),
             step: None,
             fields: fields.into_iter().map(|(field, value)| (field.to_owned(), value)).collect(),
@@ -143,9 +143,9 @@ impl Witness {
     pub(crate) fn stands(&self, standing: Standing) {
         let before = self.standing();
         self.change(|seen| seen.standing = standing);
-        self.feed.coverage().stands(self.number.0, standing.role);
+        self.run_log.coverage().stands(self.number.0, standing.role);
         let member = self.number;
-        self.feed.log(
+        self.run_log.log(
             "standing",
             &[
                 ("node", Value::U64(member.0)),
@@ -155,15 +155,15 @@ impl Witness {
             ],
         );
         if before.term < standing.term {
-            self.feed.observe(Observation::Term { member, term: Term(standing.term.0) });
+            self.run_log.observe(Observation::Term { member, term: Term(standing.term.0) });
         }
         let (led, leads) = (before.role == Role::Leader, standing.role == Role::Leader);
         if led && (!leads || before.term != standing.term) {
-            self.feed.observe(Observation::SteppedDown { member });
-            self.feed.happened("step_down", Some(member.0));
+            self.run_log.observe(Observation::SteppedDown { member });
+            self.run_log.happened("step_down", Some(member.0));
         }
         if leads && (!led || before.term != standing.term) {
-            self.feed.observe(Observation::Elected { member, term: Term(standing.term.0) });
+            self.run_log.observe(Observation::Elected { member, term: Term(standing.term.0) });
             let release = self.with(|seen| seen.release).unwrap_or_default();
             let fields = [("term", Told::Number(standing.term.0 as f64)), ("release", Told::Text(release.into()))];
             self.happened("elected", fields);

@@ -18,8 +18,8 @@ use super::client::Bound;
 use super::cluster::Cluster;
 use super::connection::Connection;
 use super::points::{self, Arrived};
-use super::probes::{GOES_ON, View};
-use super::run_log::Feed;
+use super::probes::{GOES_ON, RunProbes};
+use super::run_log::RunLog;
 use crate::chain::Value;
 use crate::disk::{Crash, Keep};
 use crate::draw::Draws;
@@ -50,7 +50,7 @@ pub struct Stage {
     /// The members.
     pub cluster: Arc<Cluster>,
     /// The record.
-    pub feed: Feed,
+    pub run_log: RunLog,
     /// The run's choices.
     pub draws: Draws,
     /// For steps that are requests.
@@ -58,7 +58,7 @@ pub struct Stage {
     /// Names given by `bind`.
     pub bound: Bound,
     /// What expressions see.
-    pub view: View,
+    pub view: RunProbes,
     /// Whether a power loss loses and tears, per the scenario.
     pub power: Mutex<Power>,
     troubles: Mutex<Troubles>,
@@ -97,16 +97,16 @@ impl Stage {
     /// A calm stage.
     pub fn new(
         cluster: Arc<Cluster>,
-        feed: Feed,
+        run_log: RunLog,
         draws: Draws,
         connections: Vec<Connection>,
         bound: Bound,
-        view: View,
+        view: RunProbes,
         power: Power,
     ) -> Stage {
         Stage {
             cluster,
-            feed,
+            run_log,
             draws,
             connections,
             bound,
@@ -127,7 +127,7 @@ impl Stage {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count += 1;
         if troubles.count == 1 {
-            self.feed.observe(Observation::Disturbed);
+            self.run_log.observe(Observation::Disturbed);
         }
     }
 
@@ -137,7 +137,7 @@ impl Stage {
         troubles.count = troubles.count.saturating_sub(1);
         let all_run = self.cluster.members().all(super::cluster::Machine::is_meant_to_run);
         if troubles.count == 0 && all_run {
-            self.feed.observe(Observation::Calm);
+            self.run_log.observe(Observation::Calm);
         }
     }
 
@@ -201,7 +201,7 @@ impl Stage {
     pub(super) fn hits(&self, label: &str, somebody: bool) {
         let acting = self.acting.lock().expect("one thread");
         for place in acting.get(label).into_iter().flatten() {
-            self.feed.misses(*place, !somebody);
+            self.run_log.misses(*place, !somebody);
         }
     }
 
@@ -217,7 +217,7 @@ impl Stage {
             ("selector", Value::Text(&selector)),
             ("members", Value::Text(&members.join(" "))),
         ];
-        self.feed.log("chosen", &fields);
+        self.run_log.log("chosen", &fields);
     }
 
     /// Ends all faults: links, disks, clocks' drift, and members that are down or paused.
@@ -228,12 +228,12 @@ impl Stage {
             std::mem::take(&mut troubles.rules)
         };
         self.heal_all(rules);
-        self.feed.healed();
+        self.run_log.healed();
         self.announced.lock().expect("one thread").clear();
         for machine in &self.cluster.machines {
             self.cluster.resume(machine.number);
             if let Some(since) = self.leaving.lock().expect("one thread").get_mut(&machine.number) {
-                *since = self.feed.now();
+                *since = self.run_log.now();
             } else if self.is_joining(machine.number) {
                 // The change may be in a log, and then the machine is needed for a quorum: who asked for it decides.
             } else if !self.cluster.names.present().contains(&machine.number) {
@@ -247,7 +247,7 @@ impl Stage {
                 self.cluster.start(machine.number);
             }
         }
-        self.feed.observe(Observation::Calm);
+        self.run_log.observe(Observation::Calm);
     }
 
     /// Asks a member to stop and waits until it has; but once it is calm, nobody waits for what it still has to answer: that
@@ -255,7 +255,7 @@ impl Stage {
     pub(super) async fn stop(&self, number: u64) {
         let calm = async {
             while !self.is_calm() {
-                self.feed.time().sleep(LOOK_INTERVAL).await;
+                self.run_log.time().sleep(LOOK_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -330,21 +330,21 @@ impl Stage {
             let id = id.to_owned();
             after += draw("stagger", &restart.stagger);
             tasks.push(tokio::spawn(async move {
-                stage.feed.time().sleep(begin).await;
+                stage.run_log.time().sleep(begin).await;
                 if stage.is_calm() {
                     return;
                 }
                 stage.trouble();
-                let place = stage.feed.note(Event {
+                let place = stage.run_log.note(Event {
                     name: "restart".to_owned(),
-                    at: stage.feed.nanos(),
-                    until: Some(stage.feed.nanos()),
+                    at: stage.run_log.nanos(),
+                    until: Some(stage.run_log.nanos()),
                     node: Some(number),
                     step: None,
                     fields: [(KIND.to_owned(), evenkeel_scenario::Value::Text(kind.name().to_owned()))].into(),
                 });
                 // Whoever waits for it goes on at once; for expressions it lasts until the member is back.
-                stage.feed.mark(place, GOES_ON, evenkeel_scenario::Value::Bool(true));
+                stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Bool(true));
                 let fields = [
                     ("step", Value::Text(&id)),
                     ("node", Value::U64(number)),
@@ -352,19 +352,19 @@ impl Stage {
                     ("begin_ns", Value::U64(begin.as_nanos() as u64)),
                     ("down_ns", Value::U64(down.as_nanos() as u64)),
                 ];
-                stage.feed.log("down", &fields);
+                stage.run_log.log("down", &fields);
                 match kind {
                     RestartKind::Clean => stage.stop(number).await,
                     kind => stage.cluster.kill(number, stage.crash(kind)),
                 }
                 if !stage.is_calm() {
-                    stage.feed.time().sleep(down).await;
+                    stage.run_log.time().sleep(down).await;
                 }
                 if !stage.cluster.machine(number).is_meant_to_run() {
                     stage.boot(boot, number, &id);
                     stage.cluster.start(number);
                 }
-                stage.feed.mark(place, GOES_ON, evenkeel_scenario::Value::Duration(stage.feed.nanos()));
+                stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Duration(stage.run_log.nanos()));
                 stage.relief();
             }));
         }
@@ -380,7 +380,7 @@ impl Stage {
                 let members = self.members(&pause.node, id, &[]);
                 self.trouble();
                 members.iter().for_each(|n| self.cluster.pause(*n));
-                self.feed.time().sleep(pause.hold.to_std()).await;
+                self.run_log.time().sleep(pause.hold.to_std()).await;
                 members.iter().for_each(|n| self.cluster.resume(*n));
                 self.relief();
             }
@@ -394,7 +394,7 @@ impl Stage {
                         continue;
                     }
                     for number in &members {
-                        self.feed.aside("bound", || json!({"node": number, "name": name}));
+                        self.run_log.aside("bound", || json!({"node": number, "name": name}));
                     }
                     self.bound.lock().expect("one thread").insert(name.clone(), members);
                 }
@@ -418,7 +418,7 @@ impl Stage {
             }
             Action::Mark(mark) => {
                 if let Some(hold) = mark.hold {
-                    self.feed.time().sleep(hold.to_std()).await;
+                    self.run_log.time().sleep(hold.to_std()).await;
                 }
             }
             Action::Transfer(step) => self.transfer(step, id).await,
@@ -442,13 +442,13 @@ impl Stage {
         }
         let Some(leader) = self.cluster.leader() else { return false };
         let request = Request::Compact { revision: evenkeel_check::Revision(revision) };
-        let op = self.feed.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
+        let op = self.run_log.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
         let names = self.cluster.names.clone();
         let outcome = self.connections[leader as usize - 1]
             .call(&request, REQUEST_PATIENCE, &move |header| names.signer(header))
             .await;
         let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::Compacted));
-        self.feed.returned(op, outcome);
+        self.run_log.returned(op, outcome);
         is_done
     }
 
@@ -456,7 +456,7 @@ impl Stage {
     pub fn play(self: Arc<Self>, step: Step) -> impl Future<Output = ()> + Send {
         let stage = Arc::clone(&self);
         let members = Box::new(move |selector: &Selector| stage.members(selector, WHEN, &[]));
-        let arrival = self.feed.points().arm(&step.trigger, members);
+        let arrival = self.run_log.points().arm(&step.trigger, members);
         self.run(step, arrival)
     }
 
@@ -474,40 +474,40 @@ impl Stage {
             if self.is_calm() {
                 return;
             }
-            let began = self.feed.now();
+            let began = self.run_log.now();
             let verb = step.action.verb();
             let mut event = Event {
                 name: verb.to_owned(),
-                at: self.feed.nanos(),
+                at: self.run_log.nanos(),
                 until: None,
                 node: None,
                 step: Some(step.id.clone()),
                 fields: BTreeMap::new(),
             };
             let own_events = matches!(step.action, Action::Restart(_));
-            let first = (!own_events).then(|| self.feed.note(event.clone()));
+            let first = (!own_events).then(|| self.run_log.note(event.clone()));
             event.name = STEP_EVENT.to_owned();
-            let second = self.feed.note(event);
+            let second = self.run_log.note(event);
             let arguments = step.action.arguments();
             let fields =
                 [("step", Value::Text(&step.id)), ("verb", Value::Text(verb)), ("arguments", Value::Text(&arguments))];
-            self.feed.log("acts", &fields);
-            self.feed.coverage().begins(verb);
+            self.run_log.log("acts", &fields);
+            self.run_log.coverage().begins(verb);
             let places = || first.into_iter().chain([second]);
             if step.action.goes_on() {
                 let for_good = evenkeel_scenario::Value::Bool(matches!(step.action, Action::Quiesce(_)));
-                places().for_each(|place| self.feed.mark(place, GOES_ON, for_good.clone()));
+                places().for_each(|place| self.run_log.mark(place, GOES_ON, for_good.clone()));
             }
             self.acting.lock().expect("one thread").insert(step.id.clone(), places().collect());
             self.act(&step.action, &step.id).await;
             self.acting.lock().expect("one thread").remove(&step.id);
-            self.feed.coverage().ends(verb);
-            places().for_each(|place| self.feed.ended(place));
+            self.run_log.coverage().ends(verb);
+            places().for_each(|place| self.run_log.ended(place));
             if let Some(repeat) = &step.repeat
                 && round + 1 < times
             {
                 let next = began + repeat.every.to_std();
-                self.feed.time().alarm(next).await;
+                self.run_log.time().alarm(next).await;
             }
         }
     }
@@ -521,12 +521,12 @@ impl Stage {
         if self.cluster.leader().is_some() || !action.selectors().into_iter().any(needs) {
             return;
         }
-        let give_up = self.feed.now() + LEADER_PATIENCE;
-        while self.cluster.leader().is_none() && self.feed.now() < give_up && !self.is_calm() {
-            self.feed.time().sleep(LOOK_INTERVAL).await;
+        let give_up = self.run_log.now() + LEADER_PATIENCE;
+        while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_calm() {
+            self.run_log.time().sleep(LOOK_INTERVAL).await;
         }
         // Not in the moment of its election: the story is about a leader that leads.
-        self.feed.time().sleep(LEADER_SETTLES).await;
+        self.run_log.time().sleep(LEADER_SETTLES).await;
     }
 
     fn subject(&self, id: &str, node: Option<u64>) {
@@ -540,7 +540,7 @@ impl Stage {
         let Ok(arrived) = arrival.await else { return std::future::pending().await };
         self.subject(&step.id, Some(arrived.node));
         let Trigger::When { delay, .. } = &step.trigger else { return };
-        let time = self.feed.time().clone();
+        let time = self.run_log.time().clone();
         if delay.0 > 0 {
             drop(arrived);
             return time.sleep(delay.to_std()).await;
@@ -552,12 +552,12 @@ impl Stage {
     }
 
     async fn wait_for(&self, trigger: &Trigger, id: &str) {
-        let time = self.feed.time();
+        let time = self.run_log.time();
         match trigger {
             Trigger::At(at) => time.alarm(at.to_std()).await,
             Trigger::After(filter, delay) => {
                 loop {
-                    let found = self.feed.lock().happenings.meant_by(&filter.name).find_map(|event| {
+                    let found = self.run_log.lock().happenings.meant_by(&filter.name).find_map(|event| {
                         let meant = event.until.is_some()
                             && filter.matches(event, |selector| self.members(selector, AFTER, &[]));
                         meant.then_some(event.node)

@@ -9,13 +9,13 @@ use serde_json::json;
 
 use super::glimpse::{Accepted, Glimpse, Said};
 use super::names::Names;
-use super::run_log::Feed;
+use super::run_log::RunLog;
 use super::trace_text;
 use crate::chain::Value;
 use crate::net::{Fate, NetEvent};
 
 /// Reports one event of the network.
-pub fn report(feed: &Feed, names: &Names, event: &NetEvent<'_>) {
+pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     let (name, from, to, kind, bytes, id, fate) = match event {
         NetEvent::Sent { id, from, to, kind, bytes, fate, .. } => (
             if !matches!(fate, Fate::Arrives(_) | Fate::ArrivesTwice(_)) { "lost" } else { "send" },
@@ -30,16 +30,16 @@ pub fn report(feed: &Feed, names: &Names, event: &NetEvent<'_>) {
             ("arrive", from, to, kind, bytes, id, if *taken { "taken" } else { "full" })
         }
         NetEvent::Troubled { id, rule } => {
-            return feed.aside("trouble", || {
+            return run_log.aside("trouble", || {
                 let (from, to) = (names.number(rule.from.0), names.number(rule.to.0));
                 let kinds: Vec<&str> = rule.kinds.names().collect();
                 json!({"id": id.0, "what": rule.effect.name(), "from": from, "to": to, "kinds": kinds})
             });
         }
-        NetEvent::Relieved { id } => return feed.aside("relief", || json!({"id": id.0})),
+        NetEvent::Relieved { id } => return run_log.aside("relief", || json!({"id": id.0})),
         NetEvent::Reset { member, peer, .. } => {
             let fields = [("node", Value::U64(names.number(member.0))), ("peer", Value::U64(names.number(peer.0)))];
-            return feed.log("reset", &fields);
+            return run_log.log("reset", &fields);
         }
     };
     let numbers = (names.number(from.0), names.number(to.0));
@@ -49,20 +49,20 @@ pub fn report(feed: &Feed, names: &Names, event: &NetEvent<'_>) {
         ("kind", Value::Text(kind.name())),
         ("bytes", Value::U64(bytes.len() as u64)),
     ];
-    feed.log_with(name, &fields, || {
+    run_log.log_with(name, &fields, || {
         let mut told = if name == "arrive" { json!({}) } else { trace_text::message(bytes, names) };
         (told["id"], told["fate"]) = ((*id).into(), fate.into());
         told
     });
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
-        feed.coverage().message(numbers.0, numbers.1, *kind);
+        run_log.coverage().message(numbers.0, numbers.1, *kind);
     }
     if let NetEvent::Sent { kind, bytes, .. } = event {
-        promised(feed, names, MemberId(numbers.0), *kind, bytes);
+        promised(run_log, names, MemberId(numbers.0), *kind, bytes);
     }
 }
 
-fn promised(feed: &Feed, names: &Names, member: MemberId, kind: MessageKind, bytes: &Bytes) {
+fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind, bytes: &Bytes) {
     if matches!(kind, MessageKind::Snapshot | MessageKind::Ask | MessageKind::Propose) {
         return;
     }
@@ -87,5 +87,5 @@ fn promised(feed: &Feed, names: &Names, member: MemberId, kind: MessageKind, byt
         Said { vote_request: Some(_), .. } => Promise::VoteGranted { term, to: member },
         _ => Promise::Message { term },
     };
-    feed.observe(Observation::Promised { member, promise });
+    run_log.observe(Observation::Promised { member, promise });
 }

@@ -88,7 +88,7 @@ impl Pace {
 pub async fn keep(client: Client) {
     let count = if client.chance("watch-shared", 0.3) { 2 + client.below("watch-shared", SHARED_MAX - 1) } else { 1 };
     let requests = (0..count).map(|_| draw(&client)).collect();
-    let until = client.shared.feed.now() + client.between("watch", Duration::from_secs(3), Duration::from_secs(40));
+    let until = client.shared.run_log.now() + client.between("watch", Duration::from_secs(3), Duration::from_secs(40));
     follow(&client, requests, Pace::draw(&client), until, None).await;
     client.kept[0].fetch_sub(1, Ordering::Relaxed);
 }
@@ -123,13 +123,13 @@ pub async fn audit(client: Client, member: MemberId) {
         let end = follow.run(member.0, Duration::MAX).await;
         let line = &follow.lines[0];
         if !line.cancelled {
-            client.shared.feed.observe(Observation::WatchClosed { watch: line.key });
+            client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
         }
         match end {
             End::Cancelled => request.start = follow.compacted.max(Revision(1)),
             End::Wanted | End::Broken => (request.start, before) = (line.next, Some(line.key)),
         }
-        client.shared.feed.time().sleep(RESUME_PAUSE).await;
+        client.shared.run_log.time().sleep(RESUME_PAUSE).await;
     }
 }
 
@@ -150,11 +150,11 @@ pub async fn follow(
         follow.open(member, &wanted);
         let end = follow.run(member.0, until).await;
         for line in follow.lines.iter().filter(|line| !line.cancelled) {
-            client.shared.feed.observe(Observation::WatchClosed { watch: line.key });
+            client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
         }
         match end {
             End::Wanted | End::Cancelled => break,
-            End::Broken if client.finished() || until <= client.shared.feed.now() => break,
+            End::Broken if client.finished() || until <= client.shared.run_log.now() => break,
             End::Broken => {
                 let left = follow.lines.iter().filter(|line| !line.cancelled && !line.unwanted);
                 let again = |line: &Line| (WatchRequest { start: line.next, ..line.request.clone() }, Some(line.key));
@@ -162,8 +162,8 @@ pub async fn follow(
                 if wanted.is_empty() {
                     break;
                 }
-                client.shared.feed.happened("watch_resumed", None);
-                client.shared.feed.time().sleep(RESUME_PAUSE).await;
+                client.shared.run_log.happened("watch_resumed", None);
+                client.shared.run_log.time().sleep(RESUME_PAUSE).await;
             }
         }
     }
@@ -235,8 +235,8 @@ impl<'a> Follow<'a> {
             self.stream = StreamId(watch.0);
         }
         let (stream, member) = (self.stream, self.member);
-        shared.feed.aside("watching", || json!({"watch": watch.0, "client": self.client.id.0}));
-        shared.feed.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
+        shared.run_log.aside("watching", || json!({"watch": watch.0, "client": self.client.id.0}));
+        shared.run_log.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
         self.created.push_back(self.lines.len());
         let next = request.start;
         self.lines.push(Line { key: watch, request, id: None, next, unwanted: false, cancelled: false });
@@ -253,7 +253,7 @@ impl<'a> Follow<'a> {
         let (Some(watch_id), Some(requests)) = (line.id, &self.requests) else { return };
         if !line.unwanted && !line.cancelled && requests.try_send(cancel_request(watch_id)).is_ok() {
             line.unwanted = true;
-            self.client.shared.feed.observe(Observation::WatchCancel { watch: line.key });
+            self.client.shared.run_log.observe(Observation::WatchCancel { watch: line.key });
         }
     }
 
@@ -272,7 +272,7 @@ impl<'a> Follow<'a> {
 
     async fn run(&mut self, member: u64, until: Duration) -> End {
         let shared = &self.client.shared;
-        let time = shared.feed.time();
+        let time = shared.run_log.time();
         let (requests, mut queue) = mpsc::channel::<pb::WatchRequest>(8 + SHARED_MAX as usize);
         let outgoing = stream::poll_fn(move |cx| queue.poll_recv(cx));
         let mut stub = shared.connections[member as usize - 1].watch();
@@ -300,11 +300,11 @@ impl<'a> Follow<'a> {
             }
         };
         let mut incoming = opened.into_inner();
-        let mut heard = shared.feed.now();
-        let mut ping = shared.feed.now() + self.pace.ping;
+        let mut heard = shared.run_log.now();
+        let mut ping = shared.run_log.now() + self.pace.ping;
         let mut finish = shared.finish.clone();
         loop {
-            let now = shared.feed.now();
+            let now = shared.run_log.now();
             if until <= now {
                 return End::Wanted;
             }
@@ -315,7 +315,7 @@ impl<'a> Follow<'a> {
                 () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Wanted,
                 message = incoming.message() => match message {
                     Ok(Some(message)) => {
-                        heard = shared.feed.now();
+                        heard = shared.run_log.now();
                         if let Some(end) = self.take(message) {
                             return end;
                         }
@@ -337,7 +337,7 @@ impl<'a> Follow<'a> {
                     }
                 },
                 () = time.alarm(alarm) => {
-                    let now = shared.feed.now();
+                    let now = shared.run_log.now();
                     if heard + SILENCE_MAX <= now && impatient {
                         return End::Broken;
                     }
@@ -360,7 +360,7 @@ impl<'a> Follow<'a> {
     fn stray(&self, message: &pb::WatchResponse) -> Option<End> {
         let (stream, member, watch_id) = (self.stream, self.member, message.watch_id);
         let what = kind_of(message);
-        self.client.shared.feed.observe(Observation::WatchStray { stream, member, watch_id, what });
+        self.client.shared.run_log.observe(Observation::WatchStray { stream, member, watch_id, what });
         None
     }
 
@@ -375,7 +375,7 @@ impl<'a> Follow<'a> {
 
     fn note(&mut self, message: pb::WatchResponse) -> Option<End> {
         let client = self.client;
-        let (feed, names) = (&client.shared.feed, &client.shared.names);
+        let (run_log, names) = (&client.shared.run_log, &client.shared.names);
         let header = wire::header(message.header.as_ref(), |header| names.signer(header));
         if message.created
             && let Some(place) = self.created.pop_front()
@@ -387,7 +387,7 @@ impl<'a> Follow<'a> {
         }
         if message.created && !message.canceled {
             let Some(line) = self.line(message.watch_id) else { return self.stray(&message) };
-            feed.observe(Observation::WatchCreated { watch: line.key, watch_id: message.watch_id, header });
+            run_log.observe(Observation::WatchCreated { watch: line.key, watch_id: message.watch_id, header });
             if line.next.0 == 0 {
                 line.next = header.revision.next();
             }
@@ -399,17 +399,17 @@ impl<'a> Follow<'a> {
             let (key, unwanted) = (line.key, line.unwanted);
             self.compacted = Revision(message.compact_revision);
             if !unwanted {
-                feed.happened("watch_cancelled", None);
+                run_log.happened("watch_cancelled", None);
             }
             if message.compact_revision != 0 {
-                feed.happened("watch_compacted", None);
+                run_log.happened("watch_compacted", None);
             }
-            feed.observe(Observation::WatchCanceled {
+            run_log.observe(Observation::WatchCanceled {
                 watch: key,
                 compact_revision: Revision(message.compact_revision),
                 reason: message.cancel_reason,
             });
-            feed.observe(Observation::WatchClosed { watch: key });
+            run_log.observe(Observation::WatchClosed { watch: key });
             if unwanted {
                 self.open_another();
             }
@@ -425,14 +425,14 @@ impl<'a> Follow<'a> {
                 line.next = line.next.max(header.revision.next());
                 watch = Some(line.key);
             }
-            feed.observe(Observation::WatchProgress { stream: self.stream, watch, header });
+            run_log.observe(Observation::WatchProgress { stream: self.stream, watch, header });
             return None;
         }
         if self.line(message.watch_id).is_none() {
             return self.stray(&message);
         }
         if message.fragment && !std::mem::replace(&mut self.fragmented, true) {
-            feed.happened("watch_fragment", None);
+            run_log.happened("watch_fragment", None);
         }
         let events: Vec<Event> = message.events.into_iter().map(wire::event).collect();
         let line = self.line(message.watch_id)?;
@@ -440,7 +440,7 @@ impl<'a> Follow<'a> {
             let seen = if message.fragment { last.kv.modified } else { last.kv.modified.next() };
             line.next = line.next.max(seen);
         }
-        feed.observe(Observation::WatchEvents { watch: line.key, header, events, fragment: message.fragment });
+        run_log.observe(Observation::WatchEvents { watch: line.key, header, events, fragment: message.fragment });
         None
     }
 }

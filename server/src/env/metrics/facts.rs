@@ -36,16 +36,5 @@ pub struct Facts {
     pub slow_watchers: u64,
     pub watch_streams: u64,
     pub pending_events: u64,
-    pub members: Vec<MemberFacts>,
-}
-
-/// A member, as the peer port's `/members` shows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)]
-pub struct MemberFacts {
-    pub id: u64,
-    pub name: String,
-    pub peer_urls: Vec<String>,
-    pub client_urls: Vec<String>,
-    pub is_learner: bool,
+    pub members: Vec<evenkeel_proto::etcdserverpb::Member>,
 }

@@ -69,7 +69,7 @@ fn doubling(first: f64, count: usize) -> Vec<f64> {
 
 macro_rules! families {
     ($($help:literal $field:ident: $type:ty = $make:ident($name:literal $(, $more:expr)*);)*) => {
-        /// See the module's text. Cheap to clone: a clone counts into the same figures.
+        /// All that one member counts. Cheap to clone: a clone counts into the same figures.
         #[derive(Clone)]
         pub struct Metrics {
             registry: Registry,

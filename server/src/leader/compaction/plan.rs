@@ -20,7 +20,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Revisions remembered, at most; longer retentions are kept less exactly.
 const NOTED_MAX: u32 = 10_000;
 
-/// See the module's text.
+/// The revisions that were noted, and when the next compaction is due.
 #[derive(Debug)]
 pub struct Plan {
     keep: Keep,

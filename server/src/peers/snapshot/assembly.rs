@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::window::Piece;
 
-/// See the module's text.
+/// Pieces that have arrived and wait for those before them.
 #[derive(Debug)]
 pub struct Assembly {
     /// Pieces and bytes held behind a gap at most.

@@ -29,7 +29,7 @@ use crate::env::space::Room;
 use crate::env::{Context, Event, MessageKind, point};
 use crate::peers::message;
 use crate::release;
-use crate::state::received::Staged;
+use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
@@ -254,9 +254,9 @@ impl Task {
             return Err(refused.to_string());
         }
         let pins = std::mem::take(&mut self.pins);
-        let staged = Staged { from: self.from, term: Term(term), meta, state, pins };
+        let received = ReceivedSnapshot { from: self.from, term: Term(term), meta, state, pins };
         point!(self.context, "snapshot.staged");
-        let sent = self.consensus.inputs().send(Input::SnapshotArrived(Box::new(staged))).await;
+        let sent = self.consensus.inputs().send(Input::SnapshotArrived(Box::new(received))).await;
         self.done = sent.is_ok();
         sent.map_err(|_| "this member stops".into())
     }

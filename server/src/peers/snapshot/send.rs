@@ -2,7 +2,7 @@
 //!
 //! The state is a pinned copy, so the transfer holds up nobody; the values are read from the log while it goes on, so
 //! it needs no memory for them, and a [`Hold`] keeps their segments. Pieces travel as ordinary
-//! messages and may be lost, repeated or overtaken: `snapshot_window` sees to that, `snapshot_pace` to the rate.
+//! messages and may be lost, repeated or overtaken: `window` sees to that, [`Pace`] to the rate.
 //!
 //! A transfer belongs to this process and this receiver, not to a connection or a reign. After a broken connection, a
 //! pause of either side, or an election that this member wins again, it goes on from what the receiver holds. It ends
@@ -37,7 +37,7 @@ use crate::env::{Context, Event, MessageKind, point};
 use crate::peers::message;
 use crate::state::State;
 use crate::state::shared::Shared;
-use crate::state::values::Reader;
+use crate::state::values::ValueReader;
 
 /// Bytes of one piece at most. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be less.
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;
@@ -333,7 +333,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
     }
 
     /// The next piece; none after the last. The error says which value cannot be read.
-    async fn next(&mut self, reader: &Reader) -> Result<Option<Piece>, String> {
+    async fn next(&mut self, reader: &ValueReader) -> Result<Option<Piece>, String> {
         if self.encoder.is_none() && self.ready.is_empty() {
             return Ok(None);
         }

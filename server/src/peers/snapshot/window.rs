@@ -62,7 +62,7 @@ pub enum Next {
     Idle,
 }
 
-/// See the module's text.
+/// Pieces that are not acknowledged yet, and when each is sent again.
 pub struct Window {
     /// Pieces and bytes under way at most.
     max: (usize, usize),

@@ -15,7 +15,7 @@ use evenkeel_raft::ready::{Input as RaftInput, Role};
 use evenkeel_raft::{Configuration, Index, NodeId, ReplicationState, quorum};
 use futures_util::future::join_all;
 
-use super::Node;
+use super::Driver;
 use crate::consensus::input::{Come, Input, Resignation};
 use crate::env::Context;
 use crate::peers::ask::Asks;
@@ -31,9 +31,9 @@ pub(super) struct Following {
     ticks: u32,
 }
 
-impl Node {
+impl Driver {
     /// With every tick.
-    pub(super) fn mind_the_followers(&mut self) {
+    pub(super) fn watch_followers(&mut self) {
         let leads = self.raft.standing().role == Role::Leader && self.raft.transferring().is_none();
         let come = self.come();
         if !leads || self.raft.persisted() <= come.0 || come != self.following.come {

@@ -6,16 +6,16 @@ use evenkeel_raft::ready::{Input as RaftInput, Role};
 use evenkeel_raft::{Index, Mutant, NodeId, Term};
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::Driver;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::leader::transfer;
 use crate::pipeline::parking::Parked;
 
-impl Node {
+impl Driver {
     /// Followers commit without a leader's disk, so one that hangs would go unnoticed for ever: nothing is applied here,
     /// nobody renews a lease. Who has given its leadership away cannot win it back before its own vote is durable.
-    pub(super) fn mind_the_disk(&mut self, now: Duration) {
+    pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
         self.completed(); // This process may have been the one that hung.
         let patience = self.context.config.limits.disk_patience;
         let hangs = self.silent_since.is_some_and(|since| since + patience <= now);

@@ -18,7 +18,7 @@ use evenkeel_raft::ready::Role;
 use evenkeel_raft::{Candidacy, Index, NodeId, quorum};
 use tokio::sync::oneshot;
 
-use super::Node;
+use super::Driver;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::leader::transfer;
@@ -33,7 +33,7 @@ const LED_LATELY: Duration = Duration::from_secs(300);
 /// And who was asked, but does not lead, for so long.
 const ASKED_LATELY: Duration = Duration::from_secs(20);
 /// Between two tries to hand leadership over.
-const HANDOVER_INTERVAL: Duration = Duration::from_secs(5);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What the driver remembers about it.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) struct Scarcity {
     leader: Option<NodeId>,
     /// Who is not asked.
     passed_over: BTreeMap<NodeId, PassedOver>,
-    hand_over_at: Duration,
+    transfer_at: Duration,
     /// The newest entry that is decided as far as this member can tell, and how far those have come whose copies are
     /// missing.
     come: (Index, u64),
@@ -56,7 +56,7 @@ struct PassedOver {
     until: Duration,
 }
 
-impl Node {
+impl Driver {
     /// New requests are refused: a majority stores nothing, or this member could not apply them.
     pub(super) fn refuses_writes(&self) -> bool {
         self.context.space.refuses_writes()
@@ -71,7 +71,7 @@ impl Node {
         }
     }
 
-    pub(super) fn mind_the_space(&mut self, now: Duration) {
+    pub(super) fn watch_space(&mut self, now: Duration) {
         let room = self.context.space.room();
         let alone = self.raft.configuration().voters.len() == 1;
         self.raft.set_candidacy(match room {
@@ -80,13 +80,13 @@ impl Node {
             _ => Candidacy::Willing,
         });
         let leads = self.raft.standing().role == Role::Leader;
-        if room != Room::Enough && leads && self.raft.transferring().is_none() && self.scarcity.hand_over_at <= now {
-            self.hand_over_for_room(room, now);
+        if room != Room::Enough && leads && self.raft.transferring().is_none() && self.scarcity.transfer_at <= now {
+            self.transfer_for_room(room, now);
         }
-        self.mind_the_commits(room, now);
+        self.watch_commits(room, now);
     }
 
-    fn hand_over_for_room(&mut self, room: Room, now: Duration) {
+    fn transfer_for_room(&mut self, room: Room, now: Duration) {
         let contacts = self.roster.contacts();
         let Scarcity { passed_over, .. } = &mut self.scarcity;
         passed_over.retain(|_, one| now < one.until);
@@ -100,13 +100,13 @@ impl Node {
         if let Some(to) = if hinders { fresh.or(anybody) } else { fresh } {
             tracing::warn!(%to, "the disk is full: another member is asked to lead");
             self.scarcity.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
-            self.scarcity.hand_over_at = now + HANDOVER_INTERVAL;
+            self.scarcity.transfer_at = now + TRANSFER_INTERVAL;
             self.transfer(Some(to), oneshot::channel().0);
         }
     }
 
     /// Looks whether what the cluster is given is ever decided.
-    fn mind_the_commits(&mut self, room: Room, now: Duration) {
+    fn watch_commits(&mut self, room: Room, now: Duration) {
         // What this member cannot store it cannot apply either, whatever the others do.
         let stored = if room == Room::None { self.raft.persisted() } else { Index(u64::MAX) };
         let decided = self.raft.committed().min(stored);

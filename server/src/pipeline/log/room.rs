@@ -97,7 +97,7 @@ impl LogTask {
 
     /// Has `work` wait. Its vote does not: whoever asked for it may be the next leader.
     pub(super) async fn hold(&mut self, work: LogWork) -> Result<(), Halt> {
-        let LogWork::Write { mut write, staged } = work else {
+        let LogWork::Write { mut write, received } = work else {
             if !matches!(work, LogWork::Carry { patient: false, .. }) {
                 self.held.works.push_back(work);
             }
@@ -126,7 +126,7 @@ impl LogTask {
             write.messages = others;
             message::send_all(&self.context, self.shared.published(), votes);
         }
-        self.held.works.push_back(LogWork::Write { write, staged });
+        self.held.works.push_back(LogWork::Write { write, received });
         Ok(())
     }
 

@@ -9,14 +9,9 @@ use bytes::Bytes;
 use evenkeel_proto::peer::Frame;
 use futures_core::Stream;
 
-/// Room for waiting messages.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
-    pub(super) messages: usize,
-    pub(super) bytes: usize,
-}
+use crate::env::queue::Limits;
 
-/// See the module's text.
+/// The messages that wait on one lane.
 #[derive(Debug)]
 pub(super) struct Queue {
     limits: Limits,
@@ -55,8 +50,7 @@ impl Queue {
     /// Queues one message. A message larger than the whole queue still goes when it is alone.
     pub(super) fn push(&self, frame: Bytes) -> Push {
         let mut waiting = self.waiting();
-        let full = waiting.frames.len() >= self.limits.messages || waiting.bytes + frame.len() > self.limits.bytes;
-        if full && !waiting.frames.is_empty() {
+        if !self.limits.has_room(waiting.frames.len(), waiting.bytes, frame.len()) {
             let first = !std::mem::replace(&mut waiting.overflowed, true);
             return if first { Push::FirstDropped } else { Push::Dropped };
         }
@@ -121,7 +115,7 @@ mod tests {
 
     #[test]
     fn both_limits_hold_and_the_first_drop_is_told() {
-        let queue = Queue::new(Limits { messages: 2, bytes: 10 });
+        let queue = Queue::new(Limits { items: 2, bytes: 10 });
         let mut drain = queue.drain();
         assert_eq!(queue.push(Bytes::from_static(b"a")), Push::Queued);
         assert_eq!(queue.push(Bytes::from_static(b"0123456789")), Push::FirstDropped);
@@ -135,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_message_larger_than_the_queue_goes_alone() {
-        let queue = Queue::new(Limits { messages: 2, bytes: 4 });
+        let queue = Queue::new(Limits { items: 2, bytes: 4 });
         assert_eq!(queue.push(Bytes::from_static(b"01234")), Push::Queued);
         assert_eq!(queue.push(Bytes::from_static(b"5")), Push::FirstDropped);
         queue.clear();

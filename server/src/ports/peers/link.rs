@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-use super::lane::{Limits, Push, Queue};
+use super::lane::{Push, Queue};
 use crate::env::metrics::PeerOut;
-use crate::env::queue::Sender;
+use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -33,10 +33,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const WINDOW_BYTES: u32 = 16 << 20;
 
-const URGENT: Limits = Limits { messages: 4_096, bytes: 4 << 20 };
-const BULK: Limits = Limits { messages: 8_192, bytes: 64 << 20 };
+const URGENT: Limits = Limits { items: 4_096, bytes: 4 << 20 };
+const BULK: Limits = Limits { items: 8_192, bytes: 64 << 20 };
 
-/// See the module's text. Dropping it ends both lanes.
+/// Both lanes to one member. Dropping it ends both lanes.
 pub(super) struct Link {
     pub(super) peer: Peer,
     urgent: Arc<Queue>,

@@ -106,7 +106,7 @@ impl Visit for Fields {
     }
 }
 
-/// See the module's text.
+/// An event of the log, before it is rendered.
 pub(super) struct Line<'a> {
     pub(super) level: &'a str,
     pub(super) since_epoch: Duration,

@@ -36,7 +36,7 @@ const OFTEN: Duration = Duration::from_millis(100);
 /// The thread calls one function.
 const STACK_BYTES: usize = 128 << 10;
 
-/// See the module's text.
+/// One destination of the log, with the lines that wait for it.
 pub(super) struct Output(Arc<Shared>);
 
 struct Shared {

@@ -110,7 +110,7 @@ async fn values_on_the_disk_are_compared_and_sorted_as_those_in_memory() {
     let (wal, values) = on_disk(&dir).await;
     let places = values.iter().zip(VALUES).map(|(at, value)| ((at.segment, at.offset), value));
     let known = Known(places.collect());
-    let reader = Reader::new(wal.values(), &Store::new()).unwrap();
+    let reader = ValueReader::new(wal.values(), &Store::new()).unwrap();
     let mut random = Random { numbers: SplitMix(7), values: &values };
     let (mut store, mut held) = (Store::new(), [0, 0]);
     for index in 1..=3_000 {

@@ -18,7 +18,7 @@ enum Kind {
     Clock,
 }
 
-/// See the module's text.
+/// The steps and faults that shrinking must leave.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Needed {
     steps: BTreeSet<String>,

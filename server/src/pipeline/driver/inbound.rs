@@ -1,0 +1,80 @@
+//! What the network hands in: who is heard, what is dropped, and who gets the rest.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use evenkeel_raft::NodeId;
+use evenkeel_raft::message::{Body, Message};
+use evenkeel_raft::ready::Input as RaftInput;
+
+use super::Driver;
+use crate::cluster::{query, version};
+use crate::env::Inbound;
+use crate::env::space::Room;
+use crate::peers::message;
+use crate::pipeline::parking::Parked;
+
+impl Driver {
+    pub(super) fn inbound(&mut self, inbound: Inbound) {
+        match inbound {
+            Inbound::Down { peer } => self.raft.step(RaftInput::Unreachable { peer }),
+            Inbound::Reset { peer } => self.gone(peer),
+            Inbound::Message { from, bytes } => {
+                self.message(from, &bytes);
+            }
+            Inbound::Query { bytes, reply } => query::answer(&self.membership, &self.raft, bytes, reply),
+        }
+    }
+
+    fn message(&mut self, from: NodeId, bytes: &Bytes) {
+        let now = self.context.now();
+        let content = match message::decode(bytes, self.context.ids, from) {
+            Ok((urls, content)) if self.roster.admits(&self.context, &self.consensus, from, &urls) => content,
+            refused => {
+                if self.roster.may_log_refusal(now) {
+                    let reason =
+                        refused.err().map_or_else(|| "it is no member of this cluster".into(), |e| e.to_string());
+                    tracing::warn!(%reason, peer = %from, "dropped a message of another member");
+                }
+                return;
+            }
+        };
+        self.roster.contacts().heard(from, now);
+        match content {
+            // Applying has fallen too far behind. The others go on without this member, or at its pace.
+            message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
+            // Its proposer sees by itself that nothing is committed.
+            message::Content::Raft(Message { body: Body::Propose { .. }, .. }) if self.refuses_writes() => {}
+            message::Content::Raft(Message { body: Body::Propose { data }, .. })
+                if !version::may_be_forwarded(Arc::clone(&data)) =>
+            {
+                if self.roster.may_log_refusal(now) {
+                    tracing::warn!(peer = %from, bytes = data.len(), "dropped a proposal that no member could apply");
+                }
+            }
+            message::Content::Raft(Message { term, body: Body::Propose { data } }) if self.must_wait(term) => {
+                // Its proposer learns nothing when there is no room, and times out.
+                let _ = self.parking.park(data, Parked::Forwarded(term), now);
+            }
+            message::Content::Raft(message) => self.raft.step(RaftInput::Message { from, message }),
+            message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
+            message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
+            message::Content::Ask(question) => (self.answer)(from, question),
+            message::Content::Answer(answer) => self.asks.answered(from, answer),
+        }
+    }
+
+    /// Committed entries that are not applied yet, or entries that wait for room on the disk, take enough memory.
+    fn has_enough_to_do(&self) -> bool {
+        let waits = self.context.space.room() == Room::None;
+        let most = self.context.config.limits.unapplied_bytes;
+        most < self.unapplied_bytes || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
+    }
+}
+
+fn brings_entries(message: &Message) -> bool {
+    match &message.body {
+        Body::AppendRequest { entries, .. } => !entries.is_empty(),
+        body => matches!(body, Body::Propose { .. }),
+    }
+}
