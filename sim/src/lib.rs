@@ -1,6 +1,6 @@
 //! The simulator: a whole cluster in one thread, under one seed.
 //!
-//! - [`disk`], [`net`], [`clock`]: the seams of the server, simulated, with faults that a scenario switches.
+//! - `disk`, [`net`], [`clock`]: the seams of the server, simulated, with faults that a scenario switches.
 //! - [`draw`]: every choice of a run, by label.
 //! - [`chain`]: the event log of a run and its hash.
 //! - [`report`]: what a run hands back.
@@ -20,6 +20,7 @@ pub mod bridge;
 pub mod chain;
 pub mod cli;
 pub mod clock;
+#[cfg(madsim)]
 pub mod disk;
 pub mod draw;
 pub mod explore;

@@ -114,12 +114,13 @@ mod tests {
 
     use bytes::Bytes;
     use evenkeel::env::{Clock, Inbound, MessageKind, Peer};
+    use evenkeel_disk_model::{Crash, Keep, Pace};
     use evenkeel_raft::NodeId;
     use evenkeel_scenario::Decisions;
     use evenkeel_storage::{OpenMode, ReadFor};
 
     use crate::clock::SimClock;
-    use crate::disk::{Crash, Keep, Pace, SimDisk};
+    use crate::disk::SimDisk;
     use crate::draw::Draws;
     use crate::net::{NetEvent, Quality, SimNet};
 

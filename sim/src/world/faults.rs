@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use evenkeel_disk_model::Crash;
 use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle};
 use evenkeel_scenario::{Link, Messages, Selector, Word};
 use serde_json::json;
 
 use super::steps::{DRIFT_BORNE, Stage};
-use crate::disk::Crash;
 use crate::net::{Effect, Kinds, Rule, RuleId};
 
 impl Stage {

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use evenkeel::release::Release;
+use evenkeel_disk_model::Crash;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
@@ -23,7 +24,6 @@ use tokio::sync::MutexGuard;
 use super::connection::Connection;
 use super::names::release;
 use super::steps::Stage;
-use crate::disk::Crash;
 
 /// One request is given up after this.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(7);

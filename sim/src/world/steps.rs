@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
+use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_scenario::expr::{ExprNode, STEP_EVENT};
 use evenkeel_scenario::step::{Step, Trigger};
 use evenkeel_scenario::verb::{Action, Boot, RestartKind};
@@ -21,7 +22,6 @@ use super::points::{self, Arrived};
 use super::probes::{GOES_ON, RunProbes};
 use super::run_log::RunLog;
 use crate::chain::Value;
-use crate::disk::{Crash, Keep};
 use crate::draw::Draws;
 use crate::net::RuleId;
 

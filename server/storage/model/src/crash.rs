@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::Choice;
 use super::inode::Inode;
 use super::names::Ino;
 use super::store::Store;
@@ -78,17 +79,17 @@ impl Store {
     }
 
     fn draw_fates(&self, keep: Keep, seqs: Vec<u64>) -> BTreeMap<u64, Fate> {
-        let (draws, labels) = (&self.draws, &self.labels);
+        let choices = &self.choices;
         let keep = match keep {
-            Keep::Drawn => [Keep::Nothing, Keep::Prefix, Keep::Subset][draws.below(labels.keep, 3) as usize],
+            Keep::Drawn => [Keep::Nothing, Keep::Prefix, Keep::Subset][choices.below(Choice::Keep, 3) as usize],
             chosen => chosen,
         };
         match keep {
             Keep::Everything => seqs.into_iter().map(|seq| (seq, Fate::Kept)).collect(),
             Keep::Nothing => seqs.into_iter().map(|seq| (seq, Fate::Lost)).collect(),
             Keep::Prefix => {
-                let kept = draws.below(labels.prefix, seqs.len() as u64 + 1) as usize;
-                let torn = draws.chance(labels.tear, 0.5);
+                let kept = choices.below(Choice::Prefix, seqs.len() as u64 + 1) as usize;
+                let torn = choices.chance(Choice::Tear, 0.5);
                 let fate = |rank: usize| match rank + 1 {
                     next if next == kept && torn => Fate::Torn,
                     next if next <= kept => Fate::Kept,
@@ -97,7 +98,7 @@ impl Store {
                 seqs.into_iter().enumerate().map(|(rank, seq)| (seq, fate(rank))).collect()
             }
             Keep::Subset => {
-                let fate = || [Fate::Lost, Fate::Kept, Fate::Torn][draws.below(labels.op, 3) as usize];
+                let fate = || [Fate::Lost, Fate::Kept, Fate::Torn][choices.below(Choice::Op, 3) as usize];
                 seqs.into_iter().map(|seq| (seq, fate())).collect()
             }
             Keep::Drawn => unreachable!("was drawn above"),
@@ -110,7 +111,7 @@ impl Store {
                 Fate::Lost => {}
                 Fate::Kept => op.change.land(&mut inode.durable),
                 Fate::Torn => {
-                    let keep = || self.draws.draw(self.labels.sector) & 1 == 1;
+                    let keep = || self.choices.keeps_sector();
                     report.torn += usize::from(op.change.land_torn(&mut inode.durable, keep));
                 }
             }

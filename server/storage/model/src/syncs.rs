@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use super::Choice;
 use super::calls::{Handle, dead};
 use super::names::{Ino, Target, normal};
 use super::store::Store;
@@ -126,7 +127,7 @@ impl Store {
         let id = self.last_sync;
         let lies = self.faults.lying_sync.is_some_and(|every| self.last_sync.is_multiple_of(every.max(1)));
         let fate = match () {
-            () if self.draws.chance(self.labels.error, self.faults.sync_error) => Fate::Error,
+            () if self.choices.chance(Choice::Error, self.faults.sync_error) => Fate::Error,
             () if lies => Fate::Lie,
             () => Fate::Honest,
         };
@@ -142,6 +143,6 @@ impl Store {
     }
 
     fn draw_sync_time(&self) -> Duration {
-        self.draws.within(self.labels.sync, self.faults.slow_sync.as_ref().unwrap_or(&self.usual.sync))
+        self.choices.within(Choice::Sync, self.faults.slow_sync.as_ref().unwrap_or(&self.usual.sync))
     }
 }

@@ -1,4 +1,4 @@
-//! The store behind the server's `Disk` seam. One mount per life of a process; a crash ends it.
+//! The model of a disk behind the server's `Disk` seam. One mount per life of a process; a crash ends it.
 
 use std::future::Future;
 use std::io;
@@ -8,19 +8,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_disk_model::{
+    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Pace, Store, SyncState, Ticket,
+};
+use evenkeel_scenario::Label;
 use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tokio::sync::Notify;
 
-use super::calls::Handle;
-use super::crash::{Crash, CrashReport};
-use super::fault::Faults;
-use super::store::{Counters, Pace, Store};
-use super::syncs::{SyncState, Ticket};
 use crate::draw::Draws;
 use crate::timer::SimTime;
 
 struct Shared {
     store: Mutex<Store>,
+    draws: Draws,
     time: SimTime,
     /// Syncs without an end in sight look again.
     unstuck: Notify,
@@ -54,10 +54,10 @@ impl Shared {
 pub struct SimDisk(Arc<Shared>);
 
 impl SimDisk {
-    /// An empty disk; see [`Store::new`].
+    /// An empty disk. `name` is the middle of the labels of its decisions, `usual` its pace when it is healthy.
     pub fn new(name: &str, draws: &Draws, usual: Pace) -> SimDisk {
-        let store = Mutex::new(Store::new(name, draws, usual));
-        SimDisk(Arc::new(Shared { store, time: SimTime::current(), unstuck: Notify::new() }))
+        let store = Mutex::new(Store::new(Arc::new(Labelled::new(name, draws)), usual));
+        SimDisk(Arc::new(Shared { store, draws: draws.clone(), time: SimTime::current(), unstuck: Notify::new() }))
     }
 
     /// The disk as a process sees it that starts now.
@@ -89,7 +89,8 @@ impl SimDisk {
 
     /// Flips a bit of what was written, for good. The place is drawn under this label.
     pub fn damage(&self, label: &str) {
-        self.0.with(|store, _| store.damage(label));
+        let label = self.0.draws.label(label);
+        self.0.with(|store, _| store.damage(|bytes| self.0.draws.below(label, bytes)));
     }
 
     /// Changes the faults.
@@ -255,4 +256,70 @@ fn finish(disk: &Arc<Shared>, begun: io::Result<Ticket>) -> Pending {
             }
         }
     })
+}
+
+/// The choices of one disk, each kind under a label of its own (`disk/n1/sync`), so that a repro file can hold them.
+struct Labelled {
+    draws: Draws,
+    sync: Label,
+    read: Label,
+    name: Label,
+    error: Label,
+    keep: Label,
+    prefix: Label,
+    tear: Label,
+    op: Label,
+    sector: Label,
+    rot: Label,
+}
+
+impl Labelled {
+    fn new(name: &str, draws: &Draws) -> Labelled {
+        let label = |what: &str| draws.label(&format!("disk/{name}/{what}"));
+        Labelled {
+            draws: draws.clone(),
+            sync: label("sync"),
+            read: label("read"),
+            name: label("name"),
+            error: label("error"),
+            keep: label("keep"),
+            prefix: label("prefix"),
+            tear: label("tear"),
+            op: label("op"),
+            sector: label("sector"),
+            rot: label("rot"),
+        }
+    }
+
+    fn label(&self, choice: Choice) -> Label {
+        match choice {
+            Choice::Sync => self.sync,
+            Choice::Read => self.read,
+            Choice::Name => self.name,
+            Choice::Error => self.error,
+            Choice::Keep => self.keep,
+            Choice::Prefix => self.prefix,
+            Choice::Tear => self.tear,
+            Choice::Op => self.op,
+            Choice::Rot => self.rot,
+        }
+    }
+}
+
+impl Choices for Labelled {
+    fn below(&self, choice: Choice, count: u64) -> u64 {
+        self.draws.below(self.label(choice), count)
+    }
+
+    fn chance(&self, choice: Choice, share: f64) -> bool {
+        self.draws.chance(self.label(choice), share)
+    }
+
+    fn within(&self, choice: Choice, range: &Range<Duration>) -> Duration {
+        self.draws.within(self.label(choice), range)
+    }
+
+    fn keeps_sector(&self) -> bool {
+        self.draws.draw(self.sector) & 1 == 1
+    }
 }

@@ -79,7 +79,7 @@ pub(super) struct Op {
     pub change: Change,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pub durable: Image,
     pub view: Image,

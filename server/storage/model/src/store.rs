@@ -3,16 +3,15 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_scenario::Label;
-
+use super::Choices;
 use super::fault::Faults;
 use super::image::Image;
 use super::inode::Inode;
 use super::names::{Ino, Names, Target, normal};
 use super::syncs::InFlight;
-use crate::draw::Draws;
 
 /// What a disk did so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,26 +52,12 @@ impl Pace {
     }
 }
 
-/// The decisions of a disk.
-pub(super) struct Labels {
-    pub sync: Label,
-    pub read: Label,
-    pub name: Label,
-    pub error: Label,
-    pub keep: Label,
-    pub prefix: Label,
-    pub tear: Label,
-    pub op: Label,
-    pub sector: Label,
-    pub rot: Label,
-}
-
 /// All files and names of one disk.
+#[derive(Clone)]
 pub struct Store {
     pub(super) names: Names,
     pub(super) inodes: BTreeMap<Ino, Inode>,
-    pub(super) draws: Draws,
-    pub(super) labels: Labels,
+    pub(super) choices: Arc<dyn Choices>,
     pub(super) in_flight: Vec<InFlight>,
     pub(super) usual: Pace,
     /// Files that may be open at once.
@@ -87,31 +72,19 @@ pub struct Store {
 }
 
 /// A disk as it was when it was copied.
+#[derive(Clone)]
 struct Copied {
     names: Names,
     files: BTreeMap<Ino, Image>,
 }
 
 impl Store {
-    /// An empty disk. `name` is the middle of its decision labels; `usual` is its pace when it is healthy.
-    pub fn new(name: &str, draws: &Draws, usual: Pace) -> Store {
-        let label = |what: &str| draws.label(&format!("disk/{name}/{what}"));
+    /// An empty disk. `usual` is its pace when it is healthy.
+    pub fn new(choices: Arc<dyn Choices>, usual: Pace) -> Store {
         Store {
             names: Names::default(),
             inodes: BTreeMap::new(),
-            labels: Labels {
-                sync: label("sync"),
-                read: label("read"),
-                name: label("name"),
-                error: label("error"),
-                keep: label("keep"),
-                prefix: label("prefix"),
-                tear: label("tear"),
-                op: label("op"),
-                sector: label("sector"),
-                rot: label("rot"),
-            },
-            draws: draws.clone(),
+            choices,
             in_flight: Vec::new(),
             usual,
             files_max: usize::MAX,
@@ -123,6 +96,11 @@ impl Store {
             last_sync: 0,
             copy: None,
         }
+    }
+
+    /// Has somebody else decide from now on.
+    pub fn choose_by(&mut self, choices: Arc<dyn Choices>) {
+        self.choices = choices;
     }
 
     /// Grows with every crash; a handle of an older epoch belongs to a dead process.
@@ -231,16 +209,15 @@ impl Store {
         true
     }
 
-    /// Flips a bit of a byte that is not zero, in some file.
-    pub fn damage(&mut self, label: &str) {
-        let label = self.draws.label(label);
+    /// Flips a bit of a byte that is not zero, in some file. `below` chooses one of so many bytes.
+    pub fn damage(&mut self, below: impl FnOnce(u64) -> u64) {
         let files: Vec<(String, u64)> =
             self.names.files().map(|(path, ino)| (path.to_owned(), self.inodes[&ino].view.used_len())).collect();
         let all: u64 = files.iter().map(|(_, len)| len).sum();
         if all == 0 {
             return;
         }
-        let mut place = self.draws.below(label, all);
+        let mut place = below(all);
         for (path, len) in files {
             if place < len {
                 self.rot(&path, place, 1 << (place % 8));

@@ -4,11 +4,9 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_scenario::Decisions;
 use evenkeel_storage::OpenMode;
 
 use super::*;
-use crate::draw::Draws;
 
 const SYNC: Duration = Duration::from_millis(2);
 
@@ -21,7 +19,7 @@ struct Bench {
 
 impl Bench {
     fn new(seed: u64) -> Bench {
-        let mut store = Store::new("n1", &Draws::new(Decisions::new(seed)), Pace::of_syncs(SYNC..SYNC));
+        let mut store = Store::new(Seeded::new(seed), Pace::of_syncs(SYNC..SYNC));
         store.create_dir_all(0, "wal").unwrap();
         let file = store.open(0, "wal/1", OpenMode::Create).unwrap();
         let mut bench = Bench { store, now: Duration::ZERO, file };
@@ -376,7 +374,7 @@ fn damage_stays_and_hits_what_was_written() {
     let mut bench = Bench::new(1);
     bench.write(100, &[0xff; 50]).unwrap();
     bench.sync().unwrap();
-    (0..4).for_each(|place| bench.store.damage(&format!("d{place}")));
+    (0..4).for_each(|place| bench.store.damage(|bytes| place % bytes));
     let damaged = |bench: &mut Bench| {
         let bytes = bench.bytes(150);
         (0..150).filter(|at| bytes[*at] != if *at < 100 { 0 } else { 0xff }).count()

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_storage::OpenMode;
 
+use super::Choice;
 use super::image::all_zero;
 use super::inode::{Change, Inode};
 use super::names::{Ino, NameChange, Target, ancestors, normal, parent};
@@ -21,6 +22,13 @@ pub struct Handle {
     pub(super) path: String,
     pub(super) epoch: u64,
     writable: bool,
+}
+
+impl Handle {
+    /// Both lead to one file, whatever it is called by now.
+    pub fn is_same_file(&self, other: &Handle) -> bool {
+        self.ino == other.ino
+    }
 }
 
 impl Store {
@@ -85,12 +93,12 @@ impl Store {
     /// How long so many reads take that follow each other.
     pub fn read_time(&mut self, reads: usize) -> Duration {
         let time = self.faults.slow_read.as_ref().unwrap_or(&self.usual.read);
-        (0..reads).map(|_| self.draws.within(self.labels.read, time)).sum()
+        (0..reads).map(|_| self.choices.within(Choice::Read, time)).sum()
     }
 
     /// How long a call on a name takes.
     pub fn name_time(&mut self) -> Duration {
-        self.draws.within(self.labels.name, self.faults.slow_name.as_ref().unwrap_or(&self.usual.name))
+        self.choices.within(Choice::Name, self.faults.slow_name.as_ref().unwrap_or(&self.usual.name))
     }
 
     /// Looks at what reads see, as nobody but the simulator can: at once, whatever is wrong with the disk.
@@ -149,9 +157,9 @@ impl Store {
         }
         let old = self.inode(handle.ino).last_write.saturating_sub(offset).min(buffer.len() as u64);
         let long = ROT_READ_BYTES <= buffer.len() && 0 < old;
-        if long && self.draws.chance(self.labels.rot, self.faults.rot) {
+        if long && self.choices.chance(Choice::Rot, self.faults.rot) {
             self.counters.silent_faults += 1;
-            let bit = self.draws.below(self.labels.rot, 8 * old);
+            let bit = self.choices.below(Choice::Rot, 8 * old);
             buffer[(bit / 8) as usize] ^= 1 << (bit % 8);
         }
         Ok(())
@@ -205,7 +213,7 @@ impl Store {
         if !handle.writable {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        if self.draws.chance(self.labels.error, self.faults.write_error) {
+        if self.choices.chance(Choice::Error, self.faults.write_error) {
             return Err(self.fail(libc::EIO));
         }
         if self.faults.full && self.inode(handle.ino).view.len() < end {
