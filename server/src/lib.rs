@@ -4,7 +4,7 @@
 //! world ([`env::Env`]) and reaches nothing else. It makes the parts of a member, joins them and starts the tasks; no other
 //! file knows them all.
 //!
-//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`], [`cluster`], [`peers`], [`watch`], [`disk`],
+//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`], [`cluster`], [`peers`], [`watch`] beside [`disk`],
 //! [`consensus`], [`state`], [`mod@env`]. All may name [`config`], [`error`] and [`release`].
 
 pub mod boot;
@@ -113,9 +113,8 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
 
     let mut tasks = Vec::from(tasks);
     tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log))));
-    tasks.push(("lease", Box::pin(leader::lease::expiry::run(leases.clone()))));
     tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
-    tasks.push(("front", Box::pin(serving)));
+    tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
         let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);
         tasks.push(("compaction", Box::pin(compacting)));
@@ -165,18 +164,9 @@ async fn serve_clients(
 /// Runs a task without which the member is not whole: when it panics, or ends before the member does, the member
 /// stops, so that whoever supervises the process notices.
 async fn watched(context: Arc<Context>, name: &'static str, task: BoxFuture<'static, ()>) {
-    struct Fall(Arc<Context>, &'static str);
-    impl Drop for Fall {
-        fn drop(&mut self) {
-            if std::thread::panicking() {
-                self.0.fail(format!("the {} task has panicked", self.1));
-            }
-        }
-    }
-    let fall = Fall(context, name);
-    task.await;
-    if fall.0.life.outcome().is_none() {
-        fall.0.fail(format!("the {name} task has ended by itself"));
+    context.clone().fail_on_panic(name, task).await;
+    if context.life.outcome().is_none() {
+        context.fail(format!("the {name} task has ended by itself"));
     }
 }
 

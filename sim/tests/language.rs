@@ -173,7 +173,7 @@ id = "w"
 rate = 20
 timeout = "1s"
 [[step]]
-at = "3s"
+at = "2.9s"
 do = "bind"
 F = "random(follower)"
 [[step]]
@@ -236,7 +236,7 @@ id = "nobody comes before"
 at_end = "count(boot on n4) in 0s..15s == 0 && count(boot on n4) == 1"
 [[expect]]
 id = "three of four are enough"
-at_end = "max_unavail(w) < 1s && writes(w) >= 50 during meanwhile"
+at_end = "max_unavail(w) < 500ms && writes(w) >= 50 during meanwhile"
 "#,
     );
 }

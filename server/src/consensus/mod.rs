@@ -20,7 +20,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
 use crate::env::queue::{Limits, Receiver, Sender, queue};
-use crate::env::random::SplitMix;
+use crate::env::random::Drawn;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::release::Release;
@@ -53,7 +53,7 @@ impl Consensus {
         let limits = context.config.limits;
         let (inputs, driver) = queue(Limits { items: limits.inputs, bytes: limits.input_bytes });
         // Ids of this process life must not meet those of an earlier one that is still in the log.
-        let first_request = (context.ids.member << 48) | (SplitMix(context.env.seed).next() >> 16);
+        let first_request = (context.ids.member << 48) | (Drawn::Requests.number(context.env.seed) >> 16);
         let consensus = Consensus {
             context: context.clone(),
             shared: shared.clone(),

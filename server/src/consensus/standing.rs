@@ -108,7 +108,7 @@ impl Consensus {
         }
     }
 
-    /// When the last known leader was lost, in the time of [`Context::now`].
+    /// When the last known leader was lost, in the time of [`crate::env::Context::now`].
     pub fn leaderless_since(&self) -> Duration {
         Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed))
     }

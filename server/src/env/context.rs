@@ -76,9 +76,26 @@ impl Context {
 
     /// Stops the member because it cannot go on: its disk or its state cannot be trusted.
     pub fn fail(&self, reason: String) {
-        if self.life.stop(Err(reason.clone())) {
+        // First: who hears of the stop may end the process.
+        if self.life.outcome().is_none() {
             tracing::error!(%reason, "the member stops");
+        }
+        if self.life.stop(Err(reason.clone())) {
             self.observe(Event::Fatal { reason: &reason });
         }
+    }
+
+    /// Runs a task. When it panics the member stops, so that whoever supervises the process notices.
+    pub async fn fail_on_panic(self: Arc<Self>, name: &'static str, task: impl Future<Output = ()>) {
+        struct Guard(Arc<Context>, &'static str);
+        impl Drop for Guard {
+            fn drop(&mut self) {
+                if std::thread::panicking() {
+                    self.0.fail(format!("the {} task has panicked", self.1));
+                }
+            }
+        }
+        let _guard = Guard(self, name);
+        task.await;
     }
 }

@@ -13,13 +13,26 @@ use crate::error::RequestError;
 /// How far a member has come, for all who wait for the next step.
 #[derive(Default)]
 pub struct Life {
-    ready: watch::Sender<bool>,
-    draining: watch::Sender<bool>,
-    ports_closed: watch::Sender<bool>,
-    stop: watch::Sender<Option<Result<(), String>>>,
+    phase: watch::Sender<Phase>,
     in_flight: AtomicUsize,
     answered: Notify,
 }
+
+/// In their order. Some may be left out, and none comes back.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Starting,
+    Ready,
+    Draining {
+        ports_closed: bool,
+    },
+    Stopped(Result<(), String>),
+}
+
+const DRAINING: Phase = Phase::Draining { ports_closed: false };
+const PORTS_CLOSED: Phase = Phase::Draining { ports_closed: true };
+const STOPPED: Phase = Phase::Stopped(Ok(()));
 
 /// The member stopped while somebody waited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +49,7 @@ pub struct InFlight<'a>(&'a Life);
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if self.0.in_flight.fetch_sub(1, Ordering::AcqRel) == 1 && *self.0.draining.borrow() {
+        if self.0.in_flight.fetch_sub(1, Ordering::AcqRel) == 1 && DRAINING <= *self.0.phase.borrow() {
             self.0.answered.notify_one();
         }
     }
@@ -45,16 +58,12 @@ impl Drop for InFlight<'_> {
 impl Life {
     /// It serves clients from now on.
     pub fn became_ready(&self) {
-        self.ready.send_replace(true);
+        self.enter(Phase::Ready);
     }
 
-    /// Resolves when it serves clients, or stops before it could.
+    /// Resolves when it serves clients, or never will.
     pub async fn ready(&self) {
-        tokio::select! {
-            biased;
-            () = self.stopped() => {}
-            _ = async { self.ready.subscribe().wait_for(|ready| *ready).await.map(|_| ()) } => {}
-        }
+        self.reached(Phase::Ready).await;
     }
 
     /// A request has arrived.
@@ -65,8 +74,8 @@ impl Life {
 
     /// Sends clients elsewhere. Resolves when the ports are closed and all requests are answered.
     pub async fn drain(&self) {
-        self.draining.send_replace(true);
-        let _ = self.ports_closed.subscribe().wait_for(|closed| *closed).await;
+        self.enter(DRAINING);
+        self.reached(PORTS_CLOSED).await;
         while self.in_flight.load(Ordering::Acquire) != 0 {
             self.answered.notified().await;
         }
@@ -74,35 +83,75 @@ impl Life {
 
     /// Resolves when clients are to go elsewhere: the member drains, or has stopped without that.
     pub async fn draining(&self) {
-        let mut draining = self.draining.subscribe();
-        tokio::select! {
-            biased;
-            () = self.stopped() => {}
-            _ = async { draining.wait_for(|draining| *draining).await.map(|_| ()) } => {}
-        }
+        self.reached(DRAINING).await;
     }
 
     /// The ports serve nobody any more.
     pub fn ports_closed(&self) {
-        self.ports_closed.send_replace(true);
+        self.enter(PORTS_CLOSED);
     }
 
     /// Stops the member, in good order or for a reason. False when it had stopped before: the first outcome stays.
     pub fn stop(&self, outcome: Result<(), String>) -> bool {
-        self.stop.send_if_modified(|stop| {
-            let first = stop.is_none();
-            stop.get_or_insert(outcome);
-            first
-        })
+        self.enter(Phase::Stopped(outcome))
     }
 
     /// Resolves when the member has stopped, for whatever reason.
     pub async fn stopped(&self) {
-        let _ = self.stop.subscribe().wait_for(Option::is_some).await;
+        self.reached(STOPPED).await;
     }
 
     /// How it stopped, once it has.
     pub fn outcome(&self) -> Option<Result<(), String>> {
-        self.stop.borrow().clone()
+        match &*self.phase.borrow() {
+            Phase::Stopped(outcome) => Some(outcome.clone()),
+            _ => None,
+        }
+    }
+
+    /// False when it is there already, or further.
+    fn enter(&self, next: Phase) -> bool {
+        self.phase.send_if_modified(|phase| {
+            let moves = *phase < STOPPED && *phase < next;
+            if moves {
+                *phase = next;
+            }
+            moves
+        })
+    }
+
+    async fn reached(&self, wanted: Phase) {
+        let _ = self.phase.subscribe().wait_for(|phase| wanted <= *phase).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn the_first_outcome_stays_and_ends_every_wait() {
+        for (first, second) in [(Ok(()), Err("late".to_owned())), (Err("disk".to_owned()), Ok(()))] {
+            let life = Life::default();
+            let over = || [life.ready().now_or_never(), life.draining().now_or_never(), life.stopped().now_or_never()];
+            assert_eq!(over(), [None; 3]);
+            assert!(life.stop(first.clone()) && !life.stop(second));
+            life.became_ready();
+            assert_eq!((over(), life.outcome()), ([Some(()); 3], Some(first)));
+        }
+    }
+
+    #[test]
+    fn a_drain_ends_with_the_ports_and_the_last_request() {
+        let life = Life::default();
+        let mut drain = std::pin::pin!(life.drain());
+        assert_eq!((drain.as_mut().now_or_never(), life.draining().now_or_never()), (None, Some(())));
+        let request = life.request();
+        life.ports_closed();
+        assert_eq!(drain.as_mut().now_or_never(), None);
+        drop(request);
+        assert_eq!((drain.now_or_never(), life.outcome()), (Some(()), None));
     }
 }

@@ -57,13 +57,18 @@ impl Duties {
     pub fn begin(self: &Arc<Self>) {
         let reign = Reign::current(&self.consensus).expect("the driver has published that it leads");
         self.leases.reign_began(&reign);
-        tokio::spawn(version::agree(self.clone(), reign.clone()));
-        tokio::spawn(version::complete(self.clone(), reign.clone()));
-        tokio::spawn(promote::learners(self.clone(), reign));
+        self.spawn("lease", lease::expiry::run(self.leases.clone(), reign.clone()));
+        self.spawn("version", version::agree(self.clone(), reign.clone()));
+        self.spawn("downgrade", version::complete(self.clone(), reign.clone()));
+        self.spawn("promotion", promote::learners(self.clone(), reign));
     }
 
     /// It does not lead.
     pub fn end(&self) {
         self.leases.deadlines().deposed();
+    }
+
+    fn spawn(&self, name: &'static str, duty: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.context.clone().fail_on_panic(name, duty));
     }
 }

@@ -15,15 +15,12 @@ use evenkeel_raft::{NodeId, Term};
 use tokio::sync::oneshot;
 
 use super::message;
-use crate::env::random::SplitMix;
+use crate::env::random::Drawn;
 use crate::env::{Context, MessageKind};
 use crate::error::RequestError;
 
 /// What a member answers that does not lead.
 const NOT_LEADER: &str = "not leader";
-
-/// Keeps numbers of questions apart from others drawn from the seed.
-const ASKS_SALT: u64 = 0x6173_6b73;
 
 /// The open questions of a member.
 pub struct Asks {
@@ -46,7 +43,7 @@ impl Drop for Open<'_> {
 impl Asks {
     /// Numbers from this seed on: a late answer to an earlier life of the process must meet no question of this one.
     pub fn seeded(seed: u64) -> Asks {
-        Asks { next: AtomicU64::new(SplitMix(seed ^ ASKS_SALT).next()), open: Mutex::default() }
+        Asks { next: AtomicU64::new(Drawn::Asks.number(seed)), open: Mutex::default() }
     }
 
     async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {

@@ -28,7 +28,7 @@ use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
 use crate::disk::log::{Log, size_bytes};
 use crate::env::queue::{Limits, Receiver};
-use crate::env::random::SplitMix;
+use crate::env::random::Drawn;
 use crate::env::{Context, Event, Inbound};
 use crate::error::RequestError;
 use crate::leader::Duties;
@@ -46,9 +46,6 @@ mod space;
 
 /// A read index not confirmed within this is asked for again, under a new context.
 const READ_RETRY: Duration = Duration::from_millis(500);
-
-/// Keeps read contexts apart from other numbers drawn from the seed.
-const READS_SALT: u64 = 0x7265_6164;
 
 /// The driver's ends of the queues.
 pub struct Queues {
@@ -111,7 +108,7 @@ impl Driver {
         let Queues { inputs, inbox, log, apply, persisted } = queues;
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
         let last_term = raft.standing().term.0;
-        let reads_base = SplitMix(context.env.seed ^ READS_SALT).next();
+        let reads_base = Drawn::Reads.number(context.env.seed);
         let handed = raft.last_index();
         let limits = context.config.limits;
         Driver {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::env::Clock;
-use crate::env::random::SplitMix;
+use crate::env::random::Drawn;
 
 /// How often it looks for members.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -24,12 +24,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const POLLS_MAX: u32 = 100;
 /// With so many other members connected the clock is moved.
 const PEERS_MIN: usize = 2;
-/// Keeps the phase apart from other numbers drawn from the seed.
-const PHASE_SALT: u64 = 0x7068_6173;
 
 /// When the first tick comes: between one interval and two.
 pub fn first(seed: u64, tick: Duration) -> Duration {
-    let drawn = SplitMix(seed ^ PHASE_SALT).next();
+    let drawn = Drawn::FirstTick.number(seed);
     tick + Duration::from_nanos(((u128::from(drawn) * tick.as_nanos()) >> 64) as u64)
 }
 

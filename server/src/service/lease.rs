@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
@@ -14,6 +13,7 @@ use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
+use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Parts;
@@ -23,7 +23,7 @@ use super::rpc::{self, Answers, Ending, Gate, Method, Source};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::env::Context;
-use crate::env::random::SplitMix;
+use crate::env::random::{Drawn, Generator};
 use crate::error::RequestError;
 use crate::leader::lease::Leases;
 use crate::peers::ask::{Asks, LeaseTtl};
@@ -53,13 +53,11 @@ pub struct LeaseService {
     leases: Arc<Leases>,
     gate: Arc<Gate>,
     relay: Arc<Relay>,
-    next_lease: Arc<AtomicU64>,
+    ids: Arc<Mutex<Generator>>,
 }
 
 impl LeaseService {
     pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> LeaseService {
-        let mut seeds = SplitMix(parts.context.env.seed);
-        seeds.next(); // The ids of requests begin with the first.
         LeaseService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -69,7 +67,7 @@ impl LeaseService {
             leases: parts.leases.clone(),
             gate: gate.clone(),
             relay: relay.clone(),
-            next_lease: Arc::new(AtomicU64::new(seeds.next())),
+            ids: Arc::new(Mutex::new(Drawn::Leases.generator(parts.context.env.seed))),
         }
     }
 
@@ -130,9 +128,8 @@ impl LeaseService {
 
     /// An id for a lease whose client left the choice to us: positive, 63 bits.
     fn next_lease_id(&self) -> i64 {
-        let drawn = self.next_lease.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-        let id = (SplitMix(drawn).next() >> 1) as i64;
-        if id == 0 { 1 } else { id }
+        let drawn: u64 = self.ids.lock().expect("not poisoned").random();
+        ((drawn >> 1) as i64).max(1)
     }
 
     /// Renews a lease, here or on the leader. Gives its time to live, or 0 when there is no such lease.

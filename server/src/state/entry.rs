@@ -60,10 +60,10 @@ pub fn apply<'a>(
 
 /// Whether what it touches has no bound but the number of keys.
 pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
-    pub fn deletes_many(delete: &pb::DeleteRangeRequest) -> bool {
+    fn deletes_many(delete: &pb::DeleteRangeRequest) -> bool {
         !delete.range_end.is_empty()
     }
-    pub fn has_long(txn: &pb::TxnRequest) -> bool {
+    fn has_long(txn: &pb::TxnRequest) -> bool {
         let mut operations = txn.success.iter().chain(&txn.failure);
         txn.compare.iter().any(|compare| !compare.range_end.is_empty())
             || operations.any(|op| match &op.request {

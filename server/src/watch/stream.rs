@@ -23,7 +23,7 @@ use super::fragment::fragments;
 use super::hub::{self, Delivery, Hub, Progress, StreamId};
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::consensus::Consensus;
-use crate::env::random::SplitMix;
+use crate::env::random::Drawn;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
@@ -326,7 +326,7 @@ impl WatchStream {
 /// Spreads streams that were opened together over a tenth of the interval.
 fn jitter(interval: Duration, seed: u64) -> Duration {
     let tenth = u64::try_from(interval.as_nanos() / 10).unwrap_or(u64::MAX).max(1);
-    Duration::from_nanos(SplitMix(seed).next() % tenth)
+    Duration::from_nanos(Drawn::Progress.number(seed) % tenth)
 }
 
 /// What a request wants to see, or why it cannot.

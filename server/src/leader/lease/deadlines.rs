@@ -257,14 +257,14 @@ impl Deadlines {
         Some(deadline.saturating_sub(now).as_secs() as i64)
     }
 
-    /// The term of the reign, and the first `max` leases past their deadline that nobody renews; none when there are none.
-    pub fn due(&self, now: Duration, max: usize) -> Option<(u64, Vec<Due>)> {
+    /// The first `max` leases past their deadline that nobody renews; none when there are none.
+    pub fn due(&self, now: Duration, max: usize) -> Option<Vec<Due>> {
         let reign = self.lock();
         let reign = reign.as_ref()?;
         let past = reign.due.iter().take_while(|(deadline, _)| *deadline <= now);
         let past = past.filter(|(_, id)| !reign.leases[id].is_held(&reign.terms, now)).take(max);
         let due: Vec<Due> = past.map(|(_, id)| Due { id: *id, granted_at: reign.leases[id].granted_at }).collect();
-        (!due.is_empty()).then_some((reign.term, due))
+        (!due.is_empty()).then_some(due)
     }
 
     /// Whether that very lease is still there, and still due: a renewal may have come in the same moment.
@@ -277,9 +277,9 @@ impl Deadlines {
 
     /// At most `max` leases whose remaining time is to be put into the log: they live longer than the interval, and
     /// were neither renewed nor checkpointed for so long. Until [`Deadlines::checkpointed`] they are not renewed.
-    pub fn take_checkpoints(&self, now: Duration, max: usize) -> Option<(u64, Vec<LeaseCheckpoint>)> {
+    pub fn take_checkpoints(&self, term: u64, now: Duration, max: usize) -> Option<Vec<LeaseCheckpoint>> {
         let mut reign = self.lock();
-        let reign = reign.as_mut()?;
+        let reign = reign.as_mut().filter(|reign| reign.term == term)?;
         let interval = reign.terms.checkpoint_interval?;
         let mut taken = Vec::new();
         while taken.len() < max
@@ -304,7 +304,7 @@ impl Deadlines {
                 granted_at: Some(timed.granted_at),
             });
         }
-        (!taken.is_empty()).then_some((reign.term, taken))
+        (!taken.is_empty()).then_some(taken)
     }
 
     /// These checkpoints are in the log, or nobody knows whether they are.

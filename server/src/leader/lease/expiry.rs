@@ -16,6 +16,7 @@ use crate::config::limits::Limits;
 use crate::consensus::waiters::Reply;
 use crate::env::{Event, point};
 use crate::error::RequestError;
+use crate::leader::reign::Reign;
 use crate::release::Release;
 use crate::state::level;
 
@@ -24,50 +25,50 @@ pub fn revoked_per_second(limits: &Limits) -> usize {
     limits.revoked_per_look * 1_000 / limits.lease_look.as_millis() as usize
 }
 
-/// Revokes due leases and checkpoints long ones for as long as the member runs.
-pub async fn run(leases: Arc<Leases>) {
+/// Revokes due leases and checkpoints long ones until the reign ends.
+pub async fn run(leases: Arc<Leases>, reign: Reign) {
     let revoking = async {
-        while next_turn(&leases).await {
-            revoke_due(&leases).await;
+        while next_turn(&leases, &reign).await {
+            revoke_due(&leases, &reign).await;
         }
     };
     let checkpointing = async {
-        while next_turn(&leases).await {
-            checkpoint_long(&leases).await;
+        while next_turn(&leases, &reign).await {
+            checkpoint_long(&leases, &reign).await;
         }
     };
     futures_util::future::join(revoking, checkpointing).await;
 }
 
-/// Waits for the next turn. False when the member stops.
-async fn next_turn(leases: &Leases) -> bool {
-    leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok()
+/// Waits for the next turn. False when the reign is over, or the member stops.
+async fn next_turn(leases: &Leases, reign: &Reign) -> bool {
+    leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok() && reign.lasts()
 }
 
-async fn revoke_due(leases: &Leases) {
+async fn revoke_due(leases: &Leases, reign: &Reign) {
     if leases.context.space.refuses_writes() {
         return; // They are as due when there is room.
     }
     let unlimited = leases.context.config.mutants.on(Mutant::LeasesAllAtOnce);
     let Limits { revoked_per_look, revoking, .. } = leases.context.config.limits;
     let (per_look, at_once) = if unlimited { (usize::MAX, usize::MAX) } else { (revoked_per_look, revoking) };
-    let Some((term, due)) = leases.deadlines.due(leases.now(), per_look) else { return };
+    let Some(due) = leases.deadlines.due(leases.now(), per_look) else { return };
     // The planted bug believes what it knew when it looked, and lets whoever leads have the proposal.
     let believes = leases.context.config.mutants.on(Mutant::OldLeaderRevokes);
     // Somebody else may lead by now, and renew: only a leadership confirmed after the look counts.
-    if !believes && (leases.consensus.read_barrier().await.is_err() || leases.consensus.reign() != Some(term)) {
+    if !believes && reign.confirm().await.is_err() {
         return;
     }
     point!(leases.context, "lease.before_revoke");
     for chunk in due.chunks(at_once) {
         let known = chunk.iter().filter(|due| believes || leases.deadlines.is_due(**due, leases.now()));
-        let only_in_term = (!believes).then_some(term);
+        let only_in_term = (!believes).then_some(reign.term());
         let revocations = futures_util::future::join_all(known.map(|due| revoke(leases, *due, only_in_term)));
         let outcomes = tokio::select! {
             biased;
             outcomes = revocations => outcomes,
             // What an old reign has not committed by now may never be answered.
-            () = leases.consensus.reign_ended(term), if !believes => return,
+            () = reign.ended(), if !believes => return,
             () = leases.context.life.stopped() => return,
         };
         point!(leases.context, "lease.revoked");
@@ -91,28 +92,28 @@ async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<
     outcome
 }
 
-async fn checkpoint_long(leases: &Leases) {
+async fn checkpoint_long(leases: &Leases, reign: &Reign) {
     if leases.context.space.refuses_writes() {
         return;
     }
     if Release::turned_on_by(leases.shared.published().cluster_version()) < level::LEASE_TIME {
         return;
     }
-    let Some((term, taken)) =
-        leases.deadlines.take_checkpoints(leases.now(), leases.context.config.limits.lease_checkpoints)
+    let Some(taken) =
+        leases.deadlines.take_checkpoints(reign.term(), leases.now(), leases.context.config.limits.lease_checkpoints)
     else {
         return;
     };
     point!(leases.context, "lease.before_checkpoint");
     let outcome = tokio::select! {
         biased;
-        outcome = leases.consensus.propose_in(request(&taken), Some(term)) => outcome.map(|_| ()),
-        () = leases.consensus.reign_ended(term) => return,
+        outcome = reign.propose(request(&taken)) => outcome.map(|_| ()),
+        () = reign.ended() => Ok(()),
         () = leases.context.life.stopped() => return,
     };
     // Whatever the outcome: it may be in the log, before everything this member proposes from now on.
     point!(leases.context, "lease.checkpointed");
-    leases.deadlines.checkpointed(term, &taken);
+    leases.deadlines.checkpointed(reign.term(), &taken);
     if let Err(error) = outcome {
         tracing::warn!(%error, "the remaining time of leases could not be checkpointed; it is tried again");
     }

@@ -158,6 +158,8 @@ impl Window {
 
 #[cfg(test)]
 mod tests {
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
     use crate::peers::snapshot::assembly::Assembly;
 
@@ -244,7 +246,7 @@ mod tests {
     #[test]
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
-            let mut draw = crate::env::random::SplitMix(pattern);
+            let mut draw = crate::env::random::Generator::seed_from_u64(pattern);
             let (mut window, mut assembly) = (Window::new(16, 1_000), Assembly::new(16, 2_000));
             let mut network: Vec<Piece> = Vec::new();
             let (mut made, mut got, mut now) = (0u64, Vec::new(), at(0));
@@ -255,22 +257,22 @@ mod tests {
                     made += 1;
                 }
                 while let Next::Send { piece, .. } = window.next(now) {
-                    match draw.next() % 5 {
+                    match draw.random::<u64>() % 5 {
                         0 => {}
                         1 => network.extend([piece.clone(), piece]),
                         _ => network.push(piece),
                     }
                 }
-                for _ in 0..draw.next() % 6 {
+                for _ in 0..draw.random::<u64>() % 6 {
                     if network.is_empty() {
                         break;
                     }
-                    let arrived = network.swap_remove(draw.next() as usize % network.len());
+                    let arrived = network.swap_remove(draw.random::<u64>() as usize % network.len());
                     assembly.take(arrived);
                     while let Some(piece) = assembly.pop() {
                         got.extend_from_slice(&piece.data);
                     }
-                    if !draw.next().is_multiple_of(3) {
+                    if !draw.random::<u64>().is_multiple_of(3) {
                         window.acknowledged(assembly.received(), &assembly.held(), now);
                     }
                 }

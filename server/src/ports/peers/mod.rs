@@ -1,4 +1,4 @@
-//! Messages between members over long-lived gRPC streams: one [`Link`] out per member, one port in.
+//! Messages between members over long-lived gRPC streams: one `Link` out per member, one port in.
 
 mod inbound;
 mod lane;

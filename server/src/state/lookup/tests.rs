@@ -7,10 +7,11 @@ use evenkeel_raft::Mutants;
 use evenkeel_storage::real::RealDisk;
 use evenkeel_storage::wal::{Identity, Options};
 use evenkeel_storage::{Batch, Wal, value_crc};
+use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::*;
-use crate::env::random::SplitMix;
+use crate::env::random::Generator;
 
 const VALUES: [&str; 8] = ["", "a", "b", "aa", "ab", "b ", "much longer", "much later "];
 
@@ -46,13 +47,13 @@ async fn on_disk(dir: &TempDir) -> (Wal, Vec<ValueRef>) {
 }
 
 struct Random<'a> {
-    numbers: SplitMix,
+    numbers: Generator,
     values: &'a [ValueRef],
 }
 
 impl Random<'_> {
     fn below(&mut self, count: u64) -> u64 {
-        self.numbers.next() % count
+        self.numbers.random::<u64>() % count
     }
 
     fn pick<T: Clone>(&mut self, items: &[T]) -> T {
@@ -111,7 +112,7 @@ async fn values_on_the_disk_are_compared_and_sorted_as_those_in_memory() {
     let places = values.iter().zip(VALUES).map(|(at, value)| ((at.segment, at.offset), value));
     let known = Known(places.collect());
     let reader = ValueReader::new(wal.values(), &Store::new()).unwrap();
-    let mut random = Random { numbers: SplitMix(7), values: &values };
+    let mut random = Random { numbers: Generator::seed_from_u64(7), values: &values };
     let (mut store, mut held) = (Store::new(), [0, 0]);
     for index in 1..=3_000 {
         let query = random.range();

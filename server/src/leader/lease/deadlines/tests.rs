@@ -69,10 +69,7 @@ impl Rig {
 
     fn due(&self) -> Vec<i64> {
         let due = self.leases.due(self.now, usize::MAX);
-        due.map_or(Vec::new(), |(term, due)| {
-            assert_eq!(term, TERM);
-            due.into_iter().map(|due| due.id.0).collect()
-        })
+        due.unwrap_or_default().into_iter().map(|due| due.id.0).collect()
     }
 
     fn left(&self, id: i64) -> Option<i64> {
@@ -80,7 +77,7 @@ impl Rig {
     }
 
     fn take_checkpoints(&self) -> Vec<LeaseCheckpoint> {
-        self.leases.take_checkpoints(self.now, usize::MAX).map_or(Vec::new(), |(_, taken)| taken)
+        self.leases.take_checkpoints(TERM, self.now, usize::MAX).unwrap_or_default()
     }
 }
 
@@ -95,7 +92,7 @@ fn a_lease_is_due_at_its_deadline_and_not_renewed_any_more() {
     assert_eq!((rig.renew(2), rig.left(2)), (Renewal::Expired, Some(0)));
     rig.pass(2);
     assert_eq!(rig.due(), [2, 1], "the oldest first");
-    assert_eq!(rig.leases.due(rig.now, 1).map(|(_, due)| due.len()), Some(1));
+    assert_eq!(rig.leases.due(rig.now, 1).map(|due| due.len()), Some(1));
     rig.revoke(2, None);
     assert_eq!(rig.due(), [1]);
 }
@@ -252,7 +249,7 @@ fn a_renewal_that_came_in_time_holds_the_lease_until_it_is_answered() {
     let asked = |id, seconds| rig.leases.asked(LeaseId(id), TERM, after(seconds));
     let lease = |id| rig.store.lease(LeaseId(id)).expect("it exists");
     let due = |seconds| {
-        let due = rig.leases.due(after(seconds), usize::MAX).map_or(Vec::new(), |(_, due)| due);
+        let due = rig.leases.due(after(seconds), usize::MAX).unwrap_or_default();
         due.into_iter().map(|due| due.id.0).collect::<Vec<i64>>()
     };
     let (first, second, late) = (asked(1, 9), asked(1, 9), asked(2, 13));
@@ -291,7 +288,7 @@ fn a_renewal_that_came_before_its_leader_had_caught_up_is_in_time() {
 fn a_renewal_in_the_moment_of_the_deadline_keeps_the_lease() {
     let rig = Rig::leading(&[(1, 10)]);
     let after = |seconds| rig.now + Duration::from_secs(seconds);
-    let (_, due) = rig.leases.due(after(10), 1).expect("its time is over");
+    let due = rig.leases.due(after(10), 1).expect("its time is over");
     // It had looked at the clock before.
     let renewing = rig.leases.asked(LeaseId(1), TERM, after(9));
     assert!(!rig.leases.is_due(due[0], after(10)));
