@@ -59,12 +59,12 @@ pub fn start(settings: &LogSettings) -> io::Result<()> {
     Ok(())
 }
 
-/// Says why a process cannot go on. Works before [`start`], and always goes to standard error too.
+/// Says why a process cannot go on, in its last line. Works before [`start`], and always goes to standard error too.
 pub fn fatal(settings: &LogSettings, message: &str) {
     let line = Line { level: "fatal", since_epoch: now(), caller: "main.rs", message, fields: &[] };
     let text = line.render(settings.format);
     if let Some(log) = LOG.get() {
-        log.everywhere().for_each(|output| output.write(&text));
+        log.everywhere().for_each(|output| output.write_last(&text));
         return;
     }
     let files = settings.outputs.iter().filter(|output| matches!(output, LogOutput::File(_)));

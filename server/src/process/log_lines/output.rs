@@ -77,6 +77,8 @@ struct Queue {
     is_urgent: bool,
     /// Who waits for the thread.
     waiting: usize,
+    /// It takes no more lines.
+    has_last_line: bool,
     is_closed: bool,
 }
 
@@ -116,9 +118,22 @@ impl Output {
 
     /// Writes a line, now or later.
     pub(super) fn write(&self, line: &str) {
+        self.take(line, false);
+    }
+
+    /// Writes a line that stays the last, whatever other threads still have to say.
+    pub(super) fn write_last(&self, line: &str) {
+        self.take(line, true);
+    }
+
+    fn take(&self, line: &str, is_last: bool) {
         let shared = &*self.0;
         let line = line.as_bytes();
         let mut queue = shared.queue();
+        if queue.has_last_line {
+            return;
+        }
+        queue.has_last_line = is_last;
         if queue.is_busy {
             queue.push(line);
             if queue.is_resting && REST_BYTES <= queue.bytes {

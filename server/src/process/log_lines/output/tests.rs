@@ -110,3 +110,14 @@ fn an_output_that_fails_is_not_waited_for() {
         assert!(output.0.queue().is_busy, "it will be tried again");
     }
 }
+
+#[test]
+fn nothing_follows_the_last_line() {
+    let (reader, writer) = pipe().expect("a pipe");
+    let output = to(writer);
+    output.write(&line(0));
+    output.write_last(&line(1));
+    output.write(&line(2));
+    drop(output);
+    assert_eq!(read(reader), [line(0), line(1)]);
+}
