@@ -24,6 +24,8 @@ use tempfile::TempDir;
 
 pub mod small_disk;
 
+const PROGRAM: &str = env!("CARGO_BIN_EXE_evenkeel");
+
 /// Time for anything that happens at once on an idle machine.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -48,7 +50,11 @@ pub fn free_port() -> u16 {
 
 /// The server's program with these arguments and no `ETCD_…` environment.
 pub fn evenkeel<A: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<Item = A>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_evenkeel"));
+    program(Path::new(PROGRAM), arguments)
+}
+
+fn program<A: AsRef<std::ffi::OsStr>>(path: &Path, arguments: impl IntoIterator<Item = A>) -> Command {
+    let mut command = Command::new(path);
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("ETCD_")) {
         command.env_remove(name);
     }
@@ -121,6 +127,8 @@ pub struct Node {
     pub endpoint: String,
     /// The same for members.
     pub peer: String,
+    /// The server's program, from its next start on.
+    pub program: PathBuf,
     arguments: Vec<String>,
     data: PathBuf,
     environment: Vec<(&'static str, PathBuf)>,
@@ -140,7 +148,16 @@ impl Node {
             ("initial-cluster", members),
         ];
         let arguments = flags.map(|(flag, value)| format!("--{flag}={value}")).to_vec();
-        Node { name: name.to_owned(), endpoint, peer, arguments, data, environment: Vec::new(), process: None }
+        Node {
+            name: name.to_owned(),
+            endpoint,
+            peer,
+            program: PROGRAM.into(),
+            arguments,
+            data,
+            environment: Vec::new(),
+            process: None,
+        }
     }
 
     /// The arguments it is started with.
@@ -181,7 +198,7 @@ impl Node {
     /// Starts it without waiting.
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
-        let mut command = evenkeel(&self.arguments);
+        let mut command = program(&self.program, &self.arguments);
         command.envs(self.environment.iter().map(|(name, value)| (name, value)));
         self.process = Some(Process::start(command));
     }
@@ -207,6 +224,12 @@ impl Node {
     /// SIGKILL, and the end of it.
     pub fn kill(&mut self) {
         self.process.take().expect("it runs").child.kill().expect("it is our child");
+    }
+
+    /// SIGKILL; returns the whole log.
+    pub fn killed(&mut self) -> String {
+        self.signal("-KILL");
+        self.ends().1
     }
 
     /// SIGSTOP: it does nothing more, and its connections stay, until [`Node::resume`].

@@ -94,4 +94,6 @@ pub fn parse<T: Into<Vec<u8>>>(
 }
 
 #[cfg(test)]
+mod released;
+#[cfg(test)]
 mod tests;

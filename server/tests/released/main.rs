@@ -1,0 +1,115 @@
+//! Data directories that a release wrote open, whole, in this build.
+//!
+//! Each folder beside this file is a release: its data as archives, and, as text, what that release itself answered about
+//! them. Nothing in such a folder is ever changed. To add one, name it and the release's program:
+//!
+//! ```sh
+//! RECORD=NAME=/path/to/evenkeel cargo test -p evenkeel --test released
+//! ```
+#![cfg(not(madsim))]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
+
+mod contents;
+mod record;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd_client::Client;
+use support::{Cluster, run};
+
+/// A cluster whose data are kept.
+struct Case {
+    name: &'static str,
+    voters: usize,
+    has_learner: bool,
+    level: &'static str,
+    /// Peer URLs are part of the data, so they cannot be chosen anew: each case has loopback addresses of its own.
+    network: &'static str,
+}
+
+#[tokio::test]
+async fn a_lone_member() {
+    opens(&Case { name: "single", voters: 1, has_learner: false, level: "3.7", network: "127.69.1" }).await;
+}
+
+#[tokio::test]
+async fn three_members_and_a_learner_below_the_newest_level() {
+    opens(&Case { name: "cluster", voters: 3, has_learner: true, level: "3.6", network: "127.69.2" }).await;
+}
+
+async fn opens(case: &Case) {
+    // Another checkout on this machine may be at the same addresses.
+    let turn = std::fs::File::create(std::env::temp_dir().join(format!("evenkeel-{}.lock", case.network))).unwrap();
+    turn.lock().unwrap();
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    if let Ok(wish) = std::env::var("RECORD") {
+        let (name, program) = wish.split_once('=').expect("RECORD=NAME=PROGRAM");
+        record::record(case, Path::new(program), &releases.join(name)).await;
+    }
+    let entries = std::fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path());
+    let releases: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
+    assert!(releases.iter().any(|path| path.ends_with("db28b96")), "the first release is kept for ever");
+    for release in releases {
+        opens_from(case, &release.join(case.name)).await;
+    }
+}
+
+async fn opens_from(case: &Case, kept: &Path) {
+    let mut cluster = case.cluster();
+    tar(&["-xzf"], &kept.with_extension("tar.gz"), cluster.directory());
+    cluster.start();
+    let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
+    assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
+
+    // This build writes on, checkpoints too, and opens what both have written.
+    let mut client = Client::connect([&cluster.nodes[0].endpoint], None).await.unwrap();
+    for number in 0..2 * SNAPSHOT_COUNT {
+        client.put("later", number.to_string(), None).await.unwrap();
+    }
+    let later = contents::of(&cluster, case.voters).await;
+    drop(client);
+    for node in &mut cluster.nodes {
+        let log = node.killed();
+        assert!(!log.contains("applied snapshot"), "{} has its data from another member:\n{log}", node.name);
+    }
+    cluster.start();
+    assert_same(&contents::of(&cluster, case.voters).await, &later, kept);
+}
+
+fn assert_same(found: &str, expected: &str, kept: &Path) {
+    let different = found.lines().zip(expected.lines()).find(|(found, expected)| found != expected);
+    assert!(found == expected, "{}: first (found, expected): {different:#?}", kept.display());
+}
+
+/// Entries between checkpoints: few, so that the data have a checkpoint, and a log behind it.
+const SNAPSHOT_COUNT: usize = 50;
+
+impl Case {
+    /// Its members, the learner last; not started.
+    fn cluster(&self) -> Cluster {
+        let mut cluster = Cluster::new(self.voters);
+        if self.has_learner {
+            cluster.join();
+        }
+        let peer = |index: usize| format!("http://{}.{}:12380", self.network, index + 1);
+        for (index, node) in cluster.nodes.iter_mut().enumerate() {
+            let known: Vec<String> =
+                (0..self.voters.max(index + 1)).map(|at| format!("n{}={}", at + 1, peer(at))).collect();
+            node.peer = peer(index);
+            node.add(&format!("--listen-peer-urls={}", peer(index)));
+            node.add(&format!("--initial-advertise-peer-urls={}", peer(index)));
+            node.add(&format!("--initial-cluster={}", known.join(",")));
+            node.add(&format!("--release-level={}", self.level));
+            node.add(&format!("--snapshot-count={SNAPSHOT_COUNT}"));
+        }
+        cluster
+    }
+}
+
+fn tar(options: &[&str], archive: &Path, directory: &Path) {
+    let output = run(Command::new("tar").args(options).arg(archive).arg("-C").arg(directory).arg("."));
+    assert!(output.status.success(), "{output:?}");
+}

@@ -1,0 +1,64 @@
+//! Scenario files and command lines that a release took are still taken.
+//!
+//! Each folder beside this file is a release, and is never changed: its `scenarios/` (`git archive`), and command lines
+//! with every command and option that it declared.
+#![cfg(madsim)]
+#![allow(clippy::disallowed_methods, reason = "scenarios are files")]
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+const RELEASES: [&str; 1] = ["db28b96"];
+
+fn kept(release: &str, file: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(release).join(file)
+}
+
+fn succeeds(command: &mut Command) -> Vec<u8> {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    output.stdout
+}
+
+#[test]
+fn its_command_lines_are_read() {
+    for release in RELEASES {
+        for line in fs::read_to_string(kept(release, "commands.txt")).unwrap().lines() {
+            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            evenkeel_sim::cli::args::parse(&words).unwrap_or_else(|error| panic!("{release}: {line}: {error}"));
+        }
+    }
+}
+
+#[test]
+fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
+    for release in RELEASES {
+        let folder = tempfile::tempdir().unwrap();
+        succeeds(Command::new("tar").current_dir(&folder).arg("-xzf").arg(kept(release, "scenarios.tar.gz")));
+        let sim = |words: &[&str]| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+            command.current_dir(&folder).args(words);
+            command
+        };
+        succeeds(&mut sim(&["lint", "scenarios/regressions"]));
+        let listed = String::from_utf8(succeeds(&mut sim(&["list"]))).unwrap();
+        let files: Vec<&str> = listed.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
+        assert!(60 < files.len(), "{listed}");
+        // What is the same today is run with today's.
+        let today = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for file in files {
+            if fs::read(folder.path().join(file)).ok() == fs::read(today.join(file)).ok() {
+                continue;
+            }
+            let output = sim(&["run", "--seed", "0", "--format", "json"]).arg(file).output().unwrap();
+            let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap);
+            let runs: Vec<serde_json::Value> = lines.filter(|line: &serde_json::Value| line["type"] == "run").collect();
+            assert!(!runs.is_empty(), "{file}: {output:?}");
+            for verdict in runs.iter().map(|run| &run["verdict"]) {
+                // A seed is another run in another build, and that one may end before it has shown everything.
+                assert!(verdict["kind"] == "pass" || verdict["what"] == "undecided", "{file}: {verdict}");
+            }
+        }
+    }
+}
