@@ -208,6 +208,34 @@ fn a_comment_says_something() {
     });
 }
 
+/// `scripts/check` builds in the simulator's flavour only those files of `sim/tests` that have this very line.
+#[test]
+fn no_test_falls_between_the_flavours() {
+    const SIMULATED: &str = "#![cfg(madsim)]";
+    let mut only_simulated = Vec::new();
+    for source in sources() {
+        for item in source.text.split("\n#[cfg(madsim)]\n").skip(1) {
+            let name = item.trim_start_matches("pub ").strip_prefix("mod ").and_then(|item| item.split_once(';'));
+            only_simulated.extend(name.map(|(name, _)| format!("{}/{name}", source.modules_folder())));
+        }
+    }
+    assert!(only_simulated.contains(&"sim/src/runtime".to_owned()), "{only_simulated:?}");
+    check(|source, report| {
+        let is_in = |module: &String| source.path.strip_prefix(module).is_some_and(|rest| rest.starts_with(['.', '/']));
+        let is_simulated = only_simulated.iter().any(is_in);
+        for (number, line) in source.code() {
+            let needs_madsim = line.starts_with('#') && line.contains("madsim") && !line.contains("not(madsim)");
+            let is_missed = match source.path.starts_with("sim/tests/") {
+                true => needs_madsim && line != SIMULATED,
+                false => is_simulated && line.trim() == "#[test]" || needs_madsim && line.contains("all(test"),
+            };
+            if is_missed {
+                report(number, &format!("this would never run: put it into a file of sim/tests that says {SIMULATED}"));
+            }
+        }
+    });
+}
+
 #[test]
 fn files_are_short() {
     check(|source, report| {

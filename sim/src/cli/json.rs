@@ -16,7 +16,7 @@
 //!
 //! ```json
 //! {"type":"summary","holds":true,"scenarios":[{"file":"scenarios/a.toml","name":"a","cells":2,"seeds":100,
-//!  "runs":200,"failed":0,"holds":true,"simulated_ns":1,"wall_ns":1,"cpu_ns":1,"events":1,
+//!  "runs":200,"failed":0,"holds":true,"untested":0,"simulated_ns":1,"wall_ns":1,"cpu_ns":1,"events":1,
 //!  "expects":[{"expect":"no_panic","cell":"pre_vote=true","holds":true,"detail":"100 runs"}]}]}
 //! ```
 
@@ -79,6 +79,7 @@ pub fn summary(plan: &Plan, results: &[FileResult], out: &mut dyn Write) -> io::
                 "runs": result.total.runs,
                 "failed": result.total.failed,
                 "holds": result.holds(),
+                "untested": result.untested(),
                 "simulated_ns": result.total.simulated.as_nanos() as u64,
                 "wall_ns": result.wall.as_nanos() as u64,
                 "cpu_ns": result.total.cpu.as_nanos() as u64,

@@ -1,0 +1,186 @@
+//! The simulated runtime, with the seams on it.
+#![cfg(madsim)]
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "measures, and shows that maps follow the seed"
+)]
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel::env::{Clock, Inbound, MessageKind, Peer};
+use evenkeel_disk_model::{Crash, Keep, Pace};
+use evenkeel_raft::NodeId;
+use evenkeel_scenario::Decisions;
+use evenkeel_sim::clock::SimClock;
+use evenkeel_sim::disk::SimDisk;
+use evenkeel_sim::draw::Draws;
+use evenkeel_sim::net::{NetEvent, Quality, SimNet};
+use evenkeel_sim::runtime::*;
+use evenkeel_sim::timer::SimTime;
+use evenkeel_storage::{OpenMode, ReadFor};
+
+const MS: Duration = Duration::from_millis(1);
+
+fn simulate<T: Send + 'static, Fut: Future<Output = T> + 'static>(
+    seed: u64,
+    world: impl FnOnce() -> Fut + Send + 'static,
+) -> T {
+    run(RuntimeOptions { seed, limit: Duration::from_secs(3600), rpc_latency: MS..MS * 2 }, world)
+}
+
+fn draws() -> Draws {
+    Draws::new(Decisions::new(1))
+}
+
+#[test]
+fn alarms_go_off_at_their_nanosecond() {
+    simulate(1, || async {
+        let time = SimTime::current();
+        for nanos in [1, 999, 50_000, 1_500_000] {
+            let start = time.now();
+            time.sleep(Duration::from_nanos(nanos)).await;
+            let late = (time.now() - start).as_nanos() as u64 - nanos;
+            assert!(late < 1_000, "{nanos} ns were {late} ns late");
+        }
+    });
+}
+
+fn keys_of_a_map() -> Vec<u64> {
+    (0..20).map(|i| (i, i)).collect::<HashMap<_, _>>().into_keys().collect()
+}
+
+#[test]
+fn a_salt_reorders_maps_and_leaves_the_runs_own_randomness_alone() {
+    let look = |salt| {
+        let options = RuntimeOptions { seed: 5, limit: Duration::from_secs(1), rpc_latency: MS..MS * 2 };
+        run_salted(options, salt, || async { (keys_of_a_map(), madsim::rand::random::<u64>()) })
+    };
+    let (plain, salted, other) = (look(0), look(7), look(8));
+    assert_eq!(look(7), salted);
+    assert_ne!(salted.0, plain.0);
+    assert_ne!(salted.0, other.0);
+    assert_eq!((salted.1, other.1), (plain.1, plain.1));
+}
+
+#[test]
+fn maps_of_the_standard_library_follow_the_seed() {
+    let order = |seed| {
+        simulate(seed, || async { (0..20).map(|i| (i, i)).collect::<HashMap<_, _>>().into_keys().collect::<Vec<_>>() })
+    };
+    assert_eq!(order(5), order(5));
+    assert_ne!(order(5), order(6));
+}
+
+#[test]
+fn a_sync_takes_simulated_time_and_a_crash_ends_it() {
+    simulate(1, || async {
+        let disk = SimDisk::new("n1", &draws(), Pace::of_syncs(MS * 10..MS * 10));
+        let mount = disk.mount();
+        let (file, time) = (mount.open("f", OpenMode::Create).await.unwrap(), SimTime::current());
+        mount.sync_dir("").await.unwrap();
+        let start = time.now();
+        file.write_at_and_sync(0, Bytes::from_static(b"hello")).await.unwrap();
+        assert_eq!((time.now() - start).as_millis(), 10);
+        assert!(disk.is_durable("f", 0, 5));
+
+        disk.set_faults(|faults| faults.stuck = true);
+        let stuck = tokio::spawn(file.write_at_and_sync(5, Bytes::from_static(b" lost")));
+        time.sleep(MS * 100).await;
+        disk.crash(Crash::PowerLoss(Keep::Nothing));
+        assert!(stuck.await.unwrap().is_err());
+        assert!(file.write_at(0, Bytes::from_static(b"late")).await.is_err());
+
+        let file = disk.mount().open("f", OpenMode::Read).await.unwrap();
+        assert_eq!(file.len().await.unwrap(), 5);
+        let start = time.now();
+        disk.set_faults(|faults| faults.slow_read = Some(MS * 8..MS * 8));
+        let found = file.read(vec![0..5, 1..3, 4..6], ReadFor::One).await;
+        let found: Vec<_> = found.into_iter().map(|bytes| bytes.ok()).collect();
+        assert_eq!(found, [Some(Bytes::from_static(b"hello")), Some(Bytes::from_static(b"el")), None]);
+        assert_eq!((time.now() - start).as_millis(), 24);
+    });
+}
+
+#[test]
+fn a_sync_nobody_waits_for_still_happens() {
+    simulate(1, || async {
+        let disk = SimDisk::new("n1", &draws(), Pace::of_syncs(MS..MS));
+        let mount = disk.mount();
+        let file = mount.open("f", OpenMode::Create).await.unwrap();
+        mount.sync_dir("").await.unwrap();
+        drop(file.write_at_and_sync(0, Bytes::from_static(b"x")));
+        assert!(!disk.is_durable("f", 0, 1));
+        SimTime::current().sleep(MS * 2).await;
+        assert!(disk.is_durable("f", 0, 1));
+    });
+}
+
+#[test]
+fn messages_arrive_in_order_with_their_latency_and_not_at_dead_processes() {
+    simulate(1, || async {
+        let quality = Quality { latency: MS * 3..MS * 5, ..Quality::default() };
+        let seen = Arc::new(std::sync::Mutex::new(Vec::new()));
+        let log = seen.clone();
+        let tap = move |event: &NetEvent<'_>| {
+            if let NetEvent::Arrived { taken, .. } = event {
+                log.lock().unwrap().push(*taken);
+            }
+        };
+        let net = SimNet::start(&draws(), quality, Box::new(tap));
+        let (n1, n2) = (NodeId(1), NodeId(2));
+        net.add(n1, "n1");
+        net.add(n2, "n2");
+        let (sender, receiver) = (net.plug(n1), net.plug(n2));
+        let (inbox, mut mail) = evenkeel::env::queue::queue(evenkeel::env::queue::Limits { items: 8, bytes: 1 << 20 });
+        receiver.start(n2, 1, inbox);
+        sender.send(n2, MessageKind::Append, Bytes::from_static(b"to a stranger"));
+        sender.set_peers(vec![Peer { id: n2, urls: Vec::new() }]);
+        let (time, mut last) = (SimTime::current(), Duration::ZERO);
+        for n in 0..5u8 {
+            sender.send(n2, MessageKind::Append, Bytes::copy_from_slice(&[n]));
+            time.sleep(MS / 10).await;
+        }
+        for n in 0..5u8 {
+            let Some(Inbound::Message { from, bytes }) = mail.recv().await else { panic!("no message") };
+            assert_eq!((from, &bytes[..]), (n1, &[n][..]));
+            assert!(last <= time.now());
+            last = time.now();
+            assert!(MS * 3 <= last);
+            assert!(last <= MS * 7);
+        }
+
+        for _ in 0..20 {
+            sender.send(n2, MessageKind::Append, Bytes::from_static(b"x"));
+        }
+        time.sleep(MS * 10).await;
+        assert_eq!(seen.lock().unwrap().iter().filter(|taken| !**taken).count(), 12, "the inbox holds eight");
+        net.unplug(n2, evenkeel_sim::net::End::Silent);
+        sender.send(n2, MessageKind::Append, Bytes::from_static(b"y"));
+        receiver.set_peers(vec![Peer { id: n1, urls: Vec::new() }]);
+        receiver.send(n1, MessageKind::Append, Bytes::from_static(b"from the dead"));
+        time.sleep(MS * 10).await;
+        assert_eq!(net.counters().of(MessageKind::Append).sent, 26);
+        assert_eq!(net.counters().of(MessageKind::Append).dead, 1);
+    });
+}
+
+#[test]
+fn a_clock_bends_sleeps_also_those_under_way() {
+    simulate(1, || async {
+        let (clock, time) = (SimClock::new(0), SimTime::current());
+        clock.set_drift(-500_000);
+        let start = time.now();
+        clock.sleep(MS * 10).await;
+        assert_eq!((time.now() - start).as_millis(), 20);
+        let (start, sleep) = (time.now(), tokio::spawn(clock.sleep(MS * 100)));
+        time.sleep(MS * 100).await;
+        clock.set_drift(0);
+        sleep.await.unwrap();
+        assert_eq!((time.now() - start).as_millis(), 150);
+        assert_eq!(clock.monotonic().as_millis(), 10 + 50 + 50);
+    });
+}
