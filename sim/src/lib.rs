@@ -29,6 +29,7 @@ pub mod gallery;
 pub mod limits;
 pub mod net;
 pub mod panics;
+mod program;
 #[cfg(not(madsim))]
 pub mod real;
 pub mod report;

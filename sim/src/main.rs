@@ -2,6 +2,11 @@
 
 use std::process::ExitCode;
 
+use include_dir::{Dir, include_dir};
+
+/// Here and not in the library: an edited scenario costs a link, not a build of minutes.
+static SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../scenarios");
+
 /// A run allocates more than it computes.
 #[cfg(madsim)]
 #[global_allocator]
@@ -9,10 +14,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[cfg(madsim)]
 fn main() -> ExitCode {
+    evenkeel_sim::cli::bundle(&SCENARIOS);
     evenkeel_sim::cli::main(&evenkeel_sim::bridge::WORLD)
 }
 
 #[cfg(not(madsim))]
 fn main() -> ExitCode {
+    evenkeel_sim::cli::bundle(&SCENARIOS);
     evenkeel_sim::cli::main(&evenkeel_sim::real::bridge::WORLD)
 }

@@ -50,7 +50,7 @@ fn every_kept_repro_ends_as_it_says_and_by_its_planted_bug_alone() {
 }
 
 #[test]
-fn every_kept_repro_has_its_story_told() {
+fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
     let folder = scenarios().join("regressions");
     let readme = std::fs::read_to_string(folder.join("README.md")).expect("the page");
     for path in std::fs::read_dir(&folder).expect("the folder").map(|entry| entry.expect("an entry").path()) {
@@ -58,9 +58,9 @@ fn every_kept_repro_has_its_story_told() {
         if path.extension().is_some_and(|extension| extension == "toml") {
             let text = std::fs::read_to_string(&path).expect("the repro");
             let repro = evenkeel_sim::repro::Repro::parse(&text).expect("a repro");
-            let heading = format!("\n## {name}\n");
-            let (_, told) = readme.split_once(&heading).unwrap_or_else(|| panic!("no story of {name}"));
-            repro.story.iter().for_each(|sentence| assert!(told.contains(sentence), "{name}: {sentence}"));
+            assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
+            let is_ours = repro.today == evenkeel_sim::repro::file::Today::Passes;
+            assert_eq!(readme.contains(&format!("\n## {name}\n")), is_ours, "a section on {name}");
         }
     }
 }

@@ -169,7 +169,7 @@ section! {
         watch_pause: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
         /// Share of deletes in a `txn_any` that are about several keys.
         txn_spans: Share = Some(Share(0.0)),
-        /// How many revisions ahead of the newest one a watch starts that starts in the future, drawn for each.
+        /// For watches that start in the future: how many revisions ahead, drawn for each.
         watch_ahead: Spread<f64> = Some(Spread { low: 1.0, high: 5.0 }),
         /// The release their API is from; the cluster's when left out. No operation of the mix is newer than 3.5.
         api: Option<Release> = unset(),

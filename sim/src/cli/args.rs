@@ -15,13 +15,14 @@ use super::mutants::MutantsArgs;
 use super::replay::{OneRun, ReplayArgs};
 use super::run::RunArgs;
 use super::shrink::ShrinkArgs;
+use crate::program::SIM;
 
 const EXIT_CODES: &str =
     "Exit code: 0 all held, 1 an expectation failed, 2 wrong usage, an invalid file, or no run could be made.";
 
 /// The simulator: whole clusters under one seed.
 #[derive(Debug, Parser)]
-#[command(bin_name = "cargo sim", after_help = EXIT_CODES, disable_version_flag = true)]
+#[command(bin_name = SIM.as_str(), after_help = EXIT_CODES, disable_version_flag = true)]
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
@@ -31,11 +32,11 @@ pub struct Cli {
 /// A command with its options.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Runs scenarios; without a PATH all files scenarios/*.toml
+    /// Runs scenarios; without a PATH all that `list` names
     Run(RunArgs),
     /// Runs every seed twice, in processes that share nothing, and compares what happened
     CheckDeterminism(CheckArgs),
-    /// Searches: runs scenarios that nobody wrote
+    /// Generates random scenarios and runs them
     Fuzz(FuzzArgs),
     /// Puts the results of parts of a campaign together
     Merge(MergeArgs),
@@ -51,7 +52,7 @@ pub enum Command {
     Shrink(ShrinkArgs),
     /// Tells the story of a run in a few sentences
     Explain(OneRun),
-    /// Plants known bugs in runs of the generic swarm and says which are found, how soon, and by what
+    /// Switches on known bugs in random runs; reports which are found, how soon, and by which check
     Mutants(MutantsArgs),
     /// Measures how fast the simulator is here, and says how fast it should be
     Bench(BenchArgs),
@@ -59,8 +60,17 @@ pub enum Command {
     Lint(LintArgs),
     /// Prints the JSON Schema of scenario files, or of repro files, for editors
     Schema(SchemaArgs),
-    /// Names the scenarios in scenarios/
-    List,
+    /// Names the scenarios in scenarios/, or, where there is no such folder, those inside the program
+    List {
+        /// Those inside the program in any case
+        #[arg(long)]
+        bundled: bool,
+    },
+    /// Prints a scenario that is inside the program, to read it or to begin one's own with
+    Show {
+        /// Its name, such as steady-load
+        name: String,
+    },
     /// Names the points in the code that fp(POINT) may mean
     Points,
     /// Names what `limits` in a scenario may set, with their usual and their least values
@@ -86,7 +96,7 @@ pub enum Format {
 /// Which runs.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// A scenario file or a repro file, or a directory of them
+    /// A scenario file or a repro file, a directory of them, or the name of a scenario
     #[arg(value_name = "PATH")]
     pub paths: Vec<String>,
     /// The seeds from A up to, not including, B; by default as many as each file says
@@ -168,7 +178,7 @@ pub fn cell(text: &str) -> Result<CellChoice, String> {
 
 /// Reads the arguments after the program's name.
 pub fn parse(args: &[String]) -> Result<Command, clap::Error> {
-    let words = std::iter::once("cargo sim").chain(args.iter().map(String::as_str));
+    let words = std::iter::once(SIM.as_str()).chain(args.iter().map(String::as_str));
     Cli::try_parse_from(words).map(|cli| cli.command)
 }
 

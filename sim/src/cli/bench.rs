@@ -122,7 +122,7 @@ pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<boo
 
 /// Reads them before anything is measured: that takes minutes.
 fn read_repros(paths: &[String]) -> Result<Vec<(String, Repro)>, CliError> {
-    if let Some(path) = paths.iter().find(|path| !Path::new(path).exists()) {
+    if let Some(path) = paths.iter().find(|path| !Path::new(path).exists() && !super::input::is_dir(path)) {
         let message = "run from the repository's root, or give repro files with --repros PATH";
         return Err(CliError::Usage(format!("there is no {path} here: {message}")));
     }

@@ -6,18 +6,19 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::CliError;
 use super::args::{CellChoice, Selection};
 use super::campaign::wanted;
 use super::closing::Lack;
-use super::merge;
 use super::output::{note, unwritable, writable};
 use super::plan::{Plan, several_cells};
 use super::runner::{Extras, run_jobs};
+use super::{CliError, merge};
 use crate::explore::Summary;
 use crate::explore::result::Group;
+use crate::program::SIM;
 use crate::report::export::{Format, write};
-use crate::report::html::{campaign, model::understand};
+use crate::report::html::campaign;
+use crate::report::html::model::understand;
 use crate::report::{Verdict, World, trace};
 
 /// What to export.
@@ -151,7 +152,7 @@ fn gallery(path: &Path) -> Result<Vec<Value>, CliError> {
     lines.retain(|line| line["type"] == "mutant");
     if lines.is_empty() {
         let path = path.display();
-        return Err(refused(format!("holds no planted bug; make it with cargo sim mutants --format json > {path}")));
+        return Err(refused(format!("holds no planted bug; make it with {SIM} mutants --format json > {path}")));
     }
     Ok(lines)
 }

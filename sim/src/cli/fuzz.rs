@@ -18,22 +18,22 @@ use std::time::{Duration, Instant};
 use evenkeel_scenario::cluster::{Plant, Planted};
 use evenkeel_scenario::{Selector, nearest};
 
-use super::CliError;
 use super::args::{self, Parallel};
-use super::campaign;
 use super::closing::{self, Closing, Why};
-use super::interrupt;
 use super::order::InOrder;
 use super::output::note;
 use super::progress::Progress;
 use super::runner::{Made, run_made};
 use super::unfinished::Unfinished;
+use super::{CliError, campaign, interrupt};
 use crate::explore::generate::parse;
 use crate::explore::repeats::Origin;
 use crate::explore::result::Campaign;
 use crate::explore::{Draft, Guide, Guided, Line, Profile, Summary, draft, generate};
+use crate::program::SIM;
 use crate::report::{RunReport, World};
 use crate::repro::file::Build;
+
 use keep::{First, Keep};
 use place::CORPUS;
 
@@ -98,7 +98,7 @@ impl Source {
             }
             let hint = nearest(name, known.iter().copied())
                 .map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
-            Err(CliError::Usage(format!("unknown mutant \"{name}\"{hint}; all of them: cargo sim mutants --list")))
+            Err(CliError::Usage(format!("unknown mutant \"{name}\"{hint}; all of them: {SIM} mutants --list")))
         };
         self.mutant.iter().map(plant).collect::<Result<_, _>>().map(Planted)
     }
@@ -132,7 +132,7 @@ pub struct FuzzArgs {
     /// Stops at the first failure
     #[arg(long)]
     stop: bool,
-    /// Makes every second scenario of earlier ones that came where none had been
+    /// Build every second scenario from an earlier one that reached something new
     #[arg(long)]
     guided: bool,
     /// Begins with what an earlier guided campaign saw: its DIR/corpus; may be given several times

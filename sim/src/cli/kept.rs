@@ -8,13 +8,13 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use super::CliError;
-use super::input::read_text;
-use super::plan;
+use super::input::{read_text, toml_files};
 use super::replay::{load, unplanted};
 use super::runner::{Extras, WALL_LIMIT, run_attempts};
 use super::table::Table;
+use super::{CliError, plan};
 use crate::chain::Window;
+use crate::program::SIM;
 use crate::report::{RunReport, World};
 use crate::repro::attempt::LOG_EVENTS_MAX;
 use crate::repro::file::{Today, commits_since_change_of};
@@ -31,11 +31,7 @@ struct Kept {
 
 /// Replays all files of a directory; true when each ends as it says, and passes without the bug planted in it.
 pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
-    let entries: Vec<PathBuf> =
-        std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
-    let mut paths: Vec<PathBuf> =
-        entries.into_iter().filter(|path| path.extension().is_some_and(|extension| extension == "toml")).collect();
-    paths.sort();
+    let paths = toml_files(directory)?;
     if paths.is_empty() {
         return Err(CliError::Usage(format!("{} holds no repro files", directory.display())));
     }
@@ -78,7 +74,7 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
     }
     writeln!(out, "{good} of {all} end as they say, and by their planted bug alone")?;
     if 0 < scenarios {
-        writeln!(out, "left out, for they are plain scenarios: {scenarios} (cargo sim run {})", directory.display())?;
+        writeln!(out, "left out, for they are plain scenarios: {scenarios} ({SIM} run {})", directory.display())?;
     }
     unread.iter().try_for_each(|(_, error)| writeln!(out, "\nCANNOT BE READ: {error}"))?;
     Ok(good == all)

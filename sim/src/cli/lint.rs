@@ -1,12 +1,12 @@
-//! `sim lint`, `sim list` and `sim points`.
+//! `sim lint`, `sim list`, `sim show` and `sim points`.
 
 use std::io::Write;
 
 use evenkeel_scenario::Scenario;
 
 use super::CliError;
-use super::input::read_text;
-use super::plan::{find, load, render_problems};
+use super::input::{bundled_names, bundled_text};
+use super::plan::{find, load, render_problems, text_of};
 use super::table::Table;
 use crate::report::World;
 
@@ -71,11 +71,12 @@ pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
 }
 
 /// Names the scenarios.
-pub fn list(out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, CliError> {
     let mut table = Table::new(&["scenario", ">cells", ">seeds", "about"]);
     let mut problems = Vec::new();
-    for path in find(&[])? {
-        let text = read_text(&path).map_err(|error| CliError::Usage(format!("cannot read {path}: {error}")))?;
+    let paths = if bundled { bundled_names().collect() } else { find(&[])? };
+    for path in paths {
+        let text = bundled_text(&path).filter(|_| bundled).map_or_else(|| text_of(&path), Ok)?;
         match Scenario::parse(&text, &path) {
             Ok(scenario) => table.row([
                 path,
@@ -88,4 +89,11 @@ pub fn list(out: &mut dyn Write) -> Result<bool, CliError> {
     }
     out.write_all(table.render().as_bytes())?;
     if problems.is_empty() { Ok(true) } else { Err(CliError::Usage(render_problems(&problems))) }
+}
+
+/// Prints a scenario as it came with the program: not from the disk, where a shell may just have emptied the file to write
+/// it there.
+pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, CliError> {
+    out.write_all(bundled_text(name).map_or_else(|| text_of(name), Ok)?.as_bytes())?;
+    Ok(true)
 }

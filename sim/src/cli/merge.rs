@@ -14,14 +14,14 @@ use std::path::{Path, PathBuf, absolute};
 
 use serde::de::IgnoredAny;
 
-use super::CliError;
-use super::campaign;
 use super::closing::{Closing, Lack, Part};
 use super::output::writable;
+use super::{CliError, campaign};
 use crate::chain::Chain;
 use crate::explore::repeats::{Difference, Repeat, Repeats};
 use crate::explore::result::Key;
 use crate::explore::{Line, Summary};
+use crate::program::SIM;
 use crate::report::World;
 
 /// So many seeds that were two runs are named.
@@ -143,7 +143,7 @@ impl Twice {
             let mutants: String = mutants.map(|name| format!(" --mutant {name}")).collect();
             writeln!(
                 out,
-                "  where they part: cargo sim generate --profile {profile} --seed {seed}{mutants} > it.toml; cargo sim \
+                "  where they part: {SIM} generate --profile {profile} --seed {seed}{mutants} > it.toml; {SIM} \
                  check-determinism it.toml"
             )?;
         }

@@ -46,6 +46,7 @@ use std::process::ExitCode;
 
 use crate::report::World;
 use args::{Command, parse};
+pub use input::bundle;
 
 /// Everything held.
 pub const EXIT_HELD: u8 = 0;
@@ -126,7 +127,8 @@ fn obey(command: Command, world: &World, out: &mut dyn Write) -> Result<bool, Cl
         Command::Bench(args) => bench::bench(&args, world, out),
         Command::Lint(args) => lint::lint(&args.paths, world, out),
         Command::Schema(args) => lint::schema(&args, out),
-        Command::List => lint::list(out),
+        Command::List { bundled } => lint::list(bundled, out),
+        Command::Show { name } => lint::show(&name, out),
         Command::Points => lint::points(world, out),
         Command::Limits => lint::limits(world, out),
         Command::Worker => worker::work(world, out),

@@ -47,10 +47,10 @@ pub struct MutantsArgs {
     /// The first seed of the first trial
     #[arg(long, value_name = "N", default_value_t = 0)]
     seed: u64,
-    /// What the generic swarm is to be like
+    /// What the random runs are to be like
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
     profile: &'static Profile,
-    /// Runs of this scenario instead of the generic swarm's
+    /// Runs of this scenario instead of random ones
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
     scenario: Option<String>,
     /// Each trial is a guided search, with the bug planted in every run of it

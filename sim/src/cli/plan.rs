@@ -1,20 +1,12 @@
 //! Which runs a command means: files, cells, seeds.
 
-use std::fs;
-use std::path::{Path, PathBuf};
-
-use evenkeel_scenario::{Cell, Decisions, Problem, Scenario, nearest};
+use evenkeel_scenario::{Cell, Decisions, Problem, Scenario};
 
 use super::CliError;
 use super::args::{CellChoice, Selection};
-use super::input::read_text;
+use super::input::{self, OUTAGES_DIR, SCENARIOS_DIR, read_text};
 use crate::report::World;
 use crate::repro::Repro;
-
-/// Where scenarios are when nobody says.
-pub const SCENARIOS_DIR: &str = "scenarios";
-/// And those that tell of public outages.
-const OUTAGES_DIR: &str = "scenarios/outages";
 
 /// So many cells of a matrix are named.
 const CELLS_TOLD: usize = 30;
@@ -108,18 +100,14 @@ impl Plan {
 /// The scenario files that paths lead to; without paths those in `scenarios/`.
 pub fn find(paths: &[String]) -> Result<Vec<String>, CliError> {
     let mut default = vec![SCENARIOS_DIR.to_owned()];
-    default.extend(Path::new(OUTAGES_DIR).is_dir().then(|| OUTAGES_DIR.to_owned()));
+    default.extend(input::is_dir(OUTAGES_DIR).then(|| OUTAGES_DIR.to_owned()));
     let mut files = Vec::new();
     for path in if paths.is_empty() { &default } else { paths } {
-        if !Path::new(path).is_dir() {
+        if !input::is_dir(path) {
             files.push(path.clone());
             continue;
         }
-        let entries = fs::read_dir(path).map_err(|error| CliError::Usage(format!("cannot read {path}: {error}")))?;
-        let is_scenario = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "toml");
-        let mut found: Vec<PathBuf> =
-            entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_scenario).collect();
-        found.sort();
+        let found = input::toml_files(path).map_err(|error| CliError::Usage(format!("cannot read {path}: {error}")))?;
         if found.is_empty() {
             return Err(CliError::Usage(format!("there is no scenario (*.toml) in {path}")));
         }
@@ -147,21 +135,18 @@ fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions
     Ok((checked, recorded))
 }
 
+/// The text of a file, or of the scenario with this name.
+pub fn text_of(path: &str) -> Result<String, CliError> {
+    read_text(path).map_err(|error| {
+        let near = input::nearest(path).filter(|_| error.kind() == std::io::ErrorKind::NotFound);
+        let hint = near.map_or(String::new(), |near| format!("; did you mean {}?", near.display()));
+        CliError::Usage(format!("cannot read {path}: {error}{hint}"))
+    })
+}
+
 /// The text of the scenario in a file, and if it is a repro file, the choices of its run.
 pub fn read(path: &str) -> Result<(String, Option<Decisions>), CliError> {
-    let text = read_text(path).map_err(|error| match path {
-        SCENARIOS_DIR => {
-            CliError::Usage("there is no directory scenarios/ here: run from the repository's root".into())
-        }
-        _ => {
-            let known = find(&[SCENARIOS_DIR.to_owned()]).unwrap_or_default();
-            let stem = |path: &str| Path::new(path).file_stem().map(|stem| stem.to_string_lossy().into_owned());
-            let names: Vec<String> = known.iter().filter_map(|path| stem(path)).collect();
-            let near = stem(path).and_then(|name| nearest(&name, names.iter().map(String::as_str)).map(str::to_owned));
-            let hint = near.map_or(String::new(), |near| format!("; did you mean {SCENARIOS_DIR}/{near}.toml?"));
-            CliError::Usage(format!("cannot read {path}: {error}{hint}"))
-        }
-    })?;
+    let text = text_of(path)?;
     if !Repro::is_repro(&text) {
         return Ok((text, None));
     }

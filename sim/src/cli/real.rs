@@ -51,6 +51,7 @@ pub fn run(
         plan.files.iter_mut().for_each(|file| file.seeds.end = file.seeds.start + 1);
     }
     let jobs = plan.jobs();
+    build_player()?;
     let mut simulated = simulated(&plan, &jobs, parallel, world);
     let mut held = true;
     let mut progress = Progress::new("playing", jobs.len() as u64);
@@ -60,7 +61,6 @@ pub fn run(
         cell: job.cell,
         seed: job.seed,
     };
-    build_player()?;
     let mut waiting = jobs.iter();
     let mut playing = std::collections::VecDeque::new();
     let mut rows = Vec::new();
@@ -126,6 +126,11 @@ fn cargo(verb: &str) -> Command {
 
 #[cfg(madsim)]
 fn build_player() -> Result<(), CliError> {
+    if crate::program::is_installed() {
+        return Err(CliError::Usage(
+            "--real builds a second program: clone the repository, and use `cargo sim` there".into(),
+        ));
+    }
     super::output::note(format_args!(
         "building the player (cargo build --package evenkeel-sim --bin sim, to target/debug): this build is for \
          simulated time and sockets, and real servers need one that has real ones. The first time this takes some minutes."

@@ -6,18 +6,18 @@ use std::path::{Path, PathBuf};
 use evenkeel_scenario::Decisions;
 use evenkeel_scenario::cluster::Planted;
 
-use super::CliError;
 use super::args::{CellChoice, Parallel};
-use super::input::read_text;
-use super::kept;
+use super::input::is_dir;
 use super::output::{note, writable};
 use super::plan::{self, checked, one_cell};
 use super::report::{PageArgs, Shown};
 use super::runner::Extras;
 use super::text::{quoted, what_and_when, what_and_where};
 use super::until::{self, Until};
+use super::{CliError, kept};
 use crate::chain::Window;
 use crate::explore;
+use crate::program::SIM;
 use crate::report::{RunReport, Verdict, World};
 use crate::repro::attempt::LOG_EVENTS_MAX;
 use crate::repro::file::Today;
@@ -66,7 +66,7 @@ pub struct OneRun {
 
 /// Replays a repro and compares; true when it ends as the file says, and passes without the bug planted in it.
 pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
-    if Path::new(&args.file).is_dir() {
+    if is_dir(&args.file) {
         if args.until.is_some() || args.trace.is_some() || args.page.report.is_some() {
             return Err(CliError::Usage(format!("{} is a directory: these options need one file", args.file)));
         }
@@ -143,7 +143,7 @@ pub fn write_page(
         decisions: attempt.decisions.clone(),
         report,
         traced,
-        command: format!("cargo sim replay {}", quoted(&attempt.file)),
+        command: format!("{SIM} replay {}", quoted(&attempt.file)),
         seconds,
     };
     super::report::write_page(&shown, to, world)
@@ -189,18 +189,14 @@ pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Cl
 
 /// Reads a repro file.
 pub fn load(path: &str) -> Result<Repro, CliError> {
-    let text = read(path)?;
+    let text = plan::text_of(path)?;
     if !Repro::is_repro(&text) {
         return Err(CliError::Usage(format!(
-            "{path} is no repro file; next, for a scenario: cargo sim run {}",
+            "{path} is no repro file; next, for a scenario: {SIM} run {}",
             quoted(path)
         )));
     }
     Repro::parse(&text).map_err(|error| CliError::Usage(format!("{path} is no repro file: {error}")))
-}
-
-fn read(path: &str) -> Result<String, CliError> {
-    read_text(path).map_err(|error| CliError::Usage(format!("cannot read {path}: {error}")))
 }
 
 /// That run. Of a repro file with a seed of its own choice, as `run` does it: another run of its scenario.

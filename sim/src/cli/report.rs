@@ -28,7 +28,7 @@ pub struct PageArgs {
     /// Show the run, or the first one that fails, as a page for a browser in this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// So many seconds at most are spent on a passing twin, and as many on when the failure became likely
+    /// Time limit for each of two searches: a similar run that passes, and the moment from which failure was likely
     #[arg(long, value_name = "N", default_value_t = 15, requires = "report", value_parser = super::args::seconds)]
     pub report_seconds: u64,
 }

@@ -105,7 +105,7 @@ pub struct RunArgs {
     /// Whether it is shown as a page.
     #[command(flatten)]
     pub page: PageArgs,
-    /// Play the scenarios with this server program, too, in real time; one seed each unless seeds are given
+    /// Play the scenarios with this server program, too, in real time; one seed each unless seeds are given. Needs a checkout
     #[arg(long, value_name = "SERVER", conflicts_with = "trace")]
     pub real: Option<PathBuf>,
 }

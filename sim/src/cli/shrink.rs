@@ -4,14 +4,14 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::CliError;
 use super::args::Parallel;
 use super::input::read_text;
-use super::interrupt;
 use super::output::{note, unwritable, writable};
 use super::plan::checked;
 use super::replay::{OneRun, attempt};
 use super::text::quoted_path;
+use super::{CliError, interrupt};
+use crate::program::SIM;
 use crate::report::World;
 use crate::repro::Repro;
 use crate::repro::shrink::{Limits, Outcome, ShrinkError, shrink};
@@ -66,7 +66,7 @@ pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     }
     note(format_args!("{}: {}", outcome.repro.signature, sizes(&outcome)));
     if let Some(path) = &args.out {
-        writeln!(out, "{}: cargo sim replay {1}, cargo sim explain {1}", path.display(), quoted_path(path))?;
+        writeln!(out, "{}: {SIM} replay {1}, {SIM} explain {1}", path.display(), quoted_path(path))?;
     }
     Ok(true)
 }

@@ -10,6 +10,7 @@ use super::plan::{Plan, cell_key};
 use super::run::{FileResult, Tally};
 use super::table::{Table, average, count, duration, speed_up};
 use crate::chain::moment;
+use crate::program::SIM;
 use crate::report::{RunReport, Verdict};
 
 /// So many failures of one file are told in full.
@@ -80,7 +81,7 @@ pub fn replay_command(report: &RunReport) -> String {
 
 fn command(verb: &str, report: &RunReport) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" --cell {}", quoted(&report.cell)) };
-    format!("cargo sim {verb} {} --seed {}{cell}", quoted(&report.file), report.seed)
+    format!("{SIM} {verb} {} --seed {}{cell}", quoted(&report.file), report.seed)
 }
 
 /// A file's name in a command.

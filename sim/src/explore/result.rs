@@ -13,6 +13,7 @@ use std::rc::Rc;
 use serde::{Deserialize, Serialize};
 
 use super::repeats::Origin;
+use crate::program::SIM;
 use crate::report::{RunReport, Verdict};
 use crate::repro::Signature;
 
@@ -143,12 +144,12 @@ impl Group {
     pub fn again(&self) -> String {
         let Key { campaign, seed } = &self.first;
         match (campaign.guided, &self.scenario) {
-            (true, Some(path)) => format!("cargo sim run {path}"),
+            (true, Some(path)) => format!("{SIM} run {path}"),
             (true, None) => "(no file was kept of this run: repeat its guided campaign)".to_owned(),
             (false, _) => {
                 let names = campaign.mutants.split(',').filter(|name| !name.is_empty());
                 let mutants: String = names.map(|name| format!(" --mutant {name}")).collect();
-                format!("cargo sim fuzz --profile {} --first {seed} --seeds 1{mutants}", campaign.profile)
+                format!("{SIM} fuzz --profile {} --first {seed} --seeds 1{mutants}", campaign.profile)
             }
         }
     }

@@ -28,7 +28,8 @@ const EVENTS_TOLD: usize = 20;
 
 fn refuse(_: RunInput) -> RunEnd {
     let message =
-        "nothing is simulated in this build: use `cargo sim` with RUSTFLAGS unset, or play with --real SERVER"
+        "nothing is simulated in this build: install it with RUSTFLAGS=\"--cfg madsim\", or in a checkout use `cargo sim` with \
+         RUSTFLAGS unset, or play with --real SERVER"
             .to_owned();
     RunEnd {
         verdict: Verdict::Error { message },

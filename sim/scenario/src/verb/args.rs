@@ -273,7 +273,7 @@ section! {
         lose_unsynced: Option<bool> = unset(),
         /// Whether everything on the disk is gone, and the member starts again without it.
         wiped: Option<bool> = unset(),
-        /// Share of long reads, such as a log's at a start, that find a flipped bit in what was not written last.
+        /// Share of long reads, such as a log's at a start, that return a flipped bit; the newest write is spared.
         rot: Option<Share> = unset(),
         /// So many bytes of what was written are flipped, each anywhere on the disk. They stay so: a member that needs them has to
         /// be replaced before the end.

@@ -11,13 +11,13 @@ use std::time::Duration;
 use evenkeel_scenario::Decisions;
 
 use super::keep::{First, Found};
-use crate::cli::CliError;
 use crate::cli::output::note;
-use crate::cli::replay;
 use crate::cli::runner::Extras;
 use crate::cli::shrink::{sizes, why_not};
 use crate::cli::text::quoted_path;
+use crate::cli::{CliError, replay};
 use crate::explore::generate::parse;
+use crate::program::SIM;
 use crate::report::World;
 use crate::repro::shrink::{Limits, shrink};
 use crate::repro::{Attempt, Repro};
@@ -44,7 +44,7 @@ impl Told {
         match self {
             Told::Shrunk { sizes, no_page } => {
                 writeln!(out, "  shrunk: {sizes}")?;
-                writeln!(out, "    cargo sim replay {}", quoted_path(&found.shrunk()))?;
+                writeln!(out, "    {SIM} replay {}", quoted_path(&found.shrunk()))?;
                 match no_page {
                     None => writeln!(out, "    {}", found.path(PAGE).display()),
                     Some(why) => writeln!(out, "    no page: {why}"),

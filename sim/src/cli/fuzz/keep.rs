@@ -18,6 +18,7 @@ use crate::cli::text::quoted_path;
 use crate::explore::generate::parse;
 use crate::explore::result::Failure;
 use crate::explore::{Draft, Line};
+use crate::program::SIM;
 use crate::report::RunReport;
 use crate::repro::Repro;
 
@@ -77,7 +78,7 @@ impl Found {
 
     /// The command that shrinks it.
     fn shrink(&self) -> String {
-        format!("cargo sim shrink {} --out {}", quoted_path(&self.repro()), quoted_path(&self.shrunk()))
+        format!("{SIM} shrink {} --out {}", quoted_path(&self.repro()), quoted_path(&self.shrunk()))
     }
 }
 
@@ -148,7 +149,7 @@ impl Keep {
         // A comment takes no control characters, which a value in the message may have.
         let printable = message.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}");
         let mut head = printable.lines().map(|line| format!("# {line}\n")).collect::<String>();
-        head.push_str(&format!("# again: cargo sim run {}\n", quoted_path(&found.scenario())));
+        head.push_str(&format!("# again: {SIM} run {}\n", quoted_path(&found.scenario())));
         if let Some(repro) = repro {
             head.push_str(&format!("# smaller: {}\n", found.shrink()));
             fs::write(found.repro(), repro.to_toml())?;
@@ -177,7 +178,7 @@ impl Keep {
         for (signature, kind) in &self.kinds {
             let Some((first, others)) = kind.found.split_first() else { continue };
             let times = if kind.runs == 1 { String::new() } else { format!(", {} runs", kind.runs) };
-            writeln!(out, "\n{signature}{times}\n  first: cargo sim run {}", quoted_path(&first.scenario()))?;
+            writeln!(out, "\n{signature}{times}\n  first: {SIM} run {}", quoted_path(&first.scenario()))?;
             match &kind.told {
                 Some(told) => told.tell(first, out)?,
                 None if first.has_repro => writeln!(out, "  smaller: {}", first.shrink())?,
