@@ -26,10 +26,13 @@ mod real {
     use std::process::{Child, Command, ExitCode, Stdio};
     use std::time::{Duration, Instant};
 
+    use evenkeel::config::tls::{KeyFiles, TlsConfig};
+    use evenkeel::ports::dial::dial;
+    use evenkeel::ports::tls::Tls;
     use evenkeel_proto::etcdserverpb::kv_client::KvClient;
     use evenkeel_proto::etcdserverpb::{PutRequest, RangeRequest};
     use tokio::task::JoinSet;
-    use tonic::transport::{Channel, Endpoint};
+    use tonic::transport::Channel;
 
     /// Keys in a page of a list.
     const PAGE_KEYS: u64 = 500;
@@ -48,7 +51,7 @@ mod real {
     const USAGE: &str = "\
 usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
             [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000]
-            [--keys 10000] [--operations put,get]";
+            [--keys 10000] [--operations put,get] [--tls false]";
 
     type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -62,6 +65,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
         port: u16,
         keys: u64,
         operations: Vec<Operation>,
+        tls: bool,
     }
 
     impl Options {
@@ -70,6 +74,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
             let (mut rounds, mut seconds, mut port) = (3, 4, 24_000);
             let (mut members, mut clients) = (vec![1, 3], vec![64, 1_000]);
             let (mut keys, mut operations) = (10_000, vec![Operation::Put, Operation::Get]);
+            let mut tls = false;
             let mut arguments = std::env::args().skip(1);
             while let Some(name) = arguments.next() {
                 let value = arguments.next().ok_or_else(|| format!("{name} takes a value"))?;
@@ -82,6 +87,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
                     "--seconds" => seconds = value.parse()?,
                     "--members" => members = list()?,
                     "--clients" => clients = list()?,
+                    "--tls" => tls = value.parse()?,
                     "--port" => port = value.parse()?,
                     "--keys" => keys = value.parse::<u64>()?.max(PAGE_KEYS),
                     "--operations" => {
@@ -93,7 +99,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
             }
             let programs = [ours.ok_or("--ours is missing")?, reference.ok_or("--reference is missing")?];
             let data = data.ok_or("--data is missing")?;
-            Ok(Options { programs, data, rounds, seconds, members, clients, port, keys, operations })
+            Ok(Options { programs, data, rounds, seconds, members, clients, port, keys, operations, tls })
         }
     }
 
@@ -130,17 +136,30 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
     struct Cluster {
         children: Vec<Child>,
         endpoints: Vec<String>,
+        tls: Option<Tls>,
         data: PathBuf,
     }
 
     impl Cluster {
-        async fn start(program: &Path, data: &Path, size: usize, port: u16) -> Result<Cluster, Failure> {
+        async fn start(
+            program: &Path,
+            data: &Path,
+            size: usize,
+            &Options { port, tls, .. }: &Options,
+        ) -> Result<Cluster, Failure> {
             let _ = std::fs::remove_dir_all(data);
             std::fs::create_dir_all(data)?;
-            let url = |index: usize, peer: u16| format!("http://127.0.0.1:{}", port + 2 * index as u16 + peer);
+            let scheme = if tls { "https" } else { "http" };
+            let file = |name: &str| data.join(name).display().to_string();
+            let own = TlsConfig {
+                self_signed_years: Some(1),
+                ..TlsConfig::of(KeyFiles { cert: file("cert.pem"), key: file("key.pem") })
+            };
+            let own = tls.then(|| Tls::open(&own, &[])).transpose()?;
+            let url = |index: usize, peer: u16| format!("{scheme}://127.0.0.1:{}", port + 2 * index as u16 + peer);
             let members: Vec<String> = (0..size).map(|index| format!("n{index}={}", url(index, 1))).collect();
             let endpoints = (0..size).map(|index| url(index, 0)).collect();
-            let mut cluster = Cluster { children: Vec::new(), endpoints, data: data.to_owned() };
+            let mut cluster = Cluster { children: Vec::new(), endpoints, tls: own, data: data.to_owned() };
             for index in 0..size {
                 let log = std::fs::File::create(data.join(format!("n{index}.log")))?;
                 let mut command = Command::new(program);
@@ -153,12 +172,13 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
                     command.arg(format!("--{flag}={}", url(index, 1)));
                 }
                 command.arg(format!("--initial-cluster={}", members.join(","))).arg("--log-level=warn");
+                command.args([format!("--auto-tls={tls}"), format!("--peer-auto-tls={tls}")]);
                 command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
                 cluster.children.push(command.spawn().map_err(|error| format!("{}: {error}", program.display()))?);
             }
             let deadline = Instant::now() + PATIENCE;
             for endpoint in &cluster.endpoints {
-                while let Err(error) = ask_once(endpoint).await {
+                while let Err(error) = ask_once(endpoint, cluster.tls.as_ref()).await {
                     if deadline < Instant::now() {
                         return Err(format!(
                             "{} does not serve: {error}; logs are in {}",
@@ -176,7 +196,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
         async fn connect(&self, connections: usize) -> Result<Vec<KvClient<Channel>>, Failure> {
             let mut clients = Vec::new();
             for endpoint in self.endpoints.iter().cycle().take(connections.max(self.endpoints.len())) {
-                clients.push(KvClient::new(Endpoint::from_shared(endpoint.clone())?.connect().await?));
+                clients.push(KvClient::new(dial(endpoint, self.tls.as_ref(), |it| it).await?));
             }
             Ok(clients)
         }
@@ -202,8 +222,8 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
     }
 
     /// A linearizable read: answered once there is a leader.
-    async fn ask_once(endpoint: &str) -> Result<(), Failure> {
-        let channel = Endpoint::from_shared(endpoint.to_owned())?.timeout(Duration::from_secs(1)).connect().await?;
+    async fn ask_once(endpoint: &str, tls: Option<&Tls>) -> Result<(), Failure> {
+        let channel = dial(endpoint, tls, |it| it.timeout(Duration::from_secs(1))).await?;
         KvClient::new(channel).range(RangeRequest { key: "health".into(), ..RangeRequest::default() }).await?;
         Ok(())
     }
@@ -397,7 +417,7 @@ usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
                     let program = &options.programs[which];
                     eprintln!("round {} of {}, {members} members: {}", round + 1, options.rounds, program.display());
                     let data = options.data.join("data");
-                    let cluster = Cluster::start(program, &data, members, options.port).await?;
+                    let cluster = Cluster::start(program, &data, members, options).await?;
                     fill(&cluster, options.keys).await?;
                     for row in rows.iter_mut().filter(|row| row.members == members) {
                         let duration = Duration::from_secs(options.seconds);

@@ -16,6 +16,8 @@ const LINES_MAX: usize = 700;
 /// the simulator's command line and what it plays with real servers, and what is run by cargo alone.
 const TOUCH_FILES: &[&str] = &[
     "proto/build.rs",
+    "server/src/ports/socket.rs",
+    "server/src/ports/tls/",
     "server/src/process/log_lines.rs",
     "server/src/process/mod.rs",
     "server/storage/src/real.rs",

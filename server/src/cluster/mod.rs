@@ -74,15 +74,15 @@ fn first_eight(digest: &[u8]) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest has 20 bytes"))
 }
 
-/// Whether these can be a member's URLs: at least one, each a scheme, a host and a port, and nothing else.
+/// Whether these can be a member's URLs: at least one, each a scheme, and a host with a port or the path of a socket.
 pub fn urls_are_valid(urls: &[String]) -> bool {
     let valid = |url: &String| {
         let Some((scheme @ ("http" | "https" | "unix" | "unixs"), address)) = url.split_once("://") else {
             return false;
         };
         let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-        !address.contains(['/', '?', '#', ' '])
-            && (scheme.starts_with("unix") || port.is_some_and(|port| port.parse::<u16>().is_ok()))
+        let has_port = !address.contains('/') && port.is_some_and(|port| port.parse::<u16>().is_ok());
+        !address.contains(['?', '#', ' ']) && (scheme.starts_with("unix") || has_port)
     };
     !urls.is_empty() && urls.iter().all(valid)
 }

@@ -2,6 +2,8 @@
 
 pub mod encoding;
 pub mod limits;
+pub mod tls;
+pub mod url;
 
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use evenkeel_raft::mutant::Mutants;
 use crate::release::Release;
 
 use limits::Limits;
+use tls::TlsConfig;
 
 /// A member's configuration. The flags have checked every value before [`crate::serve`] sees it.
 #[derive(Clone, Debug)]
@@ -23,12 +26,16 @@ pub struct Config {
     pub name: String,
     /// Where the data lives (for messages; the files themselves are reached through the disk seam).
     pub data_dir: String,
-    /// Listen for clients here: `http://IP:PORT`.
+    /// Listen for clients here: see [`url::Url`].
     pub listen_client_urls: Vec<String>,
     /// Listen for members here.
     pub listen_peer_urls: Vec<String>,
     /// Serve `/metrics`, `/health`, `/livez` and `/readyz` here too.
     pub listen_metrics_urls: Vec<String>,
+    /// For those URLs of clients and metrics that ask for TLS,
+    pub client_tls: Option<TlsConfig>,
+    /// and for those of members.
+    pub peer_tls: Option<TlsConfig>,
     /// Told to clients.
     pub advertise_client_urls: Vec<String>,
     /// Told to members; must equal this member's URLs in `initial_cluster`.
@@ -148,6 +155,8 @@ impl Default for Config {
             listen_client_urls: vec!["http://localhost:2379".into()],
             listen_peer_urls: vec![DEFAULT_PEER_URL.into()],
             listen_metrics_urls: Vec::new(),
+            client_tls: None,
+            peer_tls: None,
             advertise_client_urls: vec!["http://localhost:2379".into()],
             initial_advertise_peer_urls: vec![DEFAULT_PEER_URL.into()],
             initial_cluster: vec![("default".into(), vec![DEFAULT_PEER_URL.into()])],

@@ -1,7 +1,6 @@
 //! The client and metrics ports on real sockets.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use evenkeel_proto::etcdserverpb::auth_server::AuthServer;
@@ -15,7 +14,6 @@ use futures_core::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response};
 use prometheus::process_collector::ProcessCollector;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::body::Body;
@@ -24,6 +22,8 @@ use tonic::codec::CompressionEncoding::Gzip;
 use super::compression::is_gzip;
 use super::http::Surface;
 use super::listen::{self, Answer, is_grpc, plain, through};
+use super::socket::Port;
+use super::tls::Tls;
 use super::tuning::Tuning;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
 use crate::env::files::Guests;
@@ -32,12 +32,12 @@ use crate::service::{
     AuthService, ClusterService, HealthService, KvService, LeaseService, MaintenanceService, Services, WatchService,
 };
 
-pub use super::listen::BindError;
+pub use super::socket::BindError;
 
 /// Ports taken, not yet served.
 pub struct Listeners {
-    clients: Vec<TcpListener>,
-    metrics: Vec<TcpListener>,
+    clients: Vec<Port>,
+    metrics: Vec<Port>,
     tuning: Tuning,
     request_bytes_max: usize,
     stop: watch::Sender<bool>,
@@ -46,9 +46,9 @@ pub struct Listeners {
 
 /// Takes all client and metrics ports, or none.
 pub async fn bind(config: &Config) -> Result<Listeners, BindError> {
-    let take = |urls: &[String], flag| {
-        urls.iter().map(|url| listen::bind(url, flag, config.socket_reuse_port)).collect::<Result<_, _>>()
-    };
+    let urls = [&config.listen_client_urls[..], &config.advertise_client_urls].concat();
+    let tls = config.client_tls.as_ref().map(|tls| Tls::open(tls, &urls)).transpose().map_err(BindError::Tls)?;
+    let take = |urls, flag| Port::bind_all(urls, flag, tls.as_ref(), config.socket_reuse_port);
     Ok(Listeners {
         clients: take(&config.listen_client_urls, "listen-client-urls")?,
         metrics: take(&config.listen_metrics_urls, "listen-metrics-urls")?,
@@ -60,16 +60,6 @@ pub async fn bind(config: &Config) -> Result<Listeners, BindError> {
 }
 
 impl Listeners {
-    /// The client ports as taken (a port 0 is resolved here).
-    pub fn client_addresses(&self) -> Vec<SocketAddr> {
-        self.clients.iter().filter_map(|listener| listener.local_addr().ok()).collect()
-    }
-
-    /// The metrics ports as taken, until they are served.
-    pub fn metrics_addresses(&self) -> Vec<SocketAddr> {
-        self.metrics.iter().filter_map(|listener| listener.local_addr().ok()).collect()
-    }
-
     /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().register(Box::new(ProcessCollector::for_self()));

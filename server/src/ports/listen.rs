@@ -1,4 +1,4 @@
-//! Listening sockets and the connections that come in: HTTP/1 and HTTP/2 (prior knowledge) told apart by their
+//! The connections that come in: HTTP/1 and HTTP/2 (prior knowledge) told apart by their
 //! first bytes, one task per connection, all ended in good order on request.
 //!
 //! Shared by the client port, the metrics port and the port for other members.
@@ -9,7 +9,6 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,102 +22,23 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use prometheus::IntCounter;
-use socket2::TcpKeepalive;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tonic::body::Body;
 
 use super::compression::as_expected;
+use super::handshake::{Handshake, Handshakes};
 use super::http::{self, Surface};
-use super::tuning::{HEADER_TIMEOUT, Tuning};
+use super::socket::{Port, Stream};
+use super::tuning::Tuning;
 use crate::env::files::{Guests, Seat};
 use crate::service::inspect::Inspect;
 
-/// Connections waiting to be accepted.
-const BACKLOG: u32 = 4096;
 /// After this, connections that do not end by themselves are cut.
 const GRACE: Duration = Duration::from_secs(5);
 /// When the process is out of file descriptors, accepting again at once would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// A connection that says nothing is asked so often whether anybody is there: a machine that lost its power does not hang
-/// up. As etcd's.
-const KEEP_ALIVE: Duration = Duration::from_secs(30);
-
-/// Why a port could not be taken. Says what to do.
-#[derive(Debug)]
-pub struct BindError {
-    url: String,
-    flag: &'static str,
-    error: io::Error,
-}
-
-impl std::fmt::Display for BindError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let BindError { url, flag, error } = self;
-        write!(f, "cannot listen on {url}: {error}; ")?;
-        match error.kind() {
-            io::ErrorKind::AddrInUse => {
-                write!(f, "stop the process that uses this port, or choose another address with --{flag}")
-            }
-            io::ErrorKind::AddrNotAvailable => {
-                write!(f, "this machine does not have that address: choose another with --{flag}")
-            }
-            io::ErrorKind::PermissionDenied => {
-                write!(f, "choose a port above 1023 with --{flag}, or give the process the right to use this one")
-            }
-            _ => write!(f, "check --{flag}"),
-        }
-    }
-}
-
-impl std::error::Error for BindError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        Some(&self.error)
-    }
-}
-
-/// Takes the port of `url`, which came from `flag`.
-pub fn bind(url: &str, flag: &'static str, reuse_port: bool) -> Result<TcpListener, BindError> {
-    let listen_at = |address: SocketAddr| {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        if address.ip().is_unspecified() && address.is_ipv6() {
-            socket2::SockRef::from(&socket).set_only_v6(false)?;
-        }
-        // Connections that come in have it from here.
-        let alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
-        socket2::SockRef::from(&socket).set_tcp_keepalive(&alive)?;
-        socket.set_reuseaddr(true)?;
-        if reuse_port {
-            socket.set_reuseport(true)?;
-        }
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    let listen = || {
-        let address = address(url)?;
-        if address.ip() != Ipv4Addr::UNSPECIFIED {
-            return listen_at(address);
-        }
-        // "Everywhere" means that of IPv6 too, as for programs written in Go.
-        match listen_at(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port())) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => listen_at(address),
-            listening => listening,
-        }
-    };
-    listen().map_err(|error| BindError { url: url.to_owned(), flag, error })
-}
-
-/// The address of a checked `http://HOST:PORT`, where HOST is an address or `localhost`.
-fn address(url: &str) -> io::Result<SocketAddr> {
-    let host = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
-    if let Some(port) = host.strip_prefix("localhost:") {
-        let port = port.parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "not a port"))?;
-        return Ok(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port));
-    }
-    host.parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "not IP:PORT"))
-}
 
 /// Answers requests. Cloned for each connection.
 pub trait Answer: Clone + Send + Sync + 'static {
@@ -174,18 +94,19 @@ where
 
 /// Serves every connection that comes in until `stop` turns true or its sender is gone; resolves when all
 /// connections have ended.
-pub async fn serve(listener: TcpListener, answer: impl Answer, tuning: Tuning, mut stop: watch::Receiver<bool>) {
+pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: watch::Receiver<bool>) {
     let (builder, files) = (tuning.builder(), &tuning.files);
     let (mut connections, mut strangers) = (JoinSet::new(), Strangers::default());
+    let mut handshakes = Handshakes::new(&port, tuning.guests);
     loop {
         let accepted = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = listener.accept() => accepted,
+            accepted = port.accept() => accepted,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 files.tell_refused(&error);
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -200,23 +121,25 @@ pub async fn serve(listener: TcpListener, answer: impl Answer, tuning: Tuning, m
                 tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
-                    seat = files.seat(tuning.guests) => seat,
+                    seat = handshakes.making_room(files.seat(tuning.guests)) => seat,
                 }
             }
         };
-        let _ = stream.set_nodelay(true);
         let io = Counted { stream, sent: tuning.sent.clone(), received: tuning.received.clone(), _seat: seat };
         let stranger = (tuning.guests == Guests::Members).then(Stranger::default);
-        let connection = connection(io, builder.clone(), answer.clone(), stranger.clone(), stop.clone());
-        let connection = connections.spawn(connection);
+        let spawn = |handshake: Handshake| {
+            let io = handshake.complete(Box::new(io), from);
+            connections.spawn(connection(io, builder.clone(), answer.clone(), stranger.clone(), stop.clone()))
+        };
+        let connection = handshakes.begin(spawn).await;
         strangers.add(stranger, connection);
     }
-    drop(listener);
+    drop(port);
     while connections.join_next().await.is_some() {}
 }
 
 async fn connection(
-    io: Counted,
+    io: impl Future<Output = Option<Stream>>,
     builder: Builder<TokioExecutor>,
     answer: impl Answer,
     stranger: Option<Stranger>,
@@ -229,12 +152,12 @@ async fn connection(
         let reply = answer.answer(request);
         async move { Ok::<_, Infallible>(reply.await) }
     });
-    // Who says nothing holds a file descriptor for nothing.
-    tokio::select! {
+    let io = tokio::select! {
         biased;
-        _ = stop.wait_for(|stop| *stop) => return,
-        spoke = tokio::time::timeout(HEADER_TIMEOUT, io.stream.readable()) => if !matches!(spoke, Ok(Ok(()))) { return },
-    }
+        _ = stop.wait_for(|stop| *stop) => None,
+        io = io => io,
+    };
+    let Some(io) = io else { return };
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     // An error here is a client that broke off or spoke something else: its own affair.
     tokio::select! {
@@ -282,7 +205,7 @@ impl Strangers {
 
 /// A connection whose bytes are counted.
 struct Counted {
-    stream: TcpStream,
+    stream: Stream,
     sent: Option<IntCounter>,
     received: Option<IntCounter>,
     /// Free again when the descriptor is.

@@ -1,5 +1,5 @@
 //! What listens or dials: gRPC and plain HTTP on one port for clients, HTTP alone for metrics, and the streams between
-//! members (`peers`). Begin with `client`; `listen` takes the connections of all.
+//! members (`peers`). Begin with `client`; a connection passes `socket`, `handshake` (with `tls`) and `listen`.
 //!
 //! Two flavours with one face, [`Listeners`]: real sockets in production (`client`), and in simulation tonic's
 //! simulated server (`simulated`), which knows no plain HTTP. Ports are taken first and served later, so that a
@@ -12,6 +12,10 @@ mod client;
 #[cfg(not(madsim))]
 mod compression;
 #[cfg(not(madsim))]
+pub mod dial;
+#[cfg(not(madsim))]
+mod handshake;
+#[cfg(not(madsim))]
 pub mod http;
 #[cfg(not(madsim))]
 pub mod listen;
@@ -19,6 +23,10 @@ pub mod listen;
 pub mod peers;
 #[cfg(madsim)]
 mod simulated;
+#[cfg(not(madsim))]
+pub mod socket;
+#[cfg(not(madsim))]
+pub mod tls;
 #[cfg(not(madsim))]
 mod tuning;
 

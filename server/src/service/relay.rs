@@ -5,7 +5,8 @@
 //! it gives to clients. This begins while the log still has room, so that what was asked here before is done when it ends, and
 //! goes on until this member has caught up.
 //!
-//! Where the leader cannot be reached like that, the call is answered here, as well as may be. A call is handed on once, and
+//! Where the leader cannot be reached like that (as with TLS, where a member has no certificate that makes it a client), the
+//! call is answered here, as well as may be. A call is handed on once, and
 //! takes no longer than one that is done here may.
 
 use std::sync::Arc;
@@ -98,7 +99,8 @@ pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Opt
 
 async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
     let urls = relay.shared.members().into_iter().find(|info| info.id == leader.0)?.client_urls;
-    for url in urls {
+    // In the clear only, and never what may have come through TLS.
+    for url in urls.into_iter().filter(|url| url.starts_with("http://") && relay.context.config.client_tls.is_none()) {
         let Ok(endpoint) = Endpoint::from_shared(url) else { continue };
         let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
         if let Ok(channel) = endpoint.connect().await {

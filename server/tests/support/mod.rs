@@ -180,6 +180,13 @@ impl Node {
         }
     }
 
+    /// Writes `to` for `from` in all its URLs, and those that it has of others.
+    pub fn rewrite_urls(&mut self, from: &str, to: &str) {
+        for text in self.arguments.iter_mut().chain([&mut self.endpoint, &mut self.peer]) {
+            *text = text.replace(from, to);
+        }
+    }
+
     /// Sets a variable of its environment from its next start on.
     pub fn environment(&mut self, name: &'static str, value: &Path) {
         self.environment.push((name, value.to_owned()));

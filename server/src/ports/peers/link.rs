@@ -24,6 +24,8 @@ use super::lane::{Push, Queue};
 use crate::env::metrics::PeerOut;
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
+use crate::ports::dial::dial;
+use crate::ports::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -49,13 +51,14 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn open(peer: Peer, inbox: Sender<Inbound>, counters: PeerOut) -> Link {
+    pub(super) fn open(peer: Peer, tls: Option<&Tls>, inbox: Sender<Inbound>, counters: PeerOut) -> Link {
         let (urgent, bulk) = (Queue::new(URGENT), Queue::new(BULK));
         let open = Arc::new(AtomicUsize::new(0));
         let lane = |queue: &Arc<Queue>, name| {
             let lane = Lane {
                 name,
                 peer: peer.clone(),
+                tls: tls.cloned(),
                 queue: Arc::clone(queue),
                 inbox: inbox.clone(),
                 counters: counters.clone(),
@@ -105,6 +108,7 @@ impl Drop for Link {
 struct Lane {
     name: &'static str,
     peer: Peer,
+    tls: Option<Tls>,
     queue: Arc<Queue>,
     inbox: Sender<Inbound>,
     counters: PeerOut,
@@ -134,7 +138,8 @@ impl Lane {
         let mut urls = self.peer.urls.iter().cycle();
         let Some(mut url) = urls.next() else { return };
         let mut pause = PAUSE_MIN;
-        let mut reported = false;
+        // Once for who is not there, and once for who is and cannot be talked to, as for its certificate.
+        let mut reported = [false; 2];
         // The connection was up before this attempt.
         let mut was_up = false;
         loop {
@@ -144,11 +149,10 @@ impl Lane {
             let held = !mistaken && lived.is_some_and(|lived| PAUSE_MIN <= lived);
             if held {
                 pause = PAUSE_MIN;
-                reported = false;
+                reported = [false; 2];
             }
-            if !reported {
+            if !std::mem::replace(&mut reported[usize::from(refused)], true) {
                 tracing::warn!(%peer, url, lane = self.name, %reason, "lost the connection to a peer");
-                reported = true;
             }
             self.counters.failures.inc();
             self.queue.clear();
@@ -169,18 +173,17 @@ impl Lane {
 
     /// Sends until something breaks.
     async fn stream(&self, url: &str) -> Broken {
-        let endpoint = match Endpoint::from_shared(url.to_owned()) {
-            Ok(endpoint) => endpoint
+        let tune = |endpoint: Endpoint| {
+            endpoint
                 .connect_timeout(CONNECT_TIMEOUT)
                 .tcp_nodelay(true)
                 .initial_stream_window_size(WINDOW_BYTES)
                 .initial_connection_window_size(WINDOW_BYTES)
                 .http2_keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(PING_TIMEOUT)
-                .keep_alive_while_idle(true),
-            Err(error) => return Broken::unconnected(&error),
+                .keep_alive_while_idle(true)
         };
-        let channel = match endpoint.connect().await {
+        let channel = match dial(url, self.tls.as_ref(), tune).await {
             Ok(channel) => channel,
             Err(error) => return Broken::unconnected(&error),
         };
@@ -191,7 +194,7 @@ impl Lane {
             Ok(_) => (false, "the peer ended the stream".to_owned()),
             // With the first message it learns that this is not for it.
             Err(status) => {
-                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), status.message()))
+                (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), said(&status)))
             }
         };
         Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
@@ -199,11 +202,11 @@ impl Lane {
 }
 
 /// Asks whoever listens at `url`, on a connection of its own.
-pub(super) async fn ask(url: &str, bytes: Bytes) -> Result<Bytes, String> {
-    let endpoint = Endpoint::from_shared(url.to_owned()).map_err(|error| error.to_string())?;
-    let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).connect().await.map_err(|error| chain(&error))?;
+pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<Bytes, String> {
+    let channel =
+        dial(url, tls, |endpoint| endpoint.connect_timeout(CONNECT_TIMEOUT)).await.map_err(|error| chain(&error))?;
     let answered = PeerClient::new(channel).ask(Frame { envelope: bytes }).await;
-    answered.map(|answer| answer.into_inner().envelope).map_err(|status| status.message().to_owned())
+    answered.map(|answer| answer.into_inner().envelope).map_err(|status| said(&status))
 }
 
 /// A peer is active while any lane to it is up, however that ends.
@@ -245,9 +248,16 @@ fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
-        text += ": ";
-        text += &error.to_string();
+        let more = error.to_string();
+        if !text.ends_with(&more) {
+            text = format!("{text}: {more}");
+        }
         cause = error.source();
     }
     text
+}
+
+/// What the other member has said, or why it has said nothing.
+fn said(status: &tonic::Status) -> String {
+    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), chain)
 }

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_raft::NodeId;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::listen::{self, BindError};
+use super::listen;
+use super::socket::{BindError, Port};
+use super::tls::Tls;
 use super::tuning::Tuning;
 use crate::config::Config;
 use crate::env::files::{self, Guests};
@@ -37,6 +38,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// [`Network::start`] on.
 pub struct RealNetwork {
     state: Mutex<State>,
+    tls: Option<Tls>,
     metrics: PeerMetrics,
     inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
     own: Arc<OnceLock<Own>>,
@@ -45,7 +47,7 @@ pub struct RealNetwork {
 
 #[derive(Default)]
 struct State {
-    listeners: Vec<TcpListener>,
+    listeners: Vec<Port>,
     own: Option<(NodeId, Sender<Inbound>)>,
     links: BTreeMap<NodeId, Link>,
 }
@@ -53,10 +55,12 @@ struct State {
 impl RealNetwork {
     /// Takes the ports for members, or none. Must be called inside the runtime that will serve them.
     pub fn bind(config: &Config) -> Result<RealNetwork, BindError> {
-        let take = |url: &String| listen::bind(url, "listen-peer-urls", config.socket_reuse_port);
-        let listeners = config.listen_peer_urls.iter().map(take).collect::<Result<_, _>>()?;
+        let urls = &config.listen_peer_urls;
+        let tls = config.peer_tls.as_ref().map(|tls| Tls::open(tls, urls)).transpose().map_err(BindError::Tls)?;
+        let listeners = Port::bind_all(urls, "listen-peer-urls", tls.as_ref(), config.socket_reuse_port)?;
         Ok(RealNetwork {
             state: Mutex::new(State { listeners, ..State::default() }),
+            tls,
             metrics: PeerMetrics::new(),
             inspect: Arc::default(),
             own: Arc::default(),
@@ -66,7 +70,7 @@ impl RealNetwork {
 
     /// Where it listens, until it has started.
     pub fn addresses(&self) -> Vec<SocketAddr> {
-        self.state().listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
+        self.state().listeners.iter().filter_map(Port::address).collect()
     }
 
     /// Shows `member` on the peer port, and the network's counters among the member's.
@@ -121,7 +125,7 @@ impl Network for RealNetwork {
         for peer in peers {
             if peer.id != *me && !links.contains_key(&peer.id) {
                 let counters = self.metrics.out(me.0, peer.id.0);
-                links.insert(peer.id, Link::open(peer, inbox.clone(), counters));
+                links.insert(peer.id, Link::open(peer, self.tls.as_ref(), inbox.clone(), counters));
             }
         }
     }
@@ -138,11 +142,12 @@ impl Network for RealNetwork {
 
     fn query(&self, url: String, bytes: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>> {
         self.open();
+        let tls = self.tls.clone();
         Box::pin(async move {
             let ask = async {
                 let files = files::of_this_process();
                 let _turn = files.question().await;
-                link::ask(&url, bytes).await
+                link::ask(&url, tls.as_ref(), bytes).await
             };
             let asked = tokio::time::timeout(QUERY_TIMEOUT, ask);
             asked.await.unwrap_or_else(|_| Err(format!("no answer within {QUERY_TIMEOUT:?}")))

@@ -45,6 +45,10 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
         (Node::Text(text), kind) => meant(text, kind),
         (Node::List(items), Kind::Text) => {
             let items = items.iter().map(|item| match item {
+                // It would become two names, and let in who has either.
+                Node::Text(text) if flag.name.ends_with("allowed-cn") && text.text.contains(',') => {
+                    Err(format!("{}: a name with a comma cannot be allowed; use allowed-hostname", flag.name))
+                }
                 Node::Text(text) => Ok(text.text.as_str()),
                 _ => Err(format!("{}: a list may hold plain values only", flag.name)),
             });
@@ -95,6 +99,7 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
     };
     for (key, value) in entries.iter().filter(|(_, value)| is_set(value)) {
         let name = match key.as_str() {
+            "allowed-cn" | "allowed-cns" if prefix.is_empty() => "client-cert-allowed-cn".to_owned(),
             "allowed-cn" | "allowed-cns" => "peer-cert-allowed-cn".to_owned(),
             "allowed-hostname" | "allowed-hostnames" if prefix.is_empty() => "client-cert-allowed-hostname".to_owned(),
             "allowed-hostname" | "allowed-hostnames" => "peer-cert-allowed-hostname".to_owned(),

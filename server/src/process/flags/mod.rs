@@ -23,6 +23,7 @@ mod help;
 mod hint;
 mod settings;
 mod table;
+mod tls;
 mod urls;
 mod values;
 mod yaml;

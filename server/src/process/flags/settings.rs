@@ -85,7 +85,8 @@ pub(super) fn settings(mut values: Values) -> Result<Settings, Refusal> {
     let mut warnings = std::mem::take(&mut values.warnings);
     unsupported(&values, &mut warnings)?;
     let log = log(&values)?;
-    let config = config(&values, &mut warnings)?;
+    let mut config = config(&values, &mut warnings)?;
+    super::tls::configure(&mut config, &values, &mut warnings)?;
     if config.name == "default" {
         warnings.push(
             "it isn't recommended to use default name, please set a value for --name: \

@@ -244,12 +244,20 @@ fn bad_configuration_exits_1() {
         ("--listen-peer-urls http://127.0.0.1", "--listen-peer-urls: URL address does not have the form"),
         ("--listen-peer-urls http://127.0.0.1:1/x", "--listen-peer-urls: URL must not contain a path"),
         ("--listen-peer-urls http://127.0.0.1:70000", "--listen-peer-urls: the port must be a number"),
-        ("--listen-peer-urls https://127.0.0.1:1", "--listen-peer-urls: TLS is not supported yet"),
-        ("--listen-metrics-urls unix:///x", "--listen-metrics-urls: unix sockets are not supported yet"),
+        (
+            "--listen-peer-urls https://127.0.0.1:1",
+            "cannot listen on TLS for https://127.0.0.1:1: give --peer-cert-file",
+        ),
+        ("--listen-metrics-urls unix://", "--listen-metrics-urls: the path of the socket is missing"),
         ("--initial-cluster a", "--initial-cluster: empty URL given for \"a\"; write it as a=http://HOST:PORT"),
-        ("--cert-file /c", "--cert-file is not supported yet (\"/c\"); remove it"),
-        ("--client-cert-auth", "--client-cert-auth is not supported yet (\"true\"); remove it or turn it off"),
-        ("--peer-auto-tls=true", "--peer-auto-tls is not supported yet"),
+        ("--cert-file /c", "--cert-file and --key-file must both be present"),
+        ("--client-cert-auth", "--client-cert-auth and --trusted-ca-file need --cert-file"),
+        ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth and --peer-trusted-ca-file need"),
+        ("--auto-tls --client-crl-file /l", "allowed names and revoked certificates mean nothing"),
+        ("--auto-tls --tls-min-version TLS1.1", "--tls-min-version: unexpected TLS version"),
+        ("--auto-tls --tls-min-version TLS1.3 --tls-max-version TLS1.2", "--tls-min-version is greater"),
+        ("--auto-tls --tls-min-version TLS1.3 --cipher-suites A", "cipher suites cannot be configured"),
+        ("--auto-tls --self-signed-cert-validity 0", "--self-signed-cert-validity must be 1 or more"),
         ("--auth-token jwt,sign-method=RS256", "--auth-token is not supported yet"),
         ("--auto-compaction-mode=", "undefined auto-compaction-mode"),
         ("--auto-compaction-mode x", "unknown auto-compaction-mode \"x\""),
@@ -313,8 +321,8 @@ fn the_environment_counts_unless_a_flag_says_the_same() {
     let (exit, message) = refused(run("", &[("ETCD_HEARTBEAT_INTERVAL", "x")], ""));
     assert_eq!(exit, 1);
     assert!(message.starts_with("invalid value \"x\" for ETCD_HEARTBEAT_INTERVAL"), "{message}");
-    let (exit, message) = refused(run("", &[("ETCD_CERT_FILE", "/c")], ""));
-    assert_eq!((exit, message.as_str()), (1, "ETCD_CERT_FILE is not supported yet (\"/c\"); remove it"));
+    let (exit, message) = refused(run("", &[("ETCD_WAL_DIR", "/c")], ""));
+    assert_eq!((exit, message.as_str()), (1, "ETCD_WAL_DIR is not supported yet (\"/c\"); remove it"));
 }
 
 fn from_file(file: &str) -> Settings {
@@ -477,11 +485,8 @@ fn a_wrong_file_is_refused_with_its_place() {
         ("- a", "configuration file f: it must be a map"),
         ("pre-vote: 3", "configuration file f: invalid value \"3\" for pre-vote"),
         ("name: {a: b}", "configuration file f: name: expected a plain value"),
-        ("peer-transport-security: {cert-file: /c}", "peer-cert-file in the configuration file is not supported yet"),
-        (
-            "client-transport-security: {allowed-hostnames: [a]}",
-            "client-cert-allowed-hostname in the configuration file",
-        ),
+        ("peer-transport-security: {cert-file: /c}", "--peer-cert-file and --peer-key-file must both be present"),
+        ("client-transport-security: {allowed-hostnames: [a]}", "allowed names and revoked certificates mean nothing"),
         ("client-transport-security: {crt-file: /c}", "configuration file f: unknown key crt-file about TLS"),
         ("replace: true", "--replace needs --initial-cluster-state existing"),
     ] {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use evenkeel::config::url::Url;
 use evenkeel::env::address::canonical;
 
 use super::Refusal;
@@ -29,9 +30,9 @@ fn read(flag: &str, url: &str) -> Result<String, Refusal> {
     };
     let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.strip_suffix('/').unwrap_or(rest));
     match scheme.as_str() {
-        "http" => {}
-        "https" | "unixs" => return wrong("TLS is not supported yet; use http://, in a network you trust"),
-        "unix" => return wrong("unix sockets are not supported yet; use http://"),
+        "http" | "https" => {}
+        "unix" | "unixs" if rest.is_empty() => return wrong("the path of the socket is missing"),
+        "unix" | "unixs" => return Ok(format!("{scheme}://{rest}")),
         _ => return wrong("URL scheme must be http, https, unix, or unixs"),
     }
     if rest.contains(['/', '?', '#']) {
@@ -51,10 +52,9 @@ fn read(flag: &str, url: &str) -> Result<String, Refusal> {
 
 /// Listening needs an address, not a name: a name may have several, or another tomorrow.
 pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
-    for url in urls {
-        let host = url.strip_prefix("http://").and_then(|rest| rest.rsplit_once(':')).map_or("", |(host, _)| host);
-        let bare = host.trim_start_matches('[').trim_end_matches(']');
-        if host != "localhost" && bare.parse::<IpAddr>().is_err() {
+    for url in urls.iter().filter(|url| !Url::of(url).is_unix) {
+        let host = Url::of(url).host();
+        if host != "localhost" && host.parse::<IpAddr>().is_err() {
             return Err(Refusal::config(format!(
                 "--{flag}: expected IP in URL for binding ({url}); use the address instead of the name, or 0.0.0.0"
             )));

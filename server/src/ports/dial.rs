@@ -1,0 +1,65 @@
+//! Connections that this member opens, to a URL of any scheme.
+
+use std::io;
+use std::task::{Context, Poll};
+
+use futures_core::future::BoxFuture;
+use hyper::Uri;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpStream, UnixStream};
+use tonic::transport::{Channel, Endpoint, Error};
+
+use super::socket::Stream;
+use super::tls::Tls;
+use crate::config::url::Url;
+
+/// Connects to `url`, with the settings that `tune` makes. Never in the clear when the URL asks for TLS.
+pub async fn dial(url: &str, tls: Option<&Tls>, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Channel, Error> {
+    let Url { is_tls, is_unix, place } = Url::of(url);
+    let endpoint = tune(Endpoint::from_shared(format!("http://{}", if is_unix { "localhost" } else { place }))?);
+    if is_tls || is_unix {
+        endpoint.connect_with_connector(Connector { url: url.to_owned(), tls: tls.cloned() }).await
+    } else {
+        endpoint.connect().await
+    }
+}
+
+#[derive(Clone)]
+struct Connector {
+    url: String,
+    tls: Option<Tls>,
+}
+
+impl Connector {
+    async fn connect(self) -> io::Result<TokioIo<Stream>> {
+        let url = Url::of(&self.url);
+        let stream: Stream = if url.is_unix {
+            Box::new(UnixStream::connect(url.place).await?)
+        } else {
+            let stream = TcpStream::connect(url.place).await?;
+            stream.set_nodelay(true)?;
+            Box::new(stream)
+        };
+        match (url.is_tls, &self.tls) {
+            (false, _) => Ok(TokioIo::new(stream)),
+            (true, Some(tls)) => tls.connect(stream, url.host()).await.map(TokioIo::new),
+            (true, None) => {
+                Err(io::Error::other("that member speaks TLS: give this one --peer-cert-file, or --peer-auto-tls"))
+            }
+        }
+    }
+}
+
+impl tonic::codegen::Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<TokioIo<Stream>>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        Box::pin(self.clone().connect())
+    }
+}

@@ -1,0 +1,65 @@
+//! The certificate that this member shows, with its key.
+
+use std::sync::Arc;
+
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
+use rustls::crypto::aws_lc_rs::sign::any_supported_type;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+
+use super::certificate;
+use super::reload::{self, Followed};
+use crate::config::tls::KeyFiles;
+
+/// What these files hold, now and after each change.
+pub fn follow(files: &KeyFiles) -> Result<Arc<Followed<CertifiedKey>>, String> {
+    let files = files.clone();
+    Followed::new(vec![files.cert.clone(), files.key.clone()], move || {
+        let identity = load(&files)?;
+        let own = certificate::parse(&identity.cert[0])?;
+        let (file, from, until) = (&files.cert, own.validity().not_before, own.validity().not_after);
+        match certificate::is_current(&own, UnixTime::now()) {
+            true => tracing::info!(file, subject = %own.subject(), %until, "using a certificate"),
+            false => {
+                tracing::error!(file, %from, %until, "the certificate does not hold at present; next: replace it, or set the clock")
+            }
+        }
+        Ok(identity)
+    })
+}
+
+/// A certificate and a key that belong together.
+pub fn load(KeyFiles { cert, key }: &KeyFiles) -> Result<CertifiedKey, String> {
+    let chain = certificate::read_all(cert)?;
+    // Not the parser's error, which may quote the key.
+    let secret = PrivateKeyDer::from_pem_slice(&reload::read(key)?)
+        .map_err(|_| format!("{key} holds no private key in PEM, or one with a password"))?;
+    let signer = any_supported_type(&secret).map_err(|_| {
+        format!("{key}: the key must be RSA of 2048 to 8192 bits, ECDSA P-256, P-384 or P-521, or Ed25519")
+    })?;
+    if signer.public_key().as_deref() != Some(certificate::parse(&chain[0])?.public_key().raw) {
+        return Err(format!(
+            "private key does not match public key: {key} is not that of the first certificate in {cert}"
+        ));
+    }
+    Ok(CertifiedKey::new(chain, signer))
+}
+
+impl ResolvesServerCert for Followed<CertifiedKey> {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.get())
+    }
+}
+
+impl ResolvesClientCert for Followed<CertifiedKey> {
+    fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        Some(self.get())
+    }
+
+    fn has_certs(&self) -> bool {
+        true
+    }
+}

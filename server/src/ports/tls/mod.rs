@@ -1,0 +1,81 @@
+//! TLS, as a layer below HTTP: a stream of bytes goes in, and one comes out.
+//!
+//! Every handshake asks the files as they are by then (`reload`): the own certificate (`identity`), the CAs and the list of revoked
+//! certificates (`trust`). Connections that stand are not touched by a change. No session is resumed, for that would let somebody
+//! in on what was trusted earlier.
+
+mod certificate;
+mod chain;
+mod ciphers;
+mod identity;
+mod reload;
+mod remote;
+mod self_signed;
+mod trust;
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use rustls::server::NoServerSessionStorage;
+use rustls::{ClientConfig, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use super::socket::Stream;
+use crate::config::tls::TlsConfig;
+
+/// Both ends of TLS for one kind of port.
+#[derive(Clone)]
+pub struct Tls {
+    acceptor: TlsAcceptor,
+    connector: TlsConnector,
+    checks_address: bool,
+}
+
+impl Tls {
+    /// Reads the files, and follows them from then on. `urls` are those of the port. The error names the file at fault.
+    pub fn open(config: &TlsConfig, urls: &[String]) -> Result<Tls, String> {
+        let (provider, versions) = ciphers::choose(config)?;
+        if let Some(years) = config.self_signed_years {
+            self_signed::ensure(&config.identity, urls, years)?;
+        }
+        let own = identity::follow(&config.identity)?;
+        let as_client = config.client_identity.as_ref().map_or_else(|| Ok(own.clone()), identity::follow)?;
+        let trust = Arc::new(trust::Trust::follow(config, provider.signature_verification_algorithms)?);
+
+        let server = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions);
+        let mut server =
+            server.map_err(|e| e.to_string())?.with_client_cert_verifier(trust.clone()).with_cert_resolver(own);
+        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        (server.session_storage, server.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+
+        let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+        let client = client.map_err(|e| e.to_string())?.dangerous().with_custom_certificate_verifier(trust);
+        let mut client = client.with_client_cert_resolver(as_client);
+        (client.alpn_protocols, client.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
+        Ok(Tls {
+            acceptor: Arc::new(server).into(),
+            connector: Arc::new(client).into(),
+            checks_address: config.checks_address,
+        })
+    }
+
+    /// Shakes hands with who has connected, `from` this address unless through a socket in the file system.
+    pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<Stream> {
+        let stream = self.acceptor.accept(stream).await.map_err(trust::readable)?;
+        if let (true, Some(from), Some([shown, ..])) =
+            (self.checks_address, from, stream.get_ref().1.peer_certificates())
+        {
+            remote::check(shown, from).await.map_err(io::Error::other)?;
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// Shakes hands with who must be `host`.
+    pub async fn connect(&self, stream: Stream, host: &str) -> io::Result<Stream> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        Ok(Box::new(self.connector.connect(name, stream).await.map_err(trust::readable)?))
+    }
+}

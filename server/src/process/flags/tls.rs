@@ -1,0 +1,193 @@
+//! The flags about TLS. One that asks for a check which could not be made is refused, and what stays open is named in the log.
+
+use std::net::IpAddr;
+
+use evenkeel::config::Config;
+use evenkeel::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
+use evenkeel::config::url::Url;
+
+use super::Refusal;
+use super::values::Values;
+
+/// The year in a certificate has four digits.
+const YEARS_MAX: u64 = 1_000;
+
+/// The flags of one kind of port.
+struct Side<'a> {
+    values: &'a Values,
+    /// `client` or `peer`.
+    name: &'static str,
+    /// What most of its flags begin with.
+    prefix: &'static str,
+}
+
+/// Fills in what `config` says about TLS.
+pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusal> {
+    let (client, peer) = (Side { values, name: "client", prefix: "" }, Side { values, name: "peer", prefix: "peer-" });
+    config.client_tls = client.read(&config.data_dir, warnings)?;
+    config.peer_tls = peer.read(&config.data_dir, warnings)?;
+    for (side, tls, urls, has_data) in [
+        (&client, &config.client_tls, &config.listen_client_urls, true),
+        (&client, &config.client_tls, &config.listen_metrics_urls, false),
+        (&peer, &config.peer_tls, &config.listen_peer_urls, true),
+    ] {
+        for url in urls {
+            let (parts, prefix) = (Url::of(url), side.prefix);
+            let open = match tls {
+                None if parts.is_tls => {
+                    return Err(Refusal::config(format!(
+                        "cannot listen on TLS for {url}: give --{prefix}cert-file and --{prefix}key-file, or --{prefix}auto-tls"
+                    )));
+                }
+                None if !is_local(parts) => "is served without TLS",
+                Some(_) if !parts.is_tls => "is served without TLS, whatever the flags say about certificates",
+                Some(tls) if !tls.client_cert_auth => "asks nobody for a certificate",
+                _ => continue,
+            };
+            warnings
+                .extend(has_data.then(|| format!("{url} {open}: whoever reaches it can read and change everything")));
+        }
+    }
+    Ok(())
+}
+
+fn is_local(url: Url<'_>) -> bool {
+    url.is_unix || url.host() == "localhost" || url.host().parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+impl Side<'_> {
+    fn read(&self, data_dir: &str, warnings: &mut Vec<String>) -> Result<Option<TlsConfig>, Refusal> {
+        let Side { values, name, prefix } = *self;
+        let is_peer = name == "peer";
+        let trusted_ca_file = self.text(&format!("{prefix}trusted-ca-file"));
+        // As in etcd, a CA alone asks for certificates.
+        let client_cert_auth = trusted_ca_file.is_some() || values.is_true(&format!("{prefix}client-cert-auth"));
+        let (crl_file, allowed) = (self.text(&format!("{name}-crl-file")), self.allowed()?);
+        if !client_cert_auth && (crl_file.is_some() || allowed != Allowed::Any) {
+            return Err(Refusal::config(format!(
+                "allowed names and revoked certificates mean nothing while no {name} is asked for a certificate; give \
+                 --{prefix}trusted-ca-file"
+            )));
+        }
+        let is_auto = values.is_true(&format!("{prefix}auto-tls"));
+        let (identity, self_signed_years) = match self.key_files(prefix)? {
+            Some(files) => {
+                warnings.extend(is_auto.then(|| format!("ignoring {name} auto TLS since certs given")));
+                (files, None)
+            }
+            // Members could not show each other what they ask for.
+            None if client_cert_auth && (is_peer || !is_auto) => {
+                return Err(Refusal::config(format!(
+                    "--{prefix}client-cert-auth and --{prefix}trusted-ca-file need --{prefix}cert-file and --{prefix}key-file"
+                )));
+            }
+            None if is_auto => {
+                let file = |what| format!("{data_dir}/fixtures/{name}/{what}.pem");
+                (KeyFiles { cert: file("cert"), key: file("key") }, Some(self.years()?))
+            }
+            None => return Ok(None),
+        };
+        if client_cert_auth && trusted_ca_file.is_none() {
+            warnings.push(format!(
+                "without --{prefix}trusted-ca-file, a certificate of any CA that this system trusts lets a {name} in"
+            ));
+        }
+        Ok(Some(TlsConfig {
+            identity,
+            self_signed_years,
+            client_identity: self.key_files(&format!("{prefix}client-"))?.filter(|_| is_peer),
+            trusted_ca_file,
+            client_cert_auth,
+            crl_file,
+            allowed,
+            checks_address: is_peer && !values.is_true("peer-skip-client-san-verification"),
+            versions: self.versions()?,
+            cipher_suites: self.list("cipher-suites"),
+        }))
+    }
+
+    fn text(&self, flag: &str) -> Option<String> {
+        Some(self.values.text(flag).to_owned()).filter(|text| !text.is_empty())
+    }
+
+    fn list(&self, flag: &str) -> Vec<String> {
+        self.values.text(flag).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    fn key_files(&self, prefix: &str) -> Result<Option<KeyFiles>, Refusal> {
+        match (self.text(&format!("{prefix}cert-file")), self.text(&format!("{prefix}key-file"))) {
+            (Some(cert), Some(key)) => Ok(Some(KeyFiles { cert, key })),
+            (None, None) => Ok(None),
+            _ => Err(Refusal::config(format!("--{prefix}cert-file and --{prefix}key-file must both be present"))),
+        }
+    }
+
+    fn allowed(&self) -> Result<Allowed, Refusal> {
+        let [by_name, by_host] = ["cn", "hostname"].map(|what| format!("{}-cert-allowed-{what}", self.name));
+        let (names, hosts) = (self.list(&by_name), self.list(&by_host));
+        match (names.is_empty(), hosts.is_empty()) {
+            (true, true) => Ok(Allowed::Any),
+            (false, true) => Ok(Allowed::CommonNames(names)),
+            (true, false) => Ok(Allowed::Hosts(hosts)),
+            (false, false) => {
+                Err(Refusal::config(format!("--{by_name} and --{by_host} are mutually exclusive; remove one")))
+            }
+        }
+    }
+
+    fn years(&self) -> Result<u32, Refusal> {
+        match self.values.unsigned("self-signed-cert-validity") {
+            0 => Err(Refusal::config("--self-signed-cert-validity must be 1 or more (years)")),
+            years => Ok(years.min(YEARS_MAX) as u32),
+        }
+    }
+
+    fn versions(&self) -> Result<std::ops::RangeInclusive<TlsVersion>, Refusal> {
+        let version = |flag, unless_said| match self.values.text(flag) {
+            "" => Ok(unless_said),
+            "TLS1.2" => Ok(TlsVersion::V1_2),
+            "TLS1.3" => Ok(TlsVersion::V1_3),
+            other => Err(Refusal::config(format!(
+                "--{flag}: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
+            ))),
+        };
+        let (min, max) = (version("tls-min-version", TlsVersion::V1_2)?, version("tls-max-version", TlsVersion::V1_3)?);
+        if max < min {
+            return Err(Refusal::config("--tls-min-version is greater than --tls-max-version"));
+        }
+        if min == TlsVersion::V1_3 && !self.list("cipher-suites").is_empty() {
+            return Err(Refusal::config(
+                "cipher suites cannot be configured when only TLS1.3 is enabled; remove --cipher-suites",
+            ));
+        }
+        Ok(min..=max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::process::flags::{Command, parse};
+
+    /// With these keys more in the sections for clients and for members.
+    fn of_file(client: &str, peer: &str) -> Result<[TlsConfig; 2], Refusal> {
+        let files = "cert-file: c, key-file: k, trusted-ca-file: t";
+        let text =
+            format!("client-transport-security: {{{files}, {client}}}\npeer-transport-security: {{{files}, {peer}}}");
+        let Command::Serve(settings) = parse(&["--config-file=f".into()], &[], |_| Ok(text.clone()))? else {
+            panic!("it serves")
+        };
+        Ok([settings.config.client_tls.unwrap(), settings.config.peer_tls.unwrap()])
+    }
+
+    #[test]
+    fn a_key_of_the_configuration_file_restricts_its_own_side_and_not_the_other() {
+        let [client, peer] = of_file("", "").unwrap();
+        for key in ["allowed-cn: [a]", "allowed-hostname: [a]", "crl-file: l"] {
+            let unchanged = |[c, p]: [TlsConfig; 2]| (c == client, p == peer);
+            assert_eq!(unchanged(of_file(key, "").unwrap()), (false, true), "{key}");
+            assert_eq!(unchanged(of_file("", key).unwrap()), (true, false), "{key}");
+        }
+        assert!(of_file("allowed-cn: ['a,b']", "").unwrap_err().message.contains("a name with a comma"));
+    }
+}
