@@ -176,7 +176,9 @@ impl Raft {
             let message = format!("leads {term}, which {other} leads");
             return Err(fail(at, member, message).with([Related::Member(other)]));
         }
-        if !self.configurations.all().any(|configuration| configuration.is_voter(member)) {
+        // Who does not know that its removal is committed, as after a restart, may still campaign (dissertation 4.2.2).
+        let undecided = Index(self.life(member).commit.0 + 1);
+        if !self.configurations.of(undecided).any(|configuration| configuration.is_voter(member)) {
             return Err(fail(at, member, format!("leads {term} without being a voter")));
         }
         let top = self.committed.last();

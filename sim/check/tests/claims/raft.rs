@@ -192,6 +192,13 @@ fn a_leader_that_is_no_voter_is_caught() {
 }
 
 #[test]
+fn a_removed_member_may_lead_only_while_it_does_not_know_that_this_is_committed() {
+    let removed = || [configured(1, 1, &[2, 3], &[]), append(1, 1, 1), commit(1, 1), apply(1, 1, 1)].into_iter();
+    check(removed().chain([elect(1, 2)]), "without being a voter");
+    check(removed().chain([boot(1, 1, 1, 1), elect(1, 2)]), "");
+}
+
+#[test]
 fn a_member_that_was_replaced_may_vote_again() {
     let replaced = Replaced { member: MemberId(1) };
     check([vote(1, 2, 2), vote(1, 2, 3)], "after it voted for");
