@@ -27,9 +27,7 @@ use crate::release::Release;
 use crate::state::level;
 use crate::state::shared::Shared;
 
-use input::Health;
-
-use input::Input;
+use input::{Health, Input};
 use waiters::{Answer, Waiters};
 
 /// The way into the log, and what is known of who leads.

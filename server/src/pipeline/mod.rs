@@ -37,11 +37,10 @@ use crate::leader::lease::Leases;
 use crate::peers::ask::Asks;
 use crate::state::shared::{Shared, Writer};
 use crate::watch::hub::Hub;
-use places::Places;
-
 use apply::Applier;
 use driver::{Driver, Queues};
 use log::LogTask;
+use places::Places;
 
 /// What the tasks are joined to. Each keeps the handles that it needs.
 pub struct Parts<'a> {

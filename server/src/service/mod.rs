@@ -9,16 +9,15 @@
 //!
 //! Imports `leader` and everything below it, but not `pipeline`.
 
-pub mod lease;
-mod peers;
-
 mod auth;
 mod cluster;
 mod health;
 pub mod inspect;
 mod intake;
 mod kv;
+pub mod lease;
 mod maintenance;
+mod peers;
 mod range_stream;
 mod relay;
 mod rpc;
