@@ -46,7 +46,7 @@ pub struct VersionRow {
 }
 
 impl VersionRow {
-    fn new(key: &Key, stored: Stored) -> VersionRow {
+    pub(crate) fn new(key: &Key, stored: Stored) -> VersionRow {
         let Stored { at, version } = stored;
         VersionRow {
             key: Key::clone(key),

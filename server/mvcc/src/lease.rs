@@ -53,6 +53,11 @@ impl Lease {
         self.keys.len()
     }
 
+    /// The first of its keys that is not before `from`.
+    pub fn key_from(&self, from: &[u8]) -> Option<&Key> {
+        self.keys.scan(Some(from), core::ops::Bound::Unbounded, |_| true).next().map(|(key, ())| key)
+    }
+
     /// The keys that hang on it, in order.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.keys()

@@ -33,6 +33,7 @@
 
 extern crate alloc;
 
+mod by_revision;
 pub mod codec;
 mod command;
 mod compaction;
@@ -55,6 +56,7 @@ mod value;
 mod watch;
 mod write;
 
+pub use by_revision::ByRevision;
 pub use command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, LeaseCheckpoint, Op, Outcome, Put, RangeQuery,
     RangeResult, Response, SortOrder, SortTarget, Txn,

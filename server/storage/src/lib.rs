@@ -6,6 +6,7 @@
 //! - [`value_log`]: reads values back out of log segments, through a bounded cache, and knows which segments
 //!   hold how much garbage.
 //! - [`checkpoint`]: the state machine's index and meta state as of one applied index, in one file.
+//! - [`bbolt`]: etcd's database file, which is what a backup is.
 //!
 //! Restart = newest valid checkpoint + the log from the segment that checkpoint names ([`LogStart`]).
 //!
@@ -18,6 +19,7 @@
 //! fit on a full disk: whoever wrote it may try again), threads outside [`real`], and any state that differs between
 //! production and simulation.
 
+pub mod bbolt;
 pub mod checkpoint;
 pub mod disk;
 pub mod real;

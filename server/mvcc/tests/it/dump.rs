@@ -57,6 +57,27 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(120))]
 
     #[test]
+    fn versions_come_in_the_order_of_their_making_in_slices_of_any_size_while_the_store_grows(
+        commands in vec(random::command(), 1..60),
+        mut more in vec(random::command(), 0..20),
+        slice in 2..9usize,
+        keys in 1..5usize,
+    ) {
+        let mut pair = Pair::new();
+        commands.into_iter().for_each(|command| _ = pair.apply(command));
+        more.retain(|command| !matches!(command, Command::Compact { .. }));
+        let mut expected: Vec<_> = pair.store.versions().collect();
+        expected.sort_by_key(|row| (row.main, row.sub));
+        let (mut order, mut found) = (ByRevision::new(pair.store.revision(), slice), Vec::new());
+        while !order.is_done() {
+            order.look(&pair.store, keys);
+            found.extend(order.take());
+            more.pop().into_iter().for_each(|command| _ = pair.apply(command));
+        }
+        prop_assert_eq!(found, expected);
+    }
+
+    #[test]
     fn a_restored_store_is_the_same_and_lives_on(
         commands in vec(random::command(), 1..40),
         more in vec(random::command(), 1..20),
