@@ -25,7 +25,8 @@ const PROTOS: [&str; 14] = [
 const OURS: [&str; 2] = ["evenkeel/peer.proto", "evenkeel/store.proto"];
 
 /// Rare requests live behind a pointer, so that every log entry does not carry room for them.
-const RARE: [&str; 7] = [
+const RARE: [&str; 8] = [
+    "login",
     "authenticate",
     "auth_user_add",
     "auth_user_change_password",

@@ -44,14 +44,20 @@ package!(
     /// gRPC's health service.
     health, "grpc.health.v1"
 );
-package!(
-    /// Between members.
-    peer, "evenkeel.peer"
-);
-package!(
-    /// In checkpoints.
-    store, "evenkeel.store"
-);
+
+// As deep as their packages, for they name etcd's messages by relative paths.
+mod evenkeel {
+    package!(
+        /// Between members.
+        peer, "evenkeel.peer"
+    );
+    package!(
+        /// In checkpoints.
+        store, "evenkeel.store"
+    );
+}
+
+pub use evenkeel::{peer, store};
 
 /// The descriptors of everything above, encoded as a `google.protobuf.FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

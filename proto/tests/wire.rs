@@ -90,7 +90,7 @@ fn watches() {
 fn log_entries() {
     let put = InternalRaftRequest {
         id: 1,
-        header: Some(RequestHeader { id: 1, username: "u".into(), auth_revision: 2, requester_member_id: 0 }),
+        header: Some(RequestHeader { id: 1, username: "u".into(), auth_revision: 2, ..Default::default() }),
         put: Some(PutRequest { key: "k".into(), value: "v".into(), lease: 3, ..PutRequest::default() }),
         ..InternalRaftRequest::default()
     };

@@ -161,7 +161,7 @@ pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError 
     ServeError::Data(format!("data directory {}: {error}", config.data_dir))
 }
 
-fn options(config: &Config, ids: Ids) -> Options {
+pub(crate) fn options(config: &Config, ids: Ids) -> Options {
     Options {
         segment_bytes: config.wal_segment_bytes,
         identity: Identity { cluster_id: ids.cluster, member_id: ids.member },

@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 
 macro_rules! errors {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
-        /// Why a request failed. What etcd has no text for is [`RequestError::Unsupported`].
+        /// Why a request failed. Texts that etcd does not have begin with `evenkeel:`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum RequestError {
             $($(#[$doc])* $name,)*
@@ -174,10 +174,30 @@ errors! {
     DowngradeInProcess = FailedPrecondition, "etcdserver: cluster has a downgrade job in progress";
     /// There is no downgrade to cancel.
     NoInflightDowngrade = FailedPrecondition, "etcdserver: no inflight downgrade job";
+    /// bcrypt would not look at all of it.
+    PasswordTooLong = Unknown, "bcrypt: password length exceeds 72 bytes";
+    /// Tokens come from elsewhere.
+    VerifyOnly = Unknown, "auth: token signing attempted with verify-only key";
+    /// Nobody could log in with it.
+    PasswordEmpty = InvalidArgument, "evenkeel: the password is empty; give one, or add the user with --no-password";
+    /// A client has hashed a password itself, and sent something else.
+    BadPasswordHash = InvalidArgument, "evenkeel: hashedPassword is not in base64";
+    /// A stream began without a name. With this code clients open it anew, and log in for that.
+    AuthTurnedOn = Unavailable, "evenkeel: authentication was turned on; log in, and watch again";
+    /// Users and roles have reached their limit.
+    AuthTooLarge = ResourceExhausted, "evenkeel: users and roles would take more than 16 MiB; delete some";
     /// The client gave up.
     Canceled = Cancelled, "etcdserver: request canceled";
     /// The client's deadline passed.
     DeadlineExceeded = DeadlineExceeded, "etcdserver: context deadline exceeded";
+}
+
+impl RequestError {
+    /// Another token, or another user, might have got an answer.
+    pub fn is_about_the_caller(self) -> bool {
+        use RequestError::*;
+        matches!(self, UserEmpty | InvalidAuthToken | AuthOldRevision | PermissionDenied)
+    }
 }
 
 impl std::fmt::Display for RequestError {
@@ -206,6 +226,29 @@ impl From<evenkeel_mvcc::Error> for RequestError {
             Error::InvalidSort => RequestError::InvalidSortOption,
             // 2^63 writes: the store is as full as it can get.
             Error::RevisionsExhausted => RequestError::NoSpace,
+        }
+    }
+}
+
+impl From<evenkeel_auth::Error> for RequestError {
+    fn from(error: evenkeel_auth::Error) -> RequestError {
+        use evenkeel_auth::Error;
+        match error {
+            Error::UserEmpty => RequestError::UserEmpty,
+            Error::InvalidToken => RequestError::InvalidAuthToken,
+            Error::OldRevision => RequestError::AuthOldRevision,
+            Error::Denied => RequestError::PermissionDenied,
+            Error::NoRootUser => RequestError::RootUserNotExist,
+            Error::NoRootRole => RequestError::RootRoleNotExist,
+            Error::RootIsNeeded | Error::EmptyRange => RequestError::InvalidAuthMgmt,
+            Error::UserExists => RequestError::UserAlreadyExist,
+            Error::UserNotFound => RequestError::UserNotFound,
+            Error::RoleEmpty => RequestError::RoleEmpty,
+            Error::RoleExists => RequestError::RoleAlreadyExist,
+            Error::RoleNotFound => RequestError::RoleNotFound,
+            Error::RoleNotGranted => RequestError::RoleNotGranted,
+            Error::PermissionNotGranted => RequestError::PermissionNotGranted,
+            Error::TooLarge => RequestError::AuthTooLarge,
         }
     }
 }

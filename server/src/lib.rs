@@ -1,4 +1,4 @@
-//! The server: everything that waits, sends, stores or measures around the two cores.
+//! The server: everything that waits, sends, stores or measures around the cores.
 //!
 //! [`serve`] is the one way in, for `main` and for the simulator alike. It is handed its configuration and its
 //! world ([`env::Env`]) and reaches nothing else. It makes the parts of a member, joins them and starts the tasks; no other
@@ -19,6 +19,7 @@ pub mod peers;
 pub mod pipeline;
 pub mod ports;
 pub mod release;
+pub mod restore;
 pub mod service;
 pub mod state;
 pub mod watch;

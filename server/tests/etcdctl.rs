@@ -14,18 +14,8 @@ use std::process::{Child, Command, Stdio};
 use serde_json::Value;
 use support::{Cluster, run};
 
-const REFERENCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/oracle/3.7.3/etcdctl");
-
-/// The program, or the reason why there is none.
 fn program() -> Option<PathBuf> {
-    let program = std::env::var_os("EVENKEEL_ETCDCTL").map_or_else(|| PathBuf::from(REFERENCE), PathBuf::from);
-    if program.exists() {
-        return Some(program);
-    }
-    eprintln!("not tested: there is no {}; run scripts/oracle, or set EVENKEEL_ETCDCTL", program.display());
-    let go = Command::new("go").arg("version").output().is_ok();
-    assert!(std::env::var_os("CI").is_none() || !go, "CI has Go, but scripts/oracle was not run");
-    None
+    std::env::var_os("EVENKEEL_ETCDCTL").map(PathBuf::from).or_else(|| support::reference("etcdctl"))
 }
 
 /// One etcdctl and the cluster it talks to.

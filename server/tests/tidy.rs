@@ -16,10 +16,12 @@ const LINES_MAX: usize = 700;
 /// the simulator's command line and what it plays with real servers, and what is run by cargo alone.
 const TOUCH_FILES: &[&str] = &[
     "proto/build.rs",
+    "server/src/env/secrets/keys.rs",
     "server/src/ports/socket.rs",
     "server/src/ports/tls/",
     "server/src/process/log_lines.rs",
     "server/src/process/mod.rs",
+    "server/src/process/util/",
     "server/storage/src/real.rs",
     "server/storage/src/real/",
     "sim/src/cli/",
@@ -269,6 +271,7 @@ fn every_file_belongs_to_a_crate() {
 const FLOORS: &[&[&str]] = &[
     &["main", "process"],
     &["lib"],
+    &["restore"],
     &["boot"],
     &["ports"],
     &["service", "pipeline"],

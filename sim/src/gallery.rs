@@ -192,6 +192,25 @@ pub const GALLERY: &[Plant] = &[
         "the log says that a snapshot is installed before its checkpoint exists",
     )
     .instead("the checkpoint's rename alone decides; the relative writes the log's marker first"),
+    known(
+        "auth-cache-stale",
+        Mutant::AuthCacheStale,
+        "etcd 14571",
+        "after a snapshot calls are judged by the users and roles from before it",
+    )
+    .instead("entries are judged by the state itself; the relative keeps the copy that the services ask"),
+    own("auth-not-at-apply", Mutant::AuthNotAtApply, "a write is not asked about again when it is applied"),
+    own(
+        "watch-outlives-right",
+        Mutant::WatchOutlivesRight,
+        "a watcher goes on after its user has lost the right to read",
+    ),
+    own(
+        "backup-passed-by-compaction",
+        Mutant::BackupPassedByCompaction,
+        "a backup goes on with a state that was compacted meanwhile",
+    ),
+    own("backup-without-deletions", Mutant::BackupWithoutDeletions, "a backup has no tombstones"),
     own(
         "read-without-confirm",
         Mutant::ReadWithoutConfirm,
@@ -353,9 +372,9 @@ mod tests {
     }
 
     #[test]
-    fn the_known_bugs_are_twenty_four() {
+    fn the_known_bugs_are_twenty_five() {
         let known = GALLERY.iter().filter(|plant| matches!(plant.origin, Origin::Known { .. })).count();
-        assert_eq!(known, 24, "auth-cache-stale waits for auth");
+        assert_eq!(known, 25);
         assert!(GALLERY[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })), "they come first");
     }
 

@@ -1,6 +1,6 @@
 //! The simulator: a whole cluster in one thread, under one seed.
 //!
-//! - `disk`, [`net`], [`clock`]: the seams of the server, simulated, with faults that a scenario switches.
+//! - `disk`, [`net`], [`clock`], `secrets`: the seams of the server, simulated, with faults that a scenario switches.
 //! - [`draw`]: every choice of a run, by label.
 //! - [`chain`]: the event log of a run and its hash.
 //! - [`report`]: what a run hands back.
@@ -36,5 +36,7 @@ pub mod report;
 pub mod repro;
 #[cfg(madsim)]
 pub mod runtime;
+#[cfg(madsim)]
+pub mod secrets;
 pub mod timer;
 pub mod world;

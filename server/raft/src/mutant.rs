@@ -139,6 +139,16 @@ pub enum Mutant {
     CheckpointHalfJoint,
     /// A learner's acceptance counts towards a majority that is no larger for it.
     LearnerAnswers,
+    /// A write is allowed by the member that takes it, and not asked about again when it is applied.
+    AuthNotAtApply,
+    /// A watcher goes on getting events after its user has lost the right to read them.
+    WatchOutlivesRight,
+    /// A backup goes on with a newer state although a compaction has taken versions out of it.
+    BackupPassedByCompaction,
+    /// A backup has no tombstones.
+    BackupWithoutDeletions,
+    /// After a snapshot a member goes on judging calls by the users and roles that it had before (etcd 14571).
+    AuthCacheStale,
 }
 
 /// The bugs switched on in one member. Without the feature there is nothing to switch: it has no size.

@@ -34,7 +34,7 @@ use crate::config::Config;
 use crate::env::{Env, Ids, address, point};
 use crate::error::ServeError;
 use crate::release::Version;
-use crate::state::{Cluster, MemberInfo};
+use crate::state::{Cluster, MemberInfo, format};
 
 /// All peers are asked so often before a joining member gives up: they may be just starting too.
 const ROUNDS: usize = 5;
@@ -266,6 +266,7 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
     if !own.name.is_empty() {
         return Err(already_bootstrapped(own.id));
     }
+    format::known(answer.data_format).map_err(ServeError::Config)?;
     let ours = config.release.version();
     if answer.cluster_version.parse::<Version>().is_ok_and(|theirs| ours < theirs) {
         return Err(ServeError::Config(format!(

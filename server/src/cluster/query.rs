@@ -16,8 +16,8 @@ use tokio::sync::oneshot;
 use super::change::Membership;
 use super::{Change, apply, member_id, rules, sorted, urls_are_valid};
 use crate::env::{Ids, Network, address};
-use crate::state::Cluster;
 use crate::state::shared::Shared;
+use crate::state::{Cluster, format};
 
 /// How long an answer may wait for the newest state; after that it is given as it is here.
 const FRESHNESS_PATIENCE: Duration = Duration::from_secs(1);
@@ -25,7 +25,10 @@ const FRESHNESS_PATIENCE: Duration = Duration::from_secs(1);
 /// Asks whoever listens at `url`.
 pub async fn ask(network: &dyn Network, url: &str, query: &Query) -> Result<QueryAnswer, String> {
     let answer = network.query(url.to_owned(), query.encode_to_vec().into()).await?;
-    let answer = QueryAnswer::decode(answer).map_err(|error| error.to_string())?;
+    let mut answer = QueryAnswer::decode(answer).map_err(|error| error.to_string())?;
+    if (format::USERS..=format::NEWEST).contains(&answer.data_format) {
+        answer.cluster_version = std::mem::take(&mut answer.true_cluster_version);
+    }
     if answer.error.is_empty() { Ok(answer) } else { Err(answer.error) }
 }
 
@@ -110,10 +113,17 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
     let (last_term, last_index) = if log.has_gap { Default::default() } else { log.end };
+    let version = known.version.map(|version| version.to_string()).unwrap_or_default();
+    let (data_format, cluster_version, true_cluster_version) = match state.format() {
+        format::FIRST => (0, version, String::new()),
+        newer => (newer, format::fence(newer), version),
+    };
     Ok(QueryAnswer {
         error: String::new(),
         cluster_id: cluster,
-        cluster_version: known.version.map(|version| version.to_string()).unwrap_or_default(),
+        cluster_version,
+        data_format,
+        true_cluster_version,
         members: listed(if confirmed { known } else { &log.cluster }, &names),
         removed: known.removed.contains(&query.from),
         from: if knows_nothing { 0 } else { own },

@@ -20,14 +20,15 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, NodeId};
 use futures_util::future::join_all;
 use prost::Message as _;
+use tonic::Status;
 
 use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::{Context, Event};
 use crate::peers::ask::Asks;
 use crate::release::{self, Version};
-use crate::state::level;
 use crate::state::shared::Shared;
+use crate::state::{format, level};
 
 /// What the members run, and the way down from it.
 pub struct Versions {
@@ -56,8 +57,11 @@ impl Versions {
         })
     }
 
-    /// What this member is.
-    pub fn own(&self) -> evenkeel_proto::peer::VersionsTold {
+    /// What this member is, and perhaps which data format it knows.
+    pub fn own(&self, data_format: bool) -> evenkeel_proto::peer::VersionsTold {
+        if data_format {
+            self.shared.published().expect_users();
+        }
         let text = |version: Option<Version>| version.map(|version| version.to_string()).unwrap_or_default();
         evenkeel_proto::peer::VersionsTold {
             server: self.context.config.release.server().to_owned(),
@@ -65,6 +69,7 @@ impl Versions {
             storage: self.stored.storage().version().unwrap_or_default().to_owned(),
             downgrade_target: text(self.shared.downgrade()),
             last_index: self.consensus.raft_status().last_index,
+            data_format: if data_format { format::NEWEST } else { 0 },
         }
     }
 
@@ -73,12 +78,32 @@ impl Versions {
         let ids: Vec<u64> = self.shared.state().cluster().members.keys().copied().collect();
         let asked = ids.into_iter().map(async |id| {
             let told = match id == self.context.ids.member {
-                true => Ok(self.own()),
-                false => self.asks.versions(&self.context, NodeId(id)).await,
+                true => Ok(self.own(false)),
+                false => self.asks.versions(&self.context, NodeId(id), false).await,
             };
             (id, told.ok().and_then(|told| told.server.parse().ok()))
         });
         join_all(asked).await.into_iter().collect()
+    }
+
+    /// Raises the data format, if every member knows the new one. One that has never started need not answer.
+    pub async fn raise_format(&self, to: u32) -> Result<(), Status> {
+        let others = self.shared.members().into_iter().filter(|member| member.id != self.context.ids.member);
+        let objections = others.map(async |pb::Member { id, name, .. }| {
+            match self.asks.versions(&self.context, NodeId(id), true).await {
+                Ok(told) => (told.data_format < to).then(|| format!("{id:x} ({name}) runs an older build: upgrade it")),
+                Err(_) => {
+                    (!name.is_empty()).then(|| format!("{id:x} ({name}) does not answer: start it, or remove it"))
+                }
+            }
+        });
+        if let Some(why) = join_all(objections).await.into_iter().flatten().next() {
+            let needed = format!("evenkeel: this needs data format {to}, to which every member must agree once");
+            return Err(Status::failed_precondition(format!("{needed}; member {why}")));
+        }
+        self.shared.published().expect_users();
+        self.consensus.propose(format::entry(to)).await?;
+        Ok(())
     }
 }
 
@@ -107,7 +132,7 @@ pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::Internal
 /// above a member's release, would end every member, and again after each start. Only a leader sets the version.
 pub(crate) fn may_be_forwarded(data: impl AsRef<[u8]> + Send + 'static) -> bool {
     let request = pb::InternalRaftRequest::decode(Bytes::from_owner(data));
-    request.is_ok_and(|request| request.cluster_version_set.is_none())
+    request.is_ok_and(|request| format::understood(request).is_ok_and(|request| request.cluster_version_set.is_none()))
 }
 
 #[cfg(test)]
@@ -123,6 +148,8 @@ mod tests {
         let version = pb::InternalRaftRequest { cluster_version_set, ..Default::default() };
         assert!(may_be_forwarded(put.encode_to_vec()));
         assert!(!may_be_forwarded(version.encode_to_vec()));
+        assert!(may_be_forwarded(format::entry(format::NEWEST).encode_to_vec()));
+        assert!(!may_be_forwarded(format::entry(format::NEWEST + 1).encode_to_vec()));
         assert!(!may_be_forwarded(vec![0xff; 4]));
     }
 }

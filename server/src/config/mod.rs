@@ -1,5 +1,6 @@
 //! What a member is told at its start: checked values, no text left to parse.
 
+pub mod auth;
 pub mod encoding;
 pub mod limits;
 pub mod tls;
@@ -12,6 +13,7 @@ use evenkeel_raft::mutant::Mutants;
 
 use crate::release::Release;
 
+use auth::AuthConfig;
 use limits::Limits;
 use tls::TlsConfig;
 
@@ -36,6 +38,8 @@ pub struct Config {
     pub client_tls: Option<TlsConfig>,
     /// and for those of members.
     pub peer_tls: Option<TlsConfig>,
+    /// Passwords and tokens.
+    pub auth: AuthConfig,
     /// Told to clients.
     pub advertise_client_urls: Vec<String>,
     /// Told to members; must equal this member's URLs in `initial_cluster`.
@@ -68,6 +72,8 @@ pub struct Config {
     pub snapshot_transfer_rate: u64,
     /// Bytes of one piece of a snapshot.
     pub snapshot_piece_bytes: usize,
+    /// Versions that a backup puts in order at a time, unless the store is many times larger. Each takes 80 bytes.
+    pub backup_slice_versions: usize,
     /// Largest request, in bytes.
     pub max_request_bytes: usize,
     /// Watch responses of this size are split for clients that ask for that; `None` is a request's limit with what the
@@ -157,6 +163,7 @@ impl Default for Config {
             listen_metrics_urls: Vec::new(),
             client_tls: None,
             peer_tls: None,
+            auth: AuthConfig::default(),
             advertise_client_urls: vec!["http://localhost:2379".into()],
             initial_advertise_peer_urls: vec![DEFAULT_PEER_URL.into()],
             initial_cluster: vec![("default".into(), vec![DEFAULT_PEER_URL.into()])],
@@ -173,6 +180,7 @@ impl Default for Config {
             checkpoint_log_bytes: 256 * 1024 * 1024,
             snapshot_transfer_rate: DEFAULT_SNAPSHOT_TRANSFER_RATE,
             snapshot_piece_bytes: 256 * 1024,
+            backup_slice_versions: 1 << 18,
             max_request_bytes: MAX_REQUEST_BYTES,
             watch_fragment_bytes: None,
             watch_limits: WatchLimits::USUAL,

@@ -1,7 +1,7 @@
 //! Propose and hear the outcome; the barrier of reads; who leads.
 //!
 //! [`Consensus`] is all that the rest of a member knows of Raft. The driver (`pipeline/driver.rs`) has the other ends: it takes
-//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::propose_in`]; [`waiters`] says why a request
+//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::propose_for`]; [`waiters`] says why a request
 //! survives its leader.
 //!
 //! Imports `state` and `env`.
@@ -13,6 +13,7 @@ pub mod waiters;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Mutant, NodeId, Standing};
 use prost::Message as _;
@@ -24,8 +25,8 @@ use crate::env::random::Drawn;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::release::Release;
-use crate::state::level;
 use crate::state::shared::Shared;
+use crate::state::{auth, level};
 
 use input::{Health, Input};
 use waiters::{Answer, Waiters};
@@ -67,19 +68,33 @@ impl Consensus {
         (Arc::new(consensus), driver)
     }
 
-    /// Proposes a request and waits until this member has applied it.
+    /// Proposes a request of this member's own, and waits until it has applied it.
     pub async fn propose(&self, request: pb::InternalRaftRequest) -> Answer {
         self.propose_in(request, None).await
     }
 
     /// As [`Consensus::propose`], but only while this member leads in `only_in_term`.
-    pub async fn propose_in(&self, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
+    pub fn propose_in(
+        &self,
+        request: pb::InternalRaftRequest,
+        only_in_term: Option<u64>,
+    ) -> impl Future<Output = Answer> {
+        self.submit(&Caller::Member, request, only_in_term)
+    }
+
+    /// As [`Consensus::propose`], for a client.
+    pub fn propose_for(&self, caller: &Caller, request: pb::InternalRaftRequest) -> impl Future<Output = Answer> {
+        self.submit(caller, request, None)
+    }
+
+    async fn submit(&self, caller: &Caller, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
         let committed = self.committed.load(Ordering::Relaxed);
         if committed > self.shared.applied_index().0 + self.context.config.limits.apply_backlog as u64 {
             return Err(RequestError::TooManyRequests);
         }
         let id = self.next_request_id();
-        let header = request.header.get_or_insert_default();
+        let caller = if self.shared.published().has_users() { caller } else { &Caller::Nobody };
+        let header = request.header.insert(auth::header(caller));
         header.id = id;
         if level::PROPOSER <= Release::turned_on_by(self.shared.published().cluster_version()) {
             header.requester_member_id = self.context.ids.member;

@@ -60,7 +60,7 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
     Ok(Some(Found { state, start, storage }))
 }
 
-/// Writes the checkpoint of a new cluster's empty state: from then on the directory counts as initialised.
+/// Writes the checkpoint of a new cluster's first state: from then on the directory counts as initialised.
 pub async fn found(disk: &Arc<dyn Disk>, ids: Ids, state: &State, start: LogStart) -> Result<(), CheckpointError> {
     let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
     sealed.publish().await.map(|_| ())
@@ -163,7 +163,9 @@ async fn seal_at(
     level: Release,
 ) -> Result<Sealed, CheckpointError> {
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    let mut writer = CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { identity, start }).await?;
+    let mut writer =
+        CheckpointWriter::create(Arc::clone(disk), CheckpointHeader { format: state.format(), identity, start })
+            .await?;
     let mut encoded = Vec::new();
     for (count, record) in records::of(state, level).enumerate() {
         encoded.clear();

@@ -6,12 +6,14 @@
 use std::fmt;
 
 use bytes::{BufMut, Bytes};
+use evenkeel_auth::Auth;
 use evenkeel_mvcc::{Header, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
 use evenkeel_proto::store as storepb;
 use evenkeel_storage::{Place, value_crc};
 use prost::Message;
 
 use crate::release::{Release, Version};
+use crate::state::auth::stored;
 use crate::state::{Cluster, State, level};
 
 const CLUSTER: u8 = 1;
@@ -22,6 +24,8 @@ const VERSION: u8 = 4;
 const VERSION_AND_VALUE: u8 = 5;
 /// A lease as 3.5 stores it.
 const LEASE_WITHOUT_TIME: u8 = 6;
+/// All users and roles. From data format 2 on.
+const AUTH: u8 = 7;
 
 /// Why a stream of records is not a state.
 #[derive(Debug)]
@@ -48,11 +52,12 @@ pub struct Record<'a> {
 enum Part<'a> {
     Cluster(&'a State),
     Header(Header),
+    Auth(&'a Auth),
     Lease(LeaseRecord),
     Version(VersionRow),
 }
 
-/// So many records come before those of leases and versions.
+/// So many records come before those of users, leases and versions.
 pub const HEAD: usize = 2;
 
 /// All records of a state as a level stores them, in the order in which they are read back. Never lower than the
@@ -62,7 +67,8 @@ pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
     let head: [_; HEAD] = [Part::Cluster(state), Part::Header(state.store.header())];
     let leases = state.store.lease_records().map(Part::Lease);
     let versions = state.store.versions().map(Part::Version);
-    head.into_iter().chain(leases).chain(versions).map(move |part| Record { part, level })
+    let auth = state.auth().map(|auth| Part::Auth(auth));
+    head.into_iter().chain(auth).chain(leases).chain(versions).map(move |part| Record { part, level })
 }
 
 impl Record<'_> {
@@ -81,6 +87,10 @@ impl Record<'_> {
             Part::Header(header) => {
                 codec::encode_header(header, out);
                 HEADER
+            }
+            Part::Auth(auth) => {
+                stored::to_proto(auth).encode(out).expect("a vector has room");
+                AUTH
             }
             Part::Lease(lease) if level::LEASE_TIME <= self.level => {
                 codec::encode_lease(lease, out);
@@ -122,6 +132,7 @@ impl Record<'_> {
 #[derive(Default)]
 pub struct Rebuild {
     cluster: Option<storepb::CheckpointMeta>,
+    auth: Option<Auth>,
     restore: Option<Restore>,
     /// Versions held back since the first of them whose value waits for a place.
     held: Vec<VersionRow>,
@@ -144,6 +155,7 @@ impl Rebuild {
         match kind {
             CLUSTER => self.cluster = Some(storepb::CheckpointMeta::decode(record).map_err(bad)?),
             HEADER => self.restore = Some(Restore::new(codec::decode_header(input).map_err(bad)?).map_err(bad)?),
+            AUTH => self.auth = Some(stored::from_proto(storepb::Auth::decode(record).map_err(bad)?).map_err(bad)?),
             LEASE => {
                 let lease = codec::decode_lease(input).map_err(bad)?;
                 self.restore()?.lease(lease).map_err(bad)?;
@@ -230,7 +242,10 @@ impl Rebuild {
         let cluster = self.cluster.ok_or_else(|| bad("no record about the cluster"))?;
         let restore = self.restore.ok_or_else(|| bad("no header record"))?;
         let said = cluster.state_hash.clone();
-        let state = State::new(restore.finish().map_err(bad)?, Cluster::from_proto(cluster));
+        let mut state = State::new(restore.finish().map_err(bad)?, Cluster::from_proto(cluster));
+        if let Some(auth) = self.auth {
+            state.set_auth(auth);
+        }
         if said[..] != state.hash().to_le_bytes() {
             return Err(bad("the state's hash is not the one it was written with"));
         }

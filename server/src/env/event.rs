@@ -139,6 +139,15 @@ pub enum Event<'a> {
         /// The state hash.
         state_hash: u128,
     },
+    /// An entry about users or roles was applied, and not refused.
+    UsersChanged {
+        /// The entry.
+        index: Index,
+        /// The store's revision.
+        revision: i64,
+        /// What it asked for.
+        request: &'a evenkeel_proto::etcdserverpb::InternalRaftRequest,
+    },
     /// This member, as leader, found a lease past its deadline and proposes to revoke it.
     LeaseExpired {
         /// The lease.

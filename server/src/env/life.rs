@@ -61,6 +61,11 @@ impl Life {
         self.enter(Phase::Ready);
     }
 
+    /// It has not served clients yet.
+    pub fn is_starting(&self) -> bool {
+        *self.phase.borrow() == Phase::Starting
+    }
+
     /// Resolves when it serves clients, or never will.
     pub async fn ready(&self) {
         self.reached(Phase::Ready).await;

@@ -24,6 +24,7 @@ pub mod points;
 pub mod pulse;
 pub mod queue;
 pub(crate) mod random;
+pub mod secrets;
 pub mod space;
 
 use std::future::Future;
@@ -49,6 +50,8 @@ pub struct Env {
     pub clock: Arc<dyn Clock>,
     /// Where its randomness starts.
     pub seed: u64,
+    /// What must not be guessed.
+    pub secrets: Arc<dyn secrets::Secrets>,
     /// Who watches. [`Nobody`] in production.
     pub observer: Arc<dyn Observer>,
 }

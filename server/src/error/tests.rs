@@ -5,7 +5,7 @@ use tonic::{Code, Status};
 use super::RequestError;
 
 #[rustfmt::skip]
-const ETCD: [(RequestError, Code, &str); 64] = {
+const ETCD: [(RequestError, Code, &str); 66] = {
     use RequestError::*;
     use tonic::Code as C;
     [
@@ -72,6 +72,8 @@ const ETCD: [(RequestError, Code, &str); 64] = {
         (ClusterVersionUnavailable, C::FailedPrecondition, "etcdserver: cluster version not found during downgrade"),
         (DowngradeInProcess, C::FailedPrecondition, "etcdserver: cluster has a downgrade job in progress"),
         (NoInflightDowngrade, C::FailedPrecondition, "etcdserver: no inflight downgrade job"),
+(PasswordTooLong, C::Unknown, "bcrypt: password length exceeds 72 bytes"),
+(VerifyOnly, C::Unknown, "auth: token signing attempted with verify-only key"),
         (Canceled, C::Cancelled, "etcdserver: request canceled"),
         (DeadlineExceeded, C::DeadlineExceeded, "etcdserver: context deadline exceeded"),
     ]
@@ -86,11 +88,12 @@ fn every_error_has_etcds_code_and_text() {
 }
 
 #[test]
-fn no_error_is_missing_and_none_is_our_own() {
-    for error in RequestError::ALL {
+fn no_error_is_missing_and_our_own_say_so() {
+    let etcds = || RequestError::ALL.iter().filter(|error| !error.text().starts_with("evenkeel: "));
+    for error in etcds() {
         assert!(ETCD.iter().any(|(known, ..)| known == error), "{error:?} is not etcd's");
     }
-    assert_eq!(ETCD.len(), RequestError::ALL.len());
+    assert_eq!(ETCD.len(), etcds().count());
 }
 
 #[test]

@@ -84,9 +84,14 @@ impl Asks {
         }
     }
 
-    /// Asks a member what it is.
-    pub async fn versions(&self, context: &Context, of: NodeId) -> Result<pb::VersionsTold, RequestError> {
-        match self.ask(context, of, Question::Versions(pb::Versions {})).await? {
+    /// Asks a member what it is, and perhaps which data format it knows.
+    pub async fn versions(
+        &self,
+        context: &Context,
+        of: NodeId,
+        data_format: bool,
+    ) -> Result<pb::VersionsTold, RequestError> {
+        match self.ask(context, of, Question::Versions(pb::Versions { data_format })).await? {
             Said::VersionsTold(told) => Ok(told),
             _ => Err(RequestError::LeaderChanged),
         }

@@ -32,7 +32,7 @@ use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
 use crate::state::values::Pin;
-use crate::state::{State, from_wire, level};
+use crate::state::{State, auth, format, from_wire, level};
 use crate::watch::hub::Hub;
 
 /// Values read before their entries are applied; a single entry may look at more.
@@ -249,7 +249,7 @@ impl Applier {
     /// Reads an entry. An error means that this member's copy of the data cannot be trusted.
     fn arrived(&self, index: Index, term: Term, payload: &Bytes, place: Place) -> Result<Arrived, String> {
         let request = match pb::InternalRaftRequest::decode(payload.clone()) {
-            Ok(request) => request,
+            Ok(request) => format::understood(request)?,
             Err(error) => return Err(format!("entry {index} cannot be decoded: {error}")),
         };
         let id = request.header.as_ref().map_or(0, |h| h.id);
@@ -281,7 +281,16 @@ impl Applier {
                     changes.clone_from(&outcome.events);
                     Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
                 }
-                Effect::Cluster => Ok(Reply::done(state.store.revision().0)),
+                Effect::Users => {
+                    let revision = state.store.revision().0;
+                    auth::tell(request);
+                    self.context.observe(Event::UsersChanged { index, revision, request });
+                    Ok(Reply::done(revision))
+                }
+                Effect::Cluster => {
+                    self.shared.sessions().logged_in(&self.context, request);
+                    Ok(Reply::done(state.store.revision().0))
+                }
             };
             Ok((answer, state.store.revision().0, state.hash()))
         };

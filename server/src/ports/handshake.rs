@@ -18,6 +18,7 @@ use super::socket::{Port, Stream};
 use super::tls::Tls;
 use super::tuning::HEADER_TIMEOUT;
 use crate::env::files::Guests;
+use crate::service::Origin;
 
 /// A handshake takes no longer; as etcd's.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -100,21 +101,22 @@ impl Handshakes {
 
 impl Handshake {
     /// The connection once a first byte of HTTP has come; none when it was refused, or says nothing.
-    pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<Stream> {
-        let Some(tls) = &self.rules.tls else { return speaks(stream).await };
+    pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<(Stream, Origin)> {
+        let address = from.map(|from| from.ip());
+        let Some(tls) = &self.rules.tls else { return Some((speaks(stream).await?, Origin { address, name: None })) };
         let shaken = timeout(HANDSHAKE_TIMEOUT, async {
             // Who hangs up without a word has only looked whether the port is open.
             let Some((first, stream)) = first_byte(stream).await else { return Ok(None) };
             match first {
-                TLS_FIRST_BYTE => tls.accept(stream, from.map(|from| from.ip())).await.map(Some),
-                _ if self.rules.takes_plain => Ok(Some(stream)),
+                TLS_FIRST_BYTE => tls.accept(stream, address).await.map(Some),
+                _ if self.rules.takes_plain => Ok(Some((stream, None))),
                 _ => Err(io::Error::other("first record does not look like a TLS handshake")),
             }
         });
         let shaken = shaken.await.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake timed out")));
-        let stream = shaken.inspect_err(|error| self.rules.tell(from, error)).ok()??;
+        let (stream, name) = shaken.inspect_err(|error| self.rules.tell(from, error)).ok()??;
         drop(self);
-        speaks(stream).await
+        Some((speaks(stream).await?, Origin { address, name }))
     }
 }
 

@@ -33,6 +33,7 @@ use super::http::{self, Surface};
 use super::socket::{Port, Stream};
 use super::tuning::Tuning;
 use crate::env::files::{Guests, Seat};
+use crate::service::Origin;
 use crate::service::inspect::Inspect;
 
 /// After this, connections that do not end by themselves are cut.
@@ -139,25 +140,26 @@ pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: wa
 }
 
 async fn connection(
-    io: impl Future<Output = Option<Stream>>,
+    io: impl Future<Output = Option<(Stream, Origin)>>,
     builder: Builder<TokioExecutor>,
     answer: impl Answer,
     stranger: Option<Stranger>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-        if let Some(stranger) = &stranger {
-            request.extensions_mut().insert(stranger.clone());
-        }
-        let reply = answer.answer(request);
-        async move { Ok::<_, Infallible>(reply.await) }
-    });
     let io = tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => None,
         io = io => io,
     };
-    let Some(io) = io else { return };
+    let Some((io, origin)) = io else { return };
+    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        if let Some(stranger) = &stranger {
+            request.extensions_mut().insert(stranger.clone());
+        }
+        request.extensions_mut().insert(origin.clone());
+        let reply = answer.answer(request);
+        async move { Ok::<_, Infallible>(reply.await) }
+    });
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     // An error here is a client that broke off or spoke something else: its own affair.
     tokio::select! {

@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "the seed of a real process comes from the system")]
 
 use std::io::Write;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use std::time::Duration;
 use evenkeel::env::clock::RealClock;
 use evenkeel::env::patient_disk::PatientDisk;
 use evenkeel::env::pulse::Pulse;
+use evenkeel::env::secrets::RealSecrets;
 use evenkeel::env::{Env, files};
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
@@ -32,6 +34,7 @@ mod log_lines;
 mod notify;
 #[cfg(feature = "mutants")]
 mod planted;
+mod util;
 mod watchdog;
 
 /// A server that has served its last client, and still does not end, is ended after this. What was acknowledged is on
@@ -52,6 +55,9 @@ enum End {
 pub fn main() -> ExitCode {
     let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().skip(1).map(lossy).collect();
+    if arguments.first().is_some_and(|first| first == "util") {
+        return util::main();
+    }
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
         Ok(Command::Print(text)) => {
@@ -123,6 +129,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let config = settings.config.clone();
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let directory = member_directory(&config.data_dir)?;
+    let secrets = Arc::new(RealSecrets::open(&config.auth)?);
     let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
     let disk = Arc::new(RealDisk::open(&directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?);
     let env = Env {
@@ -130,6 +137,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         network: network.clone(),
         clock: Arc::new(RealClock::new()),
         seed: getrandom::u64().map_err(|error| format!("the system gives no randomness: {error}"))?,
+        secrets,
         observer: observer(),
     };
     tracing::info!(
@@ -212,9 +220,21 @@ fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     let member = Path::new(data_dir).join("member");
     if member.join("snap/db").exists() {
         return Err(format!(
-            "data directory {data_dir} was written by etcd, whose files cannot be taken over yet; \
-             choose an empty directory with --data-dir"
+            "data directory {data_dir} was written by etcd, whose files are left as they are; \
+             save a snapshot of etcd, and give it to `evenkeel util snapshot restore` with an empty --data-dir"
         ));
+    }
+    if Path::new(data_dir).join(util::UNFINISHED).exists() {
+        return Err(format!(
+            "a restore into {data_dir} has not come to its end; wait for it, or empty the directory and restore again"
+        ));
+    }
+    // All files lie below it. Not refused: Kubernetes gives volumes to a group.
+    if let Ok(found) = member.metadata()
+        && (found.mode() & 0o077 != 0 || found.uid() != rustix::process::geteuid().as_raw())
+    {
+        let (path, mode) = (member.display(), format!("{:o}", found.mode() & 0o777));
+        tracing::warn!(%path, mode, owner = found.uid(), "check file permission: others may reach the data; next: chown, chmod 700");
     }
     Ok(member)
 }

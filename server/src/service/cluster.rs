@@ -8,6 +8,7 @@ use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
 use super::Parts;
+use super::access::Judged;
 use super::rpc::{self, Gate, Method};
 use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
@@ -91,7 +92,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberList");
+        let method = Method::unary(SERVICE, "MemberList").judged(Judged::Locally);
         rpc::unary(&self.gate, method, request, |request| self.list(request)).await
     }
 
@@ -99,7 +100,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberAdd");
+        let method = Method::unary(SERVICE, "MemberAdd").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| self.add(request)).await
     }
 
@@ -107,7 +108,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberRemove");
+        let method = Method::unary(SERVICE, "MemberRemove").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| self.remove(request)).await
     }
 
@@ -115,7 +116,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberUpdate");
+        let method = Method::unary(SERVICE, "MemberUpdate").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| self.update(request)).await
     }
 
@@ -123,7 +124,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberPromote");
+        let method = Method::unary(SERVICE, "MemberPromote").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| self.promote(request)).await
     }
 }

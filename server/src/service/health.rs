@@ -55,7 +55,7 @@ impl Health for HealthService {
 
     async fn watch(&self, request: Request<pb::HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::server_stream(SERVICE, "Watch");
-        rpc::streaming(&self.gate, method, request, |request, ending| async move {
+        rpc::streaming(&self.gate, method, request, |request, _, ending| async move {
             let known = request.service.is_empty();
             let status = if known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
             Ok(HealthWatch { news: Some(status), ending })

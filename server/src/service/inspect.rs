@@ -84,6 +84,8 @@ impl Inspect for Inspector {
             used_bytes: database_bytes(&state),
             log_disk_bytes: self.shared.values().disk_bytes(),
             room: self.context.space.room(),
+            data_format: state.format(),
+            auth_revision: state.auth().cloned().unwrap_or_default().revision(),
             keys: state.store.key_count(),
             current_revision: state.store.revision().0,
             compact_revision: state.store.compacted().0,

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Error, RangeQuery, Response as Applied, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
@@ -11,6 +12,7 @@ use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
 
 use super::Parts;
+use super::access::Judged;
 use super::range_stream::RangeStream;
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
@@ -70,40 +72,44 @@ impl KvService {
 
     /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values
     /// held: so `Compacted` is the answer only where the request names a revision that is.
-    pub(super) async fn answer_range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
+    pub(super) async fn answer_range(
+        &self,
+        request: pb::RangeRequest,
+        caller: Caller,
+    ) -> Result<pb::RangeResponse, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         if !request.serializable && self.consensus.raft_status().is_learner {
             return Err(RequestError::NotSupportedForLearner.into());
         }
         self.barrier(request.serializable).await?;
         self.context.metrics.ranges.inc();
-        let first = self.ranged(self.shared.view(), &query).await;
+        let first = self.ranged(self.shared.view_for(&caller, &request)?, &query).await;
         if !matches!(first, Err(RequestError::Compacted)) {
             return Ok(first?);
         }
-        let (store, _hold) = self.shared.held_view();
+        let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
         Ok(self.ranged(store, &query).await?)
     }
 
-    async fn open_range(&self, request: pb::RangeRequest) -> Result<RangeStream, Status> {
+    async fn open_range(&self, request: pb::RangeRequest, caller: Caller) -> Result<RangeStream, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         RangeStream::check(&query)?;
         self.barrier(request.serializable).await?;
         self.context.metrics.ranges.inc();
-        Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, query))
+        Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, query, (caller, request)))
     }
 
     /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
-    async fn write(&self, request: pb::InternalRaftRequest) -> Result<Written, RequestError> {
+    async fn write(&self, request: pb::InternalRaftRequest, caller: Caller) -> Result<Written, RequestError> {
         self.space_alarm.admit(&request)?;
-        let Reply { result, revision, pin } = self.consensus.propose(request).await?;
+        let Reply { result, revision, pin } = self.consensus.propose_for(&caller, request).await?;
         Ok((result?, self.consensus.header(revision), pin))
     }
 
-    pub(super) async fn answer_put(&self, request: pb::PutRequest) -> Result<pb::PutResponse, Status> {
+    pub(super) async fn answer_put(&self, request: pb::PutRequest, caller: Caller) -> Result<pb::PutResponse, Status> {
         Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
         let request = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
-        match self.write(request).await? {
+        match self.write(request, caller).await? {
             (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?),
             (other, ..) => unreachable!("{other:?} does not answer a put"),
         }
@@ -112,10 +118,11 @@ impl KvService {
     pub(super) async fn answer_delete(
         &self,
         request: pb::DeleteRangeRequest,
+        caller: Caller,
     ) -> Result<pb::DeleteRangeResponse, Status> {
         Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
         let request = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.write(request).await? {
+        match self.write(request, caller).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
                 Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
             }
@@ -123,21 +130,21 @@ impl KvService {
         }
     }
 
-    pub(super) async fn answer_txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, Status> {
+    pub(super) async fn answer_txn(&self, request: pb::TxnRequest, caller: Caller) -> Result<pb::TxnResponse, Status> {
         let txn = self.checked_txn(&request).map_err(RequestError::from)?;
         if txn.is_read_only() {
             self.barrier(from_wire::is_serializable(&request)).await?;
-            let first = self.looked_up(&self.shared.view(), &txn).await;
+            let first = self.looked_up(&self.shared.view_for(&caller, &request)?, &txn).await;
             if !matches!(first, Err(RequestError::Compacted)) {
                 return Ok(first?);
             }
-            let (store, _hold) = self.shared.held_view();
+            let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
             return Ok(self.looked_up(&store, &txn).await?);
         }
         self.warm_up(&txn).await;
         drop(txn);
         let (response, header, _pin) =
-            self.write(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }).await?;
+            self.write(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }, caller).await?;
         Ok(self.answered_txn(&response, header).await?)
     }
 
@@ -186,10 +193,11 @@ impl KvService {
     pub(super) async fn answer_compact(
         &self,
         request: pb::CompactionRequest,
+        caller: Caller,
     ) -> Result<pb::CompactionResponse, Status> {
         let request = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         point!(self.context, "compaction.before_propose");
-        let (_, header, _) = self.write(request).await?;
+        let (_, header, _) = self.write(request, caller).await?;
         Ok(pb::CompactionResponse { header: Some(header) })
     }
 }
@@ -200,8 +208,9 @@ impl Kv for KvService {
         if !request.get_ref().serializable {
             hand_on!(&self.relay, request, KvClient::range);
         }
-        let method = Method::unary(SERVICE, "Range").on_learners();
-        rpc::unary(&self.gate, method, request, |request| self.answer_range(request)).await
+        let judged = if request.get_ref().serializable { Judged::Locally } else { Judged::Usually };
+        let method = Method::unary(SERVICE, "Range").on_learners().judged(judged);
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller)).await
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
@@ -212,13 +221,13 @@ impl Kv for KvService {
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
         let method = Method::server_stream(SERVICE, "RangeStream")
             .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
-        rpc::streaming(&self.gate, method, request, |request, _| self.open_range(request)).await
+        rpc::streaming(&self.gate, method, request, |request, client, _| self.open_range(request, client.caller)).await
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::put);
         let method = Method::unary(SERVICE, "Put");
-        rpc::unary(&self.gate, method, request, |request| self.answer_put(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_put(request, caller)).await
     }
 
     async fn delete_range(
@@ -227,13 +236,13 @@ impl Kv for KvService {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::delete_range);
         let method = Method::unary(SERVICE, "DeleteRange");
-        rpc::unary(&self.gate, method, request, |request| self.answer_delete(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_delete(request, caller)).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::txn);
         let method = Method::unary(SERVICE, "Txn");
-        rpc::unary(&self.gate, method, request, |request| self.answer_txn(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_txn(request, caller)).await
     }
 
     async fn compact(
@@ -242,6 +251,6 @@ impl Kv for KvService {
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::compact);
         let method = Method::unary(SERVICE, "Compact");
-        rpc::unary(&self.gate, method, request, |request| self.answer_compact(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_compact(request, caller)).await
     }
 }

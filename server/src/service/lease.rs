@@ -5,6 +5,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_auth::{Caller, Keys, NoLeases, Operation};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::lease_client::LeaseClient;
 use evenkeel_proto::etcdserverpb::lease_server::Lease;
@@ -17,6 +18,7 @@ use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Parts;
+use super::access::{Client, Judged};
 use super::intake::{Intake, Shelf};
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Ending, Gate, Method, Source};
@@ -75,7 +77,7 @@ impl LeaseService {
         Some(self.consensus.header(self.shared.view().revision().0))
     }
 
-    async fn grant(&self, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Status> {
+    async fn grant(&self, request: pb::LeaseGrantRequest, caller: Caller) -> Result<pb::LeaseGrantResponse, Status> {
         if request.ttl > LEASE_TTL_MAX_SECONDS {
             return Err(RequestError::LeaseTtlTooLarge.into());
         }
@@ -85,7 +87,7 @@ impl LeaseService {
         let granted = pb::LeaseGrantRequest { ttl, id };
         let request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
         self.space_alarm.admit(&request)?;
-        let reply = self.consensus.propose(request).await?;
+        let reply = self.consensus.propose_for(&caller, request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -95,22 +97,34 @@ impl LeaseService {
         })
     }
 
-    async fn revoke(&self, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse, Status> {
+    async fn revoke(&self, request: pb::LeaseRevokeRequest, caller: Caller) -> Result<pb::LeaseRevokeResponse, Status> {
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        let reply = self.consensus.propose(request).await?;
+        let reply = self.consensus.propose_for(&caller, request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }
 
-    async fn renew(self: Arc<Self>, id: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    async fn renew(self: Arc<Self>, id: i64, mut client: Client) -> Result<pb::LeaseKeepAliveResponse, Status> {
+        self.gate.access.admit(&mut client, &pb::LeaseKeepAliveRequest { id }, Judged::Usually).await?;
         // Filled before renewing: a lease revoked at revision 3 must not seem alive at revision 4.
         let header = self.header();
         let ttl = self.renew_at_leader(id).await?;
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 
-    async fn time_to_live(&self, request: pb::LeaseTimeToLiveRequest) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    async fn time_to_live(
+        &self,
+        request: pb::LeaseTimeToLiveRequest,
+        caller: Caller,
+    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         let lease = self.time_to_live_at_leader(request.id, request.keys).await?;
+        if self.shared.published().has_users() && !lease.keys.is_empty() {
+            // The leader may know of keys, and of revocations, that had not come here.
+            self.consensus.read_barrier().await?;
+            let shown = Operation::All(lease.keys.iter().map(|key| Operation::Read(Keys::one(key))).collect());
+            let users = self.shared.published().auth().unwrap_or_default();
+            users.authorise(&caller, &shown, &NoLeases).map_err(RequestError::from)?;
+        }
         Ok(pb::LeaseTimeToLiveResponse {
             header: self.header(),
             id: request.id,
@@ -187,7 +201,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         hand_on!(&self.relay, request, LeaseClient::lease_grant);
         let method = Method::unary(SERVICE, "LeaseGrant");
-        rpc::unary(&self.gate, method, request, |request| self.grant(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.grant(request, caller)).await
     }
 
     async fn lease_revoke(
@@ -196,7 +210,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         hand_on!(&self.relay, request, LeaseClient::lease_revoke);
         let method = Method::unary(SERVICE, "LeaseRevoke");
-        rpc::unary(&self.gate, method, request, |request| self.revoke(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.revoke(request, caller)).await
     }
 
     type LeaseKeepAliveStream = Answers<pb::LeaseKeepAliveResponse>;
@@ -206,8 +220,8 @@ impl Lease for LeaseService {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
-        rpc::streaming(&self.gate, method, request, |requests, ending| async move {
-            Ok(KeepAlive::new(self.clone(), requests, ending))
+        rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
+            Ok(KeepAlive::new(self.clone(), requests, client, ending))
         })
         .await
     }
@@ -217,14 +231,14 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let method = Method::unary(SERVICE, "LeaseTimeToLive");
-        rpc::unary(&self.gate, method, request, |request| self.time_to_live(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.time_to_live(request, caller)).await
     }
 
     async fn lease_leases(
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let method = Method::unary(SERVICE, "LeaseLeases");
+        let method = Method::unary(SERVICE, "LeaseLeases").judged(Judged::Locally);
         rpc::unary(&self.gate, method, request, |_| self.list()).await
     }
 }
@@ -265,6 +279,7 @@ impl Shelf for Asked {
 /// leadership that one needs serves all.
 struct KeepAlive {
     service: Arc<LeaseService>,
+    client: Client,
     /// `None` once the client asks nothing more.
     requests: Option<Intake<Asked>>,
     renewals: FuturesOrdered<BoxFuture<'static, Result<(pb::LeaseKeepAliveResponse, usize), Status>>>,
@@ -274,12 +289,12 @@ struct KeepAlive {
 }
 
 impl KeepAlive {
-    fn new<R>(service: LeaseService, requests: R, ending: Ending) -> KeepAlive
+    fn new<R>(service: LeaseService, requests: R, client: Client, ending: Ending) -> KeepAlive
     where
         R: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
     {
         let requests = Some(Intake::new(requests));
-        KeepAlive { service: Arc::new(service), requests, renewals: FuturesOrdered::new(), owed: None, ending }
+        KeepAlive { service: Arc::new(service), client, requests, renewals: FuturesOrdered::new(), owed: None, ending }
     }
 }
 
@@ -288,7 +303,7 @@ impl Source for KeepAlive {
 
     async fn next(&mut self) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
         loop {
-            let KeepAlive { service, requests, renewals, owed, ending } = self;
+            let KeepAlive { service, client, requests, renewals, owed, ending } = self;
             if let Some((answer, times)) = owed.take() {
                 *owed = (1 < times).then_some((answer, times.saturating_sub(1)));
                 return Ok(Some(answer));
@@ -310,7 +325,7 @@ impl Source for KeepAlive {
                 },
                 request = next_request(requests), if asks => match request {
                     Some(Ok((id, times))) => {
-                        let renewal = service.clone().renew(id);
+                        let renewal = service.clone().renew(id, client.clone());
                         renewals.push_back(async move { renewal.await.map(|answer| (answer, times)) }.boxed());
                     }
                     // A client that went away ends its stream cleanly in one world and with an error in the other.

@@ -1,7 +1,8 @@
-//! The Maintenance service. Snapshots are not offered yet.
+//! The Maintenance service. What `Snapshot` sends is made in `backup`.
 
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::maintenance_server::Maintenance;
 use evenkeel_raft::{Mutant, NodeId};
@@ -10,6 +11,8 @@ use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
 use super::Parts;
+use super::access::Judged;
+use super::backup::Backups;
 use super::rpc::{self, Answers, Gate, Method};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
@@ -25,8 +28,6 @@ use crate::state::{State, hash_kv};
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
 
-/// What somebody who wants a backup can do today (`docs/recovery.md`).
-const NO_SNAPSHOT: &str = "evenkeel: snapshots are not supported yet; copy a stopped member's data directory instead";
 /// How a quota that is switched off is told.
 const NO_QUOTA: i64 = -1;
 
@@ -40,6 +41,7 @@ pub struct MaintenanceService {
     versions: Arc<Versions>,
     transfer: Arc<LeaderTransfer>,
     gate: Arc<Gate>,
+    backups: Arc<Backups>,
 }
 
 impl MaintenanceService {
@@ -52,6 +54,7 @@ impl MaintenanceService {
             versions: parts.versions.clone(),
             transfer: parts.transfer.clone(),
             gate: gate.clone(),
+            backups: Arc::new(Backups::new(parts)),
         }
     }
 
@@ -87,7 +90,7 @@ impl MaintenanceService {
         })
     }
 
-    async fn answer_alarm(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Status> {
+    async fn answer_alarm(&self, request: pb::AlarmRequest, caller: Caller) -> Result<pb::AlarmResponse, Status> {
         let unknown = |_| Status::invalid_argument("evenkeel: unknown alarm or action");
         let kind = pb::AlarmType::try_from(request.alarm).map_err(unknown)?;
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
@@ -97,11 +100,11 @@ impl MaintenanceService {
                 let of_kind = |alarm: &pb::AlarmMember| kind == pb::AlarmType::None || alarm.alarm == kind as i32;
                 self.shared.alarms().into_iter().filter(of_kind).collect()
             }
-            AlarmAction::Activate => self.change_alarm(request, kind, true).await?,
+            AlarmAction::Activate => self.change_alarm(request, caller, kind, true).await?,
             AlarmAction::Deactivate => {
                 let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
                 let was_active = self.shared.alarms().contains(&named);
-                self.change_alarm(request, kind, was_active).await?
+                self.change_alarm(request, caller, kind, was_active).await?
             }
         };
         Ok(pb::AlarmResponse { header: self.header(), alarms })
@@ -111,13 +114,14 @@ impl MaintenanceService {
     async fn change_alarm(
         &self,
         request: pb::AlarmRequest,
+        caller: Caller,
         kind: pb::AlarmType,
         means_something: bool,
     ) -> Result<Vec<pb::AlarmMember>, Status> {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if kind != pb::AlarmType::None {
             let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            self.consensus.propose(request).await?.result.map_err(RequestError::from)?;
+            self.consensus.propose_for(&caller, request).await?.result.map_err(RequestError::from)?;
         }
         Ok(Some(named).filter(|_| means_something && kind != pb::AlarmType::None).into_iter().collect())
     }
@@ -152,16 +156,6 @@ impl MaintenanceService {
         let version = version.inspect_err(|error| tracing::warn!(%error, "reject downgrade request"))?;
         Ok(pb::DowngradeResponse { header: self.header(), version })
     }
-
-    async fn refuse<Q, R>(
-        &self,
-        method: Method,
-        request: Request<Q>,
-        why: &'static str,
-    ) -> Result<Response<R>, Status> {
-        let refused = RequestError::Unsupported(why);
-        rpc::unary(&self.gate, method, request, |_| async { Err(refused.into()) }).await
-    }
 }
 
 /// What clients and monitoring are told as the database's size, used and in all: what the quota counts, and what every
@@ -188,11 +182,11 @@ fn alarm_text(alarm: &pb::AlarmMember) -> String {
 impl Maintenance for MaintenanceService {
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
         let method = Method::unary(SERVICE, "Alarm");
-        rpc::unary(&self.gate, method, request, |request| self.answer_alarm(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_alarm(request, caller)).await
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let method = Method::unary(SERVICE, "Status").on_learners();
+        let method = Method::unary(SERVICE, "Status").judged(Judged::Locally).on_learners();
         rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 
@@ -201,7 +195,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let method = Method::unary(SERVICE, "Defragment");
+        let method = Method::unary(SERVICE, "Defragment").judged(Judged::Locally);
         rpc::unary(&self.gate, method, request, |_| async {
             if self.context.config.mutants.has(Mutant::DefragSkipsCi)
                 && let Err(error) = checkpoint::rewrite(&self.stored).await
@@ -214,27 +208,27 @@ impl Maintenance for MaintenanceService {
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let method = Method::unary(SERVICE, "Hash");
+        let method = Method::unary(SERVICE, "Hash").judged(Judged::Locally);
         rpc::unary(&self.gate, method, request, |_| self.answer_hash()).await
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let method = Method::unary(SERVICE, "HashKV");
+        let method = Method::unary(SERVICE, "HashKV").judged(Judged::Locally);
         rpc::unary(&self.gate, method, request, |request| self.answer_hash_kv(request)).await
     }
 
     type SnapshotStream = Answers<pb::SnapshotResponse>;
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        let method = Method::server_stream(SERVICE, "Snapshot").on_learners();
-        self.refuse(method, request, NO_SNAPSHOT).await
+        let method = Method::server_stream(SERVICE, "Snapshot").judged(Judged::Locally).on_learners();
+        rpc::streaming(&self.gate, method, request, |_, client, _| self.backups.clone().begin(client.caller)).await
     }
 
     async fn move_leader(
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let method = Method::unary(SERVICE, "MoveLeader");
+        let method = Method::unary(SERVICE, "MoveLeader").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| async move {
             self.transfer.transfer_to(NodeId(request.target_id)).await?;
             Ok(pb::MoveLeaderResponse::default())
@@ -246,7 +240,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let method = Method::unary(SERVICE, "Downgrade");
+        let method = Method::unary(SERVICE, "Downgrade").judged(Judged::Finally);
         rpc::unary(&self.gate, method, request, |request| self.answer_downgrade(request)).await
     }
 }

@@ -9,7 +9,9 @@
 //!
 //! Imports `leader` and everything below it, but not `pipeline`.
 
+mod access;
 mod auth;
+mod backup;
 mod cluster;
 mod health;
 pub mod inspect;
@@ -46,6 +48,7 @@ use crate::watch::hub::Hub;
 use relay::Relay;
 use rpc::Gate;
 
+pub use access::Origin;
 pub use auth::AuthService;
 pub use cluster::ClusterService;
 pub use health::HealthService;
@@ -115,7 +118,7 @@ impl Services {
             lease: LeaseService::new(parts, &gate, &relay),
             cluster: ClusterService::new(parts, &gate),
             maintenance: MaintenanceService::new(parts, &gate),
-            auth: AuthService::new(parts, &gate),
+            auth: AuthService::new(parts, &gate, &relay),
             health: HealthService::new(&gate),
             peers: Arc::new(PeerService::new(parts)),
             inspector: Arc::new(Inspector::new(parts)),

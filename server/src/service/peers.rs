@@ -52,7 +52,7 @@ impl PeerService {
                 let LeaseTtl { ttl, granted_ttl, keys } = self.leases.time_to_live(lease.id, lease.keys).await?;
                 Said::LeaseTtl(pb::LeaseTtl { ttl, granted_ttl, keys })
             }
-            Question::Versions(_) => Said::VersionsTold(self.versions.own()),
+            Question::Versions(asked) => Said::VersionsTold(self.versions.own(asked.data_format)),
             Question::ChangeMembership(pb::ChangeMembership { change, term }) => {
                 Said::MembershipChanged(self.membership.change_as_leader(change.unwrap_or_default(), Term(term)).await?)
             }

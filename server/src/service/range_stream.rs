@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Interval, Key, RangeQuery, Revision, SortOrder, SortTarget};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
@@ -43,6 +44,8 @@ pub(super) struct RangeStream {
     /// The newest revision when the first piece was made.
     revision: Option<Revision>,
     query: RangeQuery,
+    /// Who wants what: asked about for each piece.
+    asked: (Caller, pb::RangeRequest),
     piece_keys: i64,
     /// How many keys the client still wants; `None` is all.
     wanted: Option<i64>,
@@ -74,6 +77,7 @@ impl RangeStream {
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
         query: RangeQuery,
+        asked: (Caller, pb::RangeRequest),
     ) -> RangeStream {
         let wanted = Some(query.limit).filter(|limit| 0 < *limit);
         // The order "none" sorts by its target, but only what the limit leaves; in pieces there is key order only.
@@ -83,6 +87,7 @@ impl RangeStream {
             shared: shared.clone(),
             consensus: consensus.clone(),
             revision: None,
+            asked,
             query,
             piece_keys: FIRST_PIECE_KEYS,
             wanted,
@@ -99,7 +104,7 @@ impl Source for RangeStream {
         if self.done {
             return Ok(None);
         }
-        let (store, _hold) = self.shared.held_view();
+        let (store, _hold) = self.shared.held_view_for(&self.asked.0, &self.asked.1)?;
         let revision = *self.revision.get_or_insert(store.revision());
         if self.query.revision <= 0 {
             self.query.revision = revision.0;

@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::clock::RealClock;
+use crate::env::secrets::RealSecrets;
 use crate::env::{Context, Env, Nobody};
 use crate::ports::peers::RealNetwork;
 use crate::serve;
@@ -72,6 +73,7 @@ impl Rig {
             network: Arc::new(RealNetwork::bind(&config).expect("any port")),
             clock: Arc::new(RealClock::new()),
             seed: u64::from(number),
+            secrets: Arc::new(RealSecrets::open(&config.auth).unwrap()),
             observer: Arc::new(Nobody),
         };
         let server = serve(config, env).await.expect("a fresh member starts");

@@ -1,4 +1,4 @@
-//! What every call has in common: what its metadata demands, its place in the metrics, and how it ends.
+//! What every call has in common: what its metadata demands, whether its caller may, its place in the metrics, and how it ends.
 //!
 //! Transport layers do not exist in simulation, so all of this happens in the handlers, through one function per
 //! kind of call: [`unary`] and [`streaming`]. A stream is pulled: its next answer is made when the transport asks
@@ -8,6 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use futures_util::{FutureExt, stream};
@@ -15,11 +16,13 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
 use super::Parts;
+use super::access::{Access, Client, Judged};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::release::Release;
+use crate::state::auth::needs::Needs;
 use crate::state::shared::Shared;
 
 /// What decides whether a call is taken, and when a stream must end.
@@ -27,11 +30,17 @@ pub(super) struct Gate {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
+    pub(super) access: Access,
 }
 
 impl Gate {
     pub(super) fn new(parts: &Parts<'_>) -> Gate {
-        Gate { context: parts.context.clone(), shared: parts.shared.clone(), consensus: parts.consensus.clone() }
+        Gate {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            access: Access::new(parts),
+        }
     }
 }
 
@@ -42,25 +51,32 @@ pub(super) struct Method {
     name: &'static str,
     kind: &'static str,
     learners: bool,
+    judged: Judged,
     since: Option<(Release, &'static str)>,
 }
 
 impl Method {
     pub(super) const fn unary(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "unary", learners: false, since: None }
+        Method { service, name, kind: "unary", learners: false, judged: Judged::Usually, since: None }
     }
 
     pub(super) const fn server_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "server_stream", learners: false, since: None }
+        Method { service, name, kind: "server_stream", learners: false, judged: Judged::Usually, since: None }
     }
 
     pub(super) const fn bidi_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "bidi_stream", learners: false, since: None }
+        Method { service, name, kind: "bidi_stream", learners: false, judged: Judged::Usually, since: None }
     }
 
     /// A learner answers it too (or decides for itself).
     pub(super) const fn on_learners(mut self) -> Method {
         self.learners = true;
+        self
+    }
+
+    /// By how recent a state its caller is judged.
+    pub(super) const fn judged(mut self, judged: Judged) -> Method {
+        self.judged = judged;
         self
     }
 
@@ -70,7 +86,24 @@ impl Method {
         self
     }
 
-    async fn admit(self, gate: &Gate, metadata: &MetadataMap) -> Result<(), RequestError> {
+    /// Who calls, if the call is taken. What waits does not borrow the request, which as a stream cannot be shared.
+    fn admit<'a, Q: Needs>(
+        self,
+        gate: &'a Gate,
+        request: &'a Request<Q>,
+    ) -> impl Future<Output = Result<Client, RequestError>> + 'a {
+        let (mut client, metadata) = (gate.access.client(request), request.metadata());
+        let operation = gate.access.concerns(&client).then(|| request.get_ref().needs());
+        async move {
+            self.is_served(gate, metadata).await?;
+            if let Some(operation) = operation {
+                gate.access.allow(&mut client, &operation, self.judged).await?;
+            }
+            Ok(client)
+        }
+    }
+
+    async fn is_served(self, gate: &Gate, metadata: &MetadataMap) -> Result<(), RequestError> {
         if let Some((release, unknown)) = self.since
             && gate.context.config.release < release
         {
@@ -118,19 +151,33 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
 }
 
 /// One question, one answer.
-pub(super) async fn unary<Q, R, F>(
+pub(super) fn unary<Q: Needs, R, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
     answer: impl FnOnce(Q) -> F,
+) -> impl Future<Output = Result<Response<R>, Status>>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    unary_for(gate, method, request, |request, _| answer(request))
+}
+
+/// The same, where the answer depends on who asks.
+pub(super) async fn unary_for<Q: Needs, R, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    answer: impl FnOnce(Q, Caller) -> F,
 ) -> Result<Response<R>, Status>
 where
     F: Future<Output = Result<R, Status>>,
 {
     let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
     let _in_flight = gate.context.life.request();
-    let result = match method.admit(gate, request.metadata()).await {
-        Ok(()) => answer(request.into_inner()).await,
+    let admitted = method.admit(gate, &request).await;
+    let result = match admitted {
+        Ok(client) => answer(request.into_inner(), client.caller).await,
         Err(error) => Err(error.into()),
     };
     guard.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
@@ -150,21 +197,22 @@ pub(super) trait Source: Send + 'static {
 pub(super) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Any number of answers. `open` checks the request and makes the source of the answers.
-pub(super) async fn streaming<Q, S, F>(
+pub(super) async fn streaming<Q: Needs, S, F>(
     gate: &Gate,
     method: Method,
     request: Request<Q>,
-    open: impl FnOnce(Q, Ending) -> F,
+    open: impl FnOnce(Q, Client, Ending) -> F,
 ) -> Result<Response<Answers<S::Answer>>, Status>
 where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
     let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
-    let opened = match method.admit(gate, request.metadata()).await {
-        Ok(()) => {
+    let admitted = method.admit(gate, &request).await;
+    let opened = match admitted {
+        Ok(client) => {
             let ending = Ending::new(gate, wants_leader(request.metadata()));
-            open(request.into_inner(), ending).await
+            open(request.into_inner(), client, ending).await
         }
         Err(error) => Err(error.into()),
     };

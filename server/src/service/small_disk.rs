@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tonic::Code;
@@ -116,13 +117,15 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
     let value = "x".repeat(2_000);
     for round in 0..2 {
         let refused = loop {
-            if let Err(refused) = kv.answer_put(rig::put("key", &value)).await {
+            if let Err(refused) = kv.answer_put(rig::put("key", &value), Caller::Nobody).await {
                 break refused;
             }
         };
         assert_eq!((refused.code(), rig.context.space.room()), (Code::ResourceExhausted, Room::Low), "round {round}");
         let revision = rig.shared.view().revision().0;
-        kv.answer_compact(pb::CompactionRequest { revision, physical: false }).await.expect("it makes room");
+        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody)
+            .await
+            .expect("it makes room");
         let relief = async {
             while rig.context.space.room() != Room::Enough {
                 tokio::time::sleep(Duration::from_millis(20)).await;

@@ -1,3 +1,4 @@
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
@@ -166,17 +167,17 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
     let kv = &rig.services.kv;
     let segments = || rig.shared.values().log().segments().into_iter().map(|known| known.segment).collect::<Vec<u32>>();
     let goes_on = async || {
-        kv.answer_put(rig::put("b", &"x".repeat(2_000))).await.unwrap();
+        kv.answer_put(rig::put("b", &"x".repeat(2_000)), Caller::Nobody).await.unwrap();
         let revision = rig.shared.view().revision().0;
-        kv.answer_compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+        kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.unwrap();
     };
-    kv.answer_put(rig::put("a", "before")).await.unwrap();
+    kv.answer_put(rig::put("a", "before"), Caller::Nobody).await.unwrap();
     let put = pb::PutRequest { prev_kv: true, ..rig::put("a", "now") };
     let reply = rig.consensus.propose(pb::InternalRaftRequest { put: Some(put), ..Default::default() }).await.unwrap();
     let Ok(evenkeel_mvcc::Response::Put { prev: Some(row) }) = &reply.result else { panic!("{reply:?}") };
     let segment = row.value.segment;
     // What replaced it lies in the same segment, and would keep that.
-    kv.answer_delete(delete("a", "")).await.unwrap();
+    kv.answer_delete(delete("a", ""), Caller::Nobody).await.unwrap();
 
     // Nobody needs the value but the answer: later segments go, its own stays.
     let mut later = None;
@@ -206,17 +207,21 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
 async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
     let rig = Rig::start().await;
     for n in 0..100 {
-        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "old")).await.unwrap();
+        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "old"), Caller::Nobody).await.unwrap();
     }
     for is_compacted in [false, true] {
-        let whole = rig.services.kv.answer_range(rig::range("k", "l")).await.unwrap();
+        let whole = rig.services.kv.answer_range(rig::range("k", "l"), Caller::Nobody).await.unwrap();
         let request = Request::new(rig::range("k", "l"));
         let mut stream = rig.services.kv.range_stream(request).await.unwrap().into_inner();
         let mut kvs = stream.next().await.unwrap().unwrap().range_response.unwrap().kvs;
-        let put = rig.services.kv.answer_put(rig::put("k99", "new")).await.unwrap();
+        let put = rig.services.kv.answer_put(rig::put("k99", "new"), Caller::Nobody).await.unwrap();
         if is_compacted {
             let revision = put.header.unwrap().revision;
-            rig.services.kv.answer_compact(pb::CompactionRequest { revision, physical: false }).await.unwrap();
+            rig.services
+                .kv
+                .answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody)
+                .await
+                .unwrap();
         }
         let rest: Vec<_> = stream.collect().await;
         if is_compacted {
@@ -234,14 +239,14 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
 async fn a_range_in_pieces_is_the_same_range() {
     let rig = Rig::start().await;
     for n in 0..100 {
-        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "v")).await.unwrap();
+        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "v"), Caller::Nobody).await.unwrap();
     }
     // Without a limit, and with one that ends inside the second piece.
     for (limit, sizes, more) in
         [(0, vec![10, 20, 40, 30], false), (25, vec![10, 15], true), (100, vec![10, 20, 40, 30], false)]
     {
         let request = pb::RangeRequest { limit, ..rig::range("k", "l") };
-        let whole = rig.services.kv.answer_range(request.clone()).await.unwrap();
+        let whole = rig.services.kv.answer_range(request.clone(), Caller::Nobody).await.unwrap();
         let stream = rig.services.kv.range_stream(Request::new(request)).await.unwrap().into_inner();
         let pieces: Vec<_> = stream.map(|piece| piece.unwrap().range_response.unwrap()).collect().await;
         assert_eq!(pieces.iter().map(|piece| piece.kvs.len()).collect::<Vec<_>>(), sizes);
@@ -285,7 +290,7 @@ async fn metadata_is_looked_at_before_the_request() {
 #[tokio::test]
 async fn a_member_tells_its_status() {
     let rig = Rig::start().await;
-    rig.services.kv.answer_put(rig::put("a", "1")).await.unwrap();
+    rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody).await.unwrap();
     let maintenance = &rig.services.maintenance;
     let status = maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!((status.version.as_str(), status.leader), ("3.7.3", rig.context.ids.member));
@@ -315,7 +320,7 @@ async fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(alarm(activate, none).await, []);
     assert_eq!(alarm(get, none).await, raised);
     assert_eq!(alarm(get, corrupt).await, []);
-    let error = rig.services.kv.answer_put(rig::put("a", "1")).await.unwrap_err();
+    let error = rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody).await.unwrap_err();
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     let status = rig.services.maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:NOSPACE"]);
@@ -342,7 +347,9 @@ async fn the_smaller_services_answer() {
     let roles = rig.services.auth.role_list(Request::new(pb::AuthRoleListRequest {})).await.unwrap().into_inner();
     assert_eq!(roles.roles, Vec::<String>::new());
     let error = rig.services.auth.auth_enable(Request::new(pb::AuthEnableRequest {})).await.unwrap_err();
-    assert_eq!(error.message(), "evenkeel: authentication is not supported yet");
+    assert_eq!(error.message(), "etcdserver: root user does not exist");
+    rig.services.auth.auth_disable(Request::new(pb::AuthDisableRequest {})).await.unwrap();
+    assert_eq!(rig.shared.state().format(), 1, "what changes nothing keeps the way back open");
     let check =
         |service: &str| rig.services.health.check(Request::new(health::HealthCheckRequest { service: service.into() }));
     assert_eq!(check("").await.unwrap().into_inner().status, 1);

@@ -9,9 +9,11 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::watch_server::Watch;
 use futures_core::Stream;
 use futures_util::{FutureExt, StreamExt};
+use pb::watch_request::RequestUnion;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Parts;
+use super::access::{Client, Judged};
 use super::intake::{Intake, WatchRequests};
 use super::rpc::{self, Answers, Ending, Gate, Method, Source};
 use crate::consensus::Consensus;
@@ -58,9 +60,9 @@ impl Watch for WatchService {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "Watch");
-        rpc::streaming(&self.gate, method, request, |requests, ending| async move {
+        rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
             let requests = Some(Intake::<WatchRequests>::new(requests));
-            Ok(WatchSource { requests, ending, stream: self.stream() })
+            Ok(WatchSource { requests, ending, stream: self.stream(), gate: self.gate.clone(), client })
         })
         .await
     }
@@ -72,6 +74,8 @@ struct WatchSource<R> {
     requests: Option<R>,
     ending: Ending,
     stream: WatchStream,
+    gate: Arc<Gate>,
+    client: Client,
 }
 
 /// What a client asks, one after the other.
@@ -91,17 +95,17 @@ impl<R: Requests> Source for WatchSource<R> {
             if self.stream.requests_turn()
                 && let Some(request) = next_request(&mut self.requests).now_or_never()
             {
-                self.take(request)?;
+                self.take(request).await?;
                 continue;
             }
             if self.stream.advance().await? {
                 continue;
             }
-            let WatchSource { requests, ending, stream } = self;
+            let WatchSource { requests, ending, stream, .. } = self;
             tokio::select! {
                 biased;
                 ended = ending.reached() => return Err(ended.into()),
-                request = next_request(requests) => self.take(request)?,
+                request = next_request(requests) => self.take(request).await?,
                 () = stream.woken() => {}
             }
         }
@@ -109,13 +113,23 @@ impl<R: Requests> Source for WatchSource<R> {
 }
 
 impl<R> WatchSource<R> {
-    fn take(&mut self, request: Option<Result<pb::WatchRequest, Status>>) -> Result<(), Status> {
+    async fn take(&mut self, request: Option<Result<pb::WatchRequest, Status>>) -> Result<(), Status> {
         match request {
-            Some(Ok(request)) => self.stream.request(request),
+            Some(Ok(request)) => match self.admit(&request).await {
+                Ok(()) => self.stream.request(request, &self.client.caller),
+                Err(error) if error.is_about_the_caller() => self.stream.forbid(error),
+                // Nobody can say now. The client goes on elsewhere.
+                Err(error) => return Err(error.into()),
+            },
             Some(Err(_)) => return Err(RequestError::WatchCanceled.into()),
             None => self.requests = None,
         }
         Ok(())
+    }
+
+    async fn admit(&mut self, request: &pb::WatchRequest) -> Result<(), RequestError> {
+        let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return Ok(()) };
+        self.gate.access.admit(&mut self.client, create, Judged::Usually).await
     }
 }
 

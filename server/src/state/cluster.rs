@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_proto::{etcdserverpb as pb, store as storepb};
 use evenkeel_raft::{Configuration, NodeId};
-use prost::Message;
-use sha1::{Digest, Sha1};
 
 use super::level;
 use crate::release::{Release, Version};
@@ -185,7 +183,6 @@ impl Cluster {
     }
 
     pub(super) fn hash(&self) -> u128 {
-        let digest = Sha1::digest(self.to_proto().encode_to_vec());
-        u128::from_le_bytes(digest[..16].try_into().expect("20 bytes"))
+        super::hash_of(&self.to_proto())
     }
 }

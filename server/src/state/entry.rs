@@ -7,16 +7,18 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant, Mutants, Term};
 
 use super::lookup::{Absent, Memory};
-use super::{State, level, quota};
+use super::{State, auth, level, quota};
 use crate::error::RequestError;
 use crate::release::Release;
 
 /// What came of a request.
 pub enum Effect<'a> {
-    /// An alarm stands against it.
+    /// An alarm stands against it, or users and roles do.
     Refused(RequestError),
     /// It was this command about keys or leases.
     Store(&'a Command, Outcome),
+    /// It was about users or roles.
+    Users,
     /// It was about the cluster itself, or means nothing at the cluster's level.
     Cluster,
 }
@@ -40,7 +42,7 @@ pub fn apply<'a>(
     Planted { mutants, release }: Planted,
 ) -> Result<Effect<'a>, Absent> {
     let level = |state: &State| if mutants.on(Mutant::GateByRelease) { release } else { state.cluster().level() };
-    if let Some(refusal) = alarmed(state, request) {
+    if let Some(refusal) = forbidden(state, request, mutants).or_else(|| alarmed(state, request)) {
         state.store.note_applied(index.0, term.0);
         return Ok(Effect::Refused(refusal));
     }
@@ -48,7 +50,7 @@ pub fn apply<'a>(
     let Some(command) = command.filter(|_| takes_effect) else {
         apply_cluster(state, request);
         state.store.note_applied(index.0, term.0);
-        return Ok(Effect::Cluster);
+        return Ok(apply_auth(state, request));
     };
     let outcome = state.store.apply(index.0, term.0, command, memory)?;
     if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
@@ -77,6 +79,31 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
         || request.lease_revoke.is_some()
         || request.delete_range.as_ref().is_some_and(deletes_many)
         || request.txn.as_ref().is_some_and(has_long)
+}
+
+/// Whatever the member thought that proposed it, an entry is judged by the users and roles at its place in the log.
+fn forbidden(state: &State, request: &pb::InternalRaftRequest, mutants: Mutants) -> Option<RequestError> {
+    state.auth()?;
+    state.authorise(&auth::caller(request), request).err().filter(|_| !mutants.on(Mutant::AuthNotAtApply))
+}
+
+/// Requests about users and roles. Below their data format they mean nothing.
+fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'static> {
+    if state.format() < request.data_format {
+        state.set_auth(Default::default());
+        tracing::info!(
+            data_format = state.format(),
+            "raised the data format; builds that lack it can no longer be members"
+        );
+    }
+    match state.auth().and_then(|users| auth::after(users, request)) {
+        None => Effect::Cluster,
+        Some(Err(refusal)) => Effect::Refused(refusal),
+        Some(Ok(users)) => {
+            state.set_auth(users);
+            Effect::Users
+        }
+    }
 }
 
 /// With an alarm raised, some requests are refused, on every member alike: with the space alarm what would make the

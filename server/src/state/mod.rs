@@ -1,4 +1,4 @@
-//! Everything that entries change: the key space with its leases, and what the cluster knows about itself.
+//! Everything that entries change: the key space with its leases, users and roles, and what the cluster knows about itself.
 //!
 //! Applying reads nothing local: equal entries give equal states, and equal hashes, on every member.
 //!
@@ -7,8 +7,10 @@
 //!
 //! Imports `env`.
 
+pub mod auth;
 mod cluster;
 pub mod entry;
+pub mod format;
 pub mod from_wire;
 pub mod hash_kv;
 pub mod level;
@@ -20,8 +22,15 @@ pub mod shared;
 pub mod to_wire;
 pub mod values;
 
+use std::sync::Arc;
+
+use evenkeel_auth::{Auth, Caller};
 use evenkeel_mvcc::Store;
 use evenkeel_raft::Index;
+use sha1::{Digest, Sha1};
+
+use crate::error::RequestError;
+use auth::needs::Needs;
 
 pub use cluster::{Cluster, MemberInfo};
 
@@ -32,13 +41,16 @@ pub struct State {
     pub store: Store,
     cluster: Cluster,
     cluster_hash: u128,
+    /// From data format 2 on.
+    auth: Option<Arc<Auth>>,
+    auth_hash: u128,
 }
 
 impl State {
     /// A state with these parts.
     pub fn new(store: Store, cluster: Cluster) -> State {
         let cluster_hash = cluster.hash();
-        State { store, cluster, cluster_hash }
+        State { store, cluster, cluster_hash, auth: None, auth_hash: 0 }
     }
 
     /// What the cluster knows about itself.
@@ -57,8 +69,35 @@ impl State {
         self.cluster_hash = self.cluster.hash();
     }
 
+    /// The data format that it needs.
+    pub fn format(&self) -> u32 {
+        if self.auth.is_some() { format::USERS } else { format::FIRST }
+    }
+
+    /// Users and roles, once the format has them.
+    pub fn auth(&self) -> Option<&Arc<Auth>> {
+        self.auth.as_ref()
+    }
+
+    /// Replaces them.
+    pub fn set_auth(&mut self, auth: Auth) {
+        self.auth_hash = hash_of(&auth::stored::to_proto(&auth));
+        self.auth = Some(Arc::new(auth));
+    }
+
+    /// Whether `caller` may ask this state for `request`.
+    pub fn authorise(&self, caller: &Caller, request: &impl Needs) -> Result<(), RequestError> {
+        let Some(auth) = &self.auth else { return Ok(()) };
+        Ok(auth.authorise(caller, &request.needs(), self)?)
+    }
+
     /// Equal on all members at an equal applied index.
     pub fn hash(&self) -> u128 {
-        self.store.state_hash() ^ self.cluster_hash
+        self.store.state_hash() ^ self.cluster_hash ^ self.auth_hash
     }
+}
+
+/// A part's share of the state's hash.
+fn hash_of(part: &impl prost::Message) -> u128 {
+    u128::from_le_bytes(Sha1::digest(part.encode_to_vec())[..16].try_into().expect("20 bytes"))
 }

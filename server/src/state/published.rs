@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
 
+use evenkeel_auth::Auth;
 use evenkeel_raft::Index;
 use tokio::sync::watch;
 
@@ -29,6 +30,10 @@ pub struct Published {
     /// The members as of this entry.
     known: RwLock<(Index, Arc<Cluster>)>,
     outside_configuration: AtomicBool,
+    auth: RwLock<Option<Arc<Auth>>>,
+    /// Twice their revision, and 1 while authentication is on: another number after each change. 0 without them.
+    auth_mark: AtomicU64,
+    expects_users: AtomicBool,
 }
 
 impl Published {
@@ -46,6 +51,15 @@ impl Published {
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
+        let mark = state.auth().map_or(0, |auth| auth.revision() << 1 | u64::from(auth.is_enabled()));
+        if mark != self.auth_mark.load(Ordering::Relaxed) {
+            self.set_auth(state.auth().cloned());
+            self.auth_mark.store(mark, Ordering::Release);
+        }
+    }
+
+    pub(super) fn set_auth(&self, auth: Option<Arc<Auth>>) {
+        *self.auth.write().expect("not poisoned") = auth;
     }
 
     /// The members have changed.
@@ -60,6 +74,26 @@ impl Published {
         }
         *self.known.write().expect("not poisoned") = (Index(state.store.applied().0), Arc::new(cluster.clone()));
         self.membership_version.fetch_add(1, Ordering::Release);
+    }
+
+    /// The data format has users and roles.
+    pub fn has_users(&self) -> bool {
+        self.auth_mark.load(Ordering::Acquire) != 0
+    }
+
+    /// This member has agreed to a format with users: the others may have some before it applies that.
+    pub fn expect_users(&self) {
+        self.expects_users.store(true, Ordering::Release);
+    }
+
+    /// It has users, or expects them.
+    pub fn may_have_users(&self) -> bool {
+        self.has_users() || self.expects_users.load(Ordering::Acquire)
+    }
+
+    /// Users and roles, once the format has them.
+    pub fn auth(&self) -> Option<Arc<Auth>> {
+        self.has_users().then(|| self.auth.read().expect("not poisoned").clone())?
     }
 
     /// What the store takes of the quota.

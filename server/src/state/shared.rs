@@ -7,13 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError, TryLockResult};
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Store, ValueRef, VersionRow};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::Index;
+use evenkeel_raft::{Index, Mutant};
 use evenkeel_storage::{Place, ValueError, ValueLog};
 use tokio::sync::watch;
 
 use super::State;
+use super::auth::needs::Needs;
+use super::auth::sessions::Sessions;
 use super::published::Published;
 use super::values::ValueReader;
 use crate::env::{Clock, Context};
@@ -49,6 +52,7 @@ pub struct Shared {
     applied: watch::Sender<Index>,
     values: ValueReader,
     published: Published,
+    sessions: Sessions,
 }
 
 /// The right to change the state. There is one, and the apply task has it.
@@ -71,6 +75,7 @@ impl Shared {
             applied: watch::Sender::new(Index(state.store.applied().0)),
             published: Published::of(&state, context),
             state: RwLock::new(state),
+            sessions: Sessions::default(),
         });
         Ok((shared.clone(), Writer(shared)))
     }
@@ -78,6 +83,11 @@ impl Shared {
     /// What is known of the state without waiting for it.
     pub fn published(&self) -> &Published {
         &self.published
+    }
+
+    /// The tokens that this member knows.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
     }
 
     /// The values in its log.
@@ -125,6 +135,22 @@ impl Shared {
         (state.store.clone(), self.values.hold())
     }
 
+    /// As [`Shared::view`], if `caller` may ask that very state for `request`.
+    pub fn view_for(&self, caller: &Caller, request: &impl Needs) -> Result<Store, RequestError> {
+        let state = self.read();
+        state.authorise(caller, request).map(|()| state.store.clone())
+    }
+
+    /// As [`Shared::held_view`], likewise.
+    pub fn held_view_for(
+        &self,
+        caller: &Caller,
+        request: &impl Needs,
+    ) -> Result<(Store, evenkeel_storage::Hold), RequestError> {
+        let state = self.read();
+        state.authorise(caller, request).map(|()| (state.store.clone(), self.values.hold()))
+    }
+
     /// A pinned copy of everything.
     pub fn state(&self) -> State {
         self.read().clone()
@@ -145,7 +171,7 @@ impl Shared {
     }
 
     /// The state, to be looked at.
-    fn read(&self) -> RwLockReadGuard<'_, State> {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
         taken(self.clock(), || self.state.try_read(), || self.state.read())
     }
 
@@ -218,7 +244,11 @@ impl Writer {
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
         *current = state;
+        let before = self.0.published.auth();
         self.0.published.update(&current);
+        if self.0.context.config.mutants.bites(Mutant::AuthCacheStale, || before.as_ref() != current.auth()) {
+            self.0.published.set_auth(before);
+        }
         follow(&current.store);
         self.0.values.log().unused_segments()
     }

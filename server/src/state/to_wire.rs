@@ -15,7 +15,7 @@ use crate::env;
 use crate::error::RequestError;
 
 /// Ends the key of a deletion in etcd's bucket.
-const TOMBSTONE: u8 = b't';
+pub const TOMBSTONE: u8 = b't';
 
 /// Rows fetched or composed between two moments at which other tasks get their turn.
 const ROWS_PER_TURN: usize = 256;
@@ -253,12 +253,10 @@ fn response_op(response: &Response, revision: Revision, values: &mut Values) -> 
     pb::ResponseOp { response: Some(response) }
 }
 
-/// Appends a version as etcd's bucket holds it: its revision as the key, then the encoded `KeyValue`.
-pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) {
+/// Appends a version as etcd's bucket holds it: its revision as the key, then the encoded `KeyValue`. Says where that begins.
+pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> usize {
     let mut kv = mvccpb::KeyValue { key: key(&version.key), ..Default::default() };
-    out.extend_from_slice(&version.main.0.to_be_bytes());
-    out.push(b'_');
-    out.extend_from_slice(&i64::from(version.sub).to_be_bytes());
+    bucket_revision(version.main, version.sub, out);
     match &version.kind {
         VersionKind::Tombstone => out.push(TOMBSTONE),
         VersionKind::Put(_) => {
@@ -269,5 +267,14 @@ pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) {
             kv.lease = version.lease.0;
         }
     }
+    let begins = out.len();
     kv.encode(out).expect("a Vec grows");
+    begins
+}
+
+/// Appends a revision, and a place in it, as etcd's buckets hold them.
+pub fn bucket_revision(main: Revision, sub: u32, out: &mut Vec<u8>) {
+    out.extend_from_slice(&main.0.to_be_bytes());
+    out.push(b'_');
+    out.extend_from_slice(&i64::from(sub).to_be_bytes());
 }

@@ -8,4 +8,5 @@
 pub mod catch_up;
 pub mod fragment;
 pub mod hub;
+mod right;
 pub mod stream;

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Interval, Revision, WatchSpec, WatcherId};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::Mutant;
@@ -21,6 +22,7 @@ use tokio::sync::Notify;
 use super::catch_up::{CatchUp, Turn};
 use super::fragment::fragments;
 use super::hub::{self, Delivery, Hub, Progress, StreamId};
+use super::right::{self, Right};
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::consensus::Consensus;
 use crate::env::random::Drawn;
@@ -53,6 +55,7 @@ enum Delivered {
 struct Watching {
     id: i64,
     watcher: WatcherId,
+    right: Right,
     prev_kv: bool,
     fragment: bool,
     /// Whether to tell progress, and if so whether it is due at the next occasion.
@@ -153,11 +156,11 @@ impl WatchStream {
         Some(self.consensus.header(revision.0))
     }
 
-    /// Takes what the client asks.
-    pub fn request(&mut self, request: pb::WatchRequest) {
+    /// Takes what the client asks, and may.
+    pub fn request(&mut self, request: pb::WatchRequest, caller: &Caller) {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => self.create(request),
-            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
+            Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
+            Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
             Some(RequestUnion::ProgressRequest(_)) => self.progress_wanted(),
             None => {} // As etcd: an empty request is not worth ending the stream.
         }
@@ -172,7 +175,7 @@ impl WatchStream {
         }
     }
 
-    fn create(&mut self, request: pb::WatchCreateRequest) {
+    fn create(&mut self, request: pb::WatchCreateRequest, caller: &Caller) {
         let wanted_id = request.watch_id;
         let spec = match watch_spec(&request) {
             Ok(_) if wanted_id != CHOOSE_ID && self.by_id.contains_key(&wanted_id) => {
@@ -188,7 +191,8 @@ impl WatchStream {
         };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         self.by_id.insert(id, watcher);
-        self.watching.insert(watcher, Watching { id, watcher, prev_kv, fragment, progress });
+        let right = Right::new(caller, &request);
+        self.watching.insert(watcher, Watching { id, watcher, right, prev_kv, fragment, progress });
         let header = self.header(revision);
         self.outbox.push_back(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
     }
@@ -202,6 +206,11 @@ impl WatchStream {
         self.next_auto_id - 1
     }
 
+    /// Refuses a watcher that the client may not have.
+    pub fn forbid(&mut self, error: RequestError) {
+        self.refuse(&right::reason(error));
+    }
+
     fn refuse(&mut self, reason: &str) {
         self.outbox.push_back(pb::WatchResponse {
             header: self.header(self.hub.head()),
@@ -213,13 +222,19 @@ impl WatchStream {
         });
     }
 
-    fn cancel(&mut self, id: i64) {
+    fn cancel(&mut self, id: i64, cancel_reason: String) {
         let Some(watcher) = self.by_id.remove(&id) else { return };
         self.watching.remove(&watcher);
         self.catch_up.forget(watcher);
         self.hub.cancel(self.hub_stream, watcher);
         let header = self.header(self.hub.head());
-        self.outbox.push_back(pb::WatchResponse { header, watch_id: id, canceled: true, ..Default::default() });
+        self.outbox.push_back(pb::WatchResponse {
+            header,
+            watch_id: id,
+            canceled: true,
+            cancel_reason,
+            ..Default::default()
+        });
     }
 
     /// Puts out what comes next without waiting for anything but its values.
@@ -255,6 +270,16 @@ impl WatchStream {
 
     async fn events(&mut self, watcher: WatcherId, batch: &evenkeel_mvcc::Batch) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
+        if let Err(error) = watching.right.holds(self.shared.published())
+            && !self.context.config.mutants.on(Mutant::WatchOutlivesRight)
+        {
+            if error != RequestError::PermissionDenied {
+                return Err(RequestError::AuthTurnedOn);
+            }
+            let id = watching.id;
+            self.cancel(id, right::reason(error));
+            return Ok(());
+        }
         let events: Vec<_> = batch.revisions.iter().flat_map(|revision| revision.events()).collect();
         let events = match to_wire::events(&events, watching.prev_kv, &self.shared).await {
             // Compaction passed while the events were on their way here.

@@ -15,7 +15,7 @@ type Records = Vec<(u8, Vec<u8>)>;
 
 fn header(index: u64) -> CheckpointHeader {
     let start = LogStart { segment: 3, index: Index(index), term: Term(2) };
-    CheckpointHeader { identity: IDENTITY, start }
+    CheckpointHeader { format: 1, identity: IDENTITY, start }
 }
 
 fn records(seed: u64, count: u64) -> Records {

@@ -35,7 +35,9 @@ fn log_and_checkpoint_survive_a_restart() {
     run(async {
         let disk = open(&dir);
         let mut writer =
-            CheckpointWriter::create(disk.clone(), CheckpointHeader { identity: IDENTITY, start }).await.unwrap();
+            CheckpointWriter::create(disk.clone(), CheckpointHeader { format: 1, identity: IDENTITY, start })
+                .await
+                .unwrap();
         assert!(!writer.push(1, b"record"));
         writer.finish().await.unwrap();
     });

@@ -64,8 +64,9 @@ async fn opens_from(case: &Case, kept: &Path) {
     let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
     assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
 
-    // This build writes on, checkpoints too, and opens what both have written.
+    // This build writes on, in the newest data format, checkpoints too, and opens what both have written.
     let mut client = Client::connect([&cluster.nodes[0].endpoint], None).await.unwrap();
+    client.role_add("later").await.unwrap();
     for number in 0..2 * SNAPSHOT_COUNT {
         client.put("later", number.to_string(), None).await.unwrap();
     }
@@ -77,6 +78,9 @@ async fn opens_from(case: &Case, kept: &Path) {
     }
     cluster.start();
     assert_same(&contents::of(&cluster, case.voters).await, &later, kept);
+    for node in &cluster.nodes[..case.voters] {
+        support::rpc::Rpc::to(&node.endpoint).ok("Auth/RoleGet", "role: 'later'").await;
+    }
 }
 
 fn assert_same(found: &str, expected: &str, kept: &Path) {

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+pub mod rpc;
 pub mod small_disk;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_evenkeel");
@@ -60,6 +61,19 @@ fn program<A: AsRef<std::ffi::OsStr>>(path: &Path, arguments: impl IntoIterator<
     }
     command.args(arguments).stdin(Stdio::null());
     command
+}
+
+/// A program of etcd, as `scripts/oracle` builds it. Without it there is nothing to compare with: a test says so and passes,
+/// unless the variable `CI` is set, where Go would have been there to build it.
+pub fn reference(name: &str) -> Option<PathBuf> {
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oracle/3.7.3").join(name);
+    if program.exists() {
+        return Some(program);
+    }
+    eprintln!("not tested: there is no {}; run scripts/oracle", program.display());
+    let go = Command::new("go").arg("version").output().is_ok();
+    assert!(std::env::var_os("CI").is_none() || !go, "CI has Go, but scripts/oracle was not run");
+    None
 }
 
 /// Runs a command to its end.

@@ -15,11 +15,12 @@ use rustls::version::TLS13;
 
 use crate::file;
 use crate::give;
-use crate::pki::Ca;
+use crate::pki::{Ca, Identity};
 use crate::refused;
 use crate::reloaded;
 use crate::secured;
 use crate::served;
+use crate::support::rpc::Rpc;
 use crate::support::{Cluster, Node, READY};
 
 /// A client with the files of a member.
@@ -131,4 +132,48 @@ fn members_make_their_own_certificates_and_keep_them() {
     cluster.nodes[0].start();
     cluster.nodes[0].logged(READY);
     assert_eq!(std::fs::read(&key).unwrap(), made);
+}
+
+#[tokio::test]
+async fn a_certificates_name_is_the_user_unless_there_is_a_token_or_a_gateway() {
+    let mut cluster = secured(1, &Ca::new("ca"));
+    let connect =
+        async |node: &Node| Rpc::from(dial(&node.endpoint, Some(&like(node)), |endpoint| endpoint).await.unwrap());
+    cluster.start();
+    let client = connect(&cluster.nodes[0]).await;
+    let users = "Auth/UserAdd name: 'root' options { no_password: true }
+        Auth/UserGrantRole user: 'root' role: 'root'
+        Auth/UserAdd name: 'member' options { no_password: true }
+        Auth/RoleAdd name: 'app'
+        Auth/RoleGrantPermission name: 'app' perm { permType: WRITE key: 'a' }
+        Auth/UserGrantRole user: 'member' role: 'app'
+        Auth/AuthEnable
+        KV/Put key: 'a'";
+    client.script(users).await;
+    let refusal = async |client: Rpc, key| client.call("KV/Put", &format!("key: '{key}'")).await.unwrap_err();
+    assert!(refusal(client.with("token", "wrong"), "a").await.contains("invalid auth token"));
+    assert!(refusal(client.with("grpcgateway-accept", "*/*"), "a").await.contains("user name is empty"));
+    assert!(refusal(client, "b").await.contains("permission denied"));
+
+    // A CA alone has certificates verified, and makes no users of them.
+    cluster.nodes[0].kill();
+    cluster.nodes[0].add("--client-cert-auth=false");
+    cluster.start();
+    assert!(refusal(connect(&cluster.nodes[0]).await, "a").await.contains("user name is empty"));
+}
+
+#[test]
+fn a_member_says_nothing_to_one_that_shows_a_good_certificate_and_lacks_its_key() {
+    let ca = Ca::new("ca");
+    let stolen = Identity { key: ca.issue(|_| {}).key, ..ca.issue(|_| {}) };
+    for version in rustls::ALL_VERSIONS {
+        let mut cluster = secured(2, &ca);
+        let port = std::net::TcpListener::bind(cluster.nodes[1].peer.trim_start_matches("https://")).unwrap();
+        let config = rustls::ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+        let config =
+            config.with_protocol_versions(&[version]).unwrap().with_no_client_auth().with_cert_resolver(stolen.shown());
+        cluster.nodes[0].start();
+        let shaken = rustls::ServerConnection::new(config.into()).unwrap().complete_io(&mut port.accept().unwrap().0);
+        assert!(shaken.unwrap_err().to_string().contains("DecryptError"));
+    }
 }

@@ -22,6 +22,15 @@ pub struct Identity {
     pub key: String,
 }
 
+impl Identity {
+    /// Whether or not the key is that of the certificate.
+    pub fn shown(&self) -> Arc<SingleCertAndKey> {
+        let chain = CertificateDer::pem_slice_iter(self.certificates.as_bytes()).map(Result::unwrap).collect();
+        let key = any_supported_type(&PrivateKeyDer::from_pem_slice(self.key.as_bytes()).unwrap()).unwrap();
+        Arc::new(CertifiedKey::new(chain, key).into())
+    }
+}
+
 fn params(name: &str, is_ca: bool) -> CertificateParams {
     let mut params = CertificateParams::new(["127.0.0.1".to_owned(), "localhost".to_owned()]).unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -86,10 +95,8 @@ impl Ca {
         roots.add(self.0.der().clone()).unwrap();
         let builder = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
         let builder = builder.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots);
-        let Some(Identity { certificates, key }) = identity else { return builder.with_no_client_auth().into() };
-        let chain = CertificateDer::pem_slice_iter(certificates.as_bytes()).map(Result::unwrap).collect();
-        let key = any_supported_type(&PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
-        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)))).into()
+        let Some(identity) = identity else { return builder.with_no_client_auth().into() };
+        builder.with_client_cert_resolver(identity.shown()).into()
     }
 
     /// One of X.509 version 1, which rcgen does not make: one of its own without version and extensions, signed anew.

@@ -191,8 +191,12 @@ impl Availability {
 
     /// A client learns how it ended.
     pub fn returned(&mut self, called: Moment, member: MemberId, asked: Option<Asked>, outcome: &Outcome) {
-        // That a put's lease is gone is known only where the put was ordered after the lease's end.
-        let got_through = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::LeaseNotFound));
+        // That a put's lease is gone is known only where the put was ordered after the lease's end. A user is refused only
+        // by a member that a majority has answered.
+        let got_through = matches!(
+            outcome,
+            Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::LeaseNotFound | Refusal::Denied | Refusal::NotLoggedIn)
+        );
         if let Some(asked) = asked
             && got_through
         {

@@ -13,6 +13,8 @@
 //! | [`linearizable`] | strict serializability in the order the revisions give |
 //! | [`watch`] | ordered, unique, atomic, reliable, resumable, bookmarkable, and live |
 //! | [`lease`] | neither early nor late, keys go with it |
+//! | [`access`] | users get what they were allowed at that revision, and no less |
+//! | [`backup`] | a restored cluster holds what the old one held |
 //! | [`raft`] | one leader per term, log matching, committed stays committed |
 //! | [`state_hash`] | equal state at equal applied index |
 //! | [`headers`] | a member signs with its own id, and its term never goes back |
@@ -22,7 +24,9 @@
 //! | [`configurations`] | (who votes, for the others) |
 //! | [`wgl`] | a general search that cross-checks [`linearizable`] in tests |
 
+pub mod access;
 pub mod availability;
+pub mod backup;
 pub mod configurations;
 pub mod hash_kv;
 pub mod headers;

@@ -200,6 +200,15 @@ pub enum Observation {
         /// What came.
         what: &'static str,
     },
+    /// Something about users.
+    Users(Box<crate::access::Told>),
+    /// A backup was restored into a new cluster.
+    Restored {
+        /// Who gave it.
+        member: MemberId,
+        /// What the new cluster shows, or why there is none.
+        found: Result<Vec<crate::backup::Shown>, String>,
+    },
     /// A fault begins: nothing is promised about progress until [`Observation::Calm`].
     Disturbed,
     /// All faults are healed: every running member can reach every other, and a majority runs.

@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::access::{self, Access};
 use crate::availability::{self, Availability, AvailabilityConfig};
+use crate::backup::{self, Backups};
 use crate::hash_kv::{self, HashKv};
 use crate::headers::{self, Headers};
 use crate::history::*;
@@ -21,7 +23,7 @@ use crate::violation::{Related, Verdict, Violation};
 use crate::watch::{self, WatchConfig, Watches};
 
 /// Every oracle by name.
-pub const NAMES: [&str; 9] = [
+pub const NAMES: [&str; 11] = [
     linearizable::NAME,
     watch::NAME,
     lease::NAME,
@@ -31,6 +33,8 @@ pub const NAMES: [&str; 9] = [
     availability::NAME,
     hash_kv::NAME,
     headers::NAME,
+    access::NAME,
+    backup::NAME,
 ];
 
 /// What the oracles must know about the cluster and the run.
@@ -122,6 +126,8 @@ pub struct Oracles {
     ledger: Ledger,
     availability: Availability,
     headers: Headers,
+    access: Access,
+    backups: Backups,
 }
 
 impl Oracles {
@@ -166,6 +172,8 @@ impl Oracles {
                 config.voters,
             ),
             headers: Headers::default(),
+            access: Access::new(white_box),
+            backups: Backups::default(),
         })
     }
 
@@ -195,6 +203,7 @@ impl Oracles {
     /// The run is over: what was broken, earliest first.
     pub fn finish(&mut self, at: Moment, finish: &Finish) -> Vec<Violation> {
         self.ask(linearizable::NAME, |all| all.linearizable.finish(at, &finish.reads));
+        self.ask(backup::NAME, |all| all.backups.finish(at, all.linearizable.model()));
         self.ask(hash_kv::NAME, |_| hash_kv::agree(at, &finish.hashes));
         self.ask(watch::NAME, |all| all.watches.finish(at, all.calm, &all.linearizable));
         self.ask(lease::NAME, |all| all.leases.finish(at, &all.linearizable));
@@ -236,6 +245,7 @@ impl Oracles {
         let head = self.linearizable.model().head();
         if self.settled < head {
             self.settled = head;
+            self.ask(backup::NAME, |all| all.backups.settle(at, all.linearizable.model()));
             self.ask(lease::NAME, |all| all.leases.settle(at, &all.linearizable));
         }
     }
@@ -245,6 +255,8 @@ impl Oracles {
         match observation {
             Call { op, client, member, request } => self.call(at, op, client, member, request),
             Return { op, outcome } => self.returned(at, op, outcome),
+            Users(told) => self.ask(access::NAME, |all| all.access.told(at, *told, all.linearizable.model())),
+            Restored { member, found } => self.ask(backup::NAME, |all| all.backups.restored(at, member, found)),
             Disturbed => {
                 self.calm = None;
                 self.leases.disturbed();
@@ -258,6 +270,7 @@ impl Oracles {
             Booted { member, found } => {
                 self.availability.booted(at, member);
                 self.headers.booted(member);
+                self.access.forgot(at, member);
                 if !self.black_box_only {
                     self.raft.booted(member, found);
                     self.ask(ledger::NAME, |all| all.ledger.booted(at, member, found));
@@ -300,6 +313,7 @@ impl Oracles {
                 self.ask(raft::NAME, |all| all.raft.snapshot_installed(at, member, index, term));
             }
             StateReplaced { member, index } => {
+                self.access.forgot(at, member);
                 self.ask(raft::NAME, |all| all.raft.state_replaced(at, member, index));
             }
             StateFound { member, index, revision, hash } => {
@@ -365,10 +379,12 @@ impl Oracles {
                 self.ask(lease::NAME, |all| all.leases.returned(at, called, &lease, &outcome, &all.linearizable));
             }
         }
+        self.ask(access::NAME, |all| all.access.returned(at, op, &outcome, all.linearizable.model()));
         self.ask(linearizable::NAME, |all| all.linearizable.returned(at, op, outcome));
     }
 
     fn applied(&mut self, at: Moment, member: MemberId, applied: &crate::observation::Applied) {
+        self.ask(access::NAME, |all| all.access.applied(at, applied, all.linearizable.model()));
         self.ledger.applied(applied);
         self.availability.applied(applied.index, applied.term);
         self.ask(raft::NAME, |all| all.raft.applied(at, member, applied.index, applied.term));

@@ -8,6 +8,7 @@ use crate::section::{section, unset};
 use crate::select::Selector;
 use crate::time::Nanos;
 use crate::tree::{Node, Tree};
+use crate::verb::Name;
 use serde_json::{Map, Value, json};
 
 words! {
@@ -171,6 +172,8 @@ section! {
         txn_spans: Share = Some(Share(0.0)),
         /// For watches that start in the future: how many revisions ahead, drawn for each.
         watch_ahead: Spread<f64> = Some(Spread { low: 1.0, high: 5.0 }),
+        /// The user as whom they log in, once a step `users` has added it; left out, they are root.
+        user: Option<Name> = unset(),
         /// The release their API is from; the cluster's when left out. No operation of the mix is newer than 3.5.
         api: Option<Release> = unset(),
         /// Exactly these operations instead of a random load, each from a client of its own; see below.
@@ -216,6 +219,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
         let counts = knobs.count.extremes();
         positive("count", counts.into_iter().any(|n| !(1..=CLIENTS_MAX).contains(n)), "between 1 and 10000");
         positive("timeout", knobs.timeout.extremes().into_iter().any(|time| *time <= Nanos::ZERO), "longer than 0s");
+        positive("user", knobs.user.as_ref().is_some_and(|user| user.0 == "root"), "left out for root");
         if let Some(entry) = reader.entry("on")
             && matches!(knobs.on, Selector::SelfNode | Selector::Others)
         {

@@ -30,6 +30,16 @@ words! {
     }
 }
 
+words! {
+    /// What a login gives.
+    pub enum Tokens, "kind of token" {
+        /// A random token, which members learn from the log.
+        Simple = "simple",
+        /// A signed one.
+        Jwt = "jwt",
+    }
+}
+
 section! {
     /// Every connection between members.
     NetSpec => Net, "net" {
@@ -123,6 +133,10 @@ section! {
         watch_batch: u64 = Some(1_000),
         /// Events kept for watches that are only a little behind: others look for them in the history.
         watch_log: u64 = Some(32_768),
+        /// What a login gives.
+        auth_token: Tokens = Some(Tokens::Simple),
+        /// How long a token lives: a simple one after its last use, a signed one after the login.
+        auth_token_ttl: Nanos = Some(Nanos::from_secs(300)),
         /// Other limits of a member, each as usual unless it is named: how much waits, how much goes at once. `cargo sim
         /// limits` lists them. Times are in milliseconds.
         limits: Limits = Some(Limits::default()),

@@ -276,6 +276,8 @@ pub const EVENTS: &[EventDoc] = &[
     event("fault.kill", true, "a member was killed"),
     event("panic", true, "a member panicked"),
     EventDoc { tests: &[("code", Kind::Number)], ..event("exit", true, "a member ended by itself") },
+    event("login", true, "a user logged in"),
+    event("denied", false, "a user was denied an operation"),
     event("lease_expired", false, "a lease expired"),
     event("auto_compaction", true, "a leader compacts history by itself"),
     event("watch_resumed", false, "a watch was opened again where it had broken off"),

@@ -98,6 +98,8 @@ const UNSEEN: &[(&str, &str)] = &[
     ("snapshots_installed", "a process does not tell of snapshots"),
     ("snapshot", "a process does not tell of snapshots"),
     ("snapshot_begin", "a process does not tell of snapshots"),
+    ("login", "nobody logs in"),
+    ("denied", "nobody logs in"),
     ("checkpoint", "a process does not tell of checkpoints"),
     ("storage.migrate", "a process does not tell of migrations"),
     ("fault.power_loss", "a killed process loses nothing: the page cache survives it"),
@@ -145,6 +147,8 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         }
         Action::Reset(_) | Action::Swizzle(_) => Some("connections between processes are left alone"),
         Action::DiskStep(step) if step.wiped == Some(true) => Some("a disk is not taken from under a process"),
+        Action::Users(_) => Some("a process does not tell at which revision its users change"),
+        Action::Backup(_) => Some("no second cluster is started"),
         Action::Stall(_) => Some("a released server has no points in its code"),
         Action::DiskStep(_) => Some("real disks do as they please"),
         Action::ClockStep(_) => Some("processes share the machine's clock"),

@@ -21,7 +21,8 @@ pub fn listed(resolved: &Resolved, events: &[Event]) -> Option<Resolved> {
         return None;
     }
     let plain = ClientKnobs::defaults().expect("every key of a client has a default");
-    client.knobs = ClientKnobs { timeout: client.knobs.timeout, ops: Ops(ops), ..plain };
+    client.knobs =
+        ClientKnobs { timeout: client.knobs.timeout, user: client.knobs.user.clone(), ops: Ops(ops), ..plain };
     Some(Resolved { clients: vec![client], ..resolved.clone() })
 }
 
@@ -250,6 +251,7 @@ pub fn node_of(action: &mut Action) -> Option<&mut Selector> {
         Action::DiskStep(disk) => Some(&mut disk.node),
         Action::ClockStep(clock) => Some(&mut clock.node),
         Action::Stop(stop) => Some(&mut stop.node),
+        Action::Backup(backup) => Some(&mut backup.node),
         Action::Defrag(defrag) => Some(&mut defrag.node),
         Action::Transfer(transfer) => Some(&mut transfer.to),
         _ => None,

@@ -61,6 +61,8 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
             "an operator compacts history and ends all alarms".to_owned()
         }
         "disarm" => "an operator ends all alarms".to_owned(),
+        "backup" => format!("{node} {} asked for a backup", if are { "are" } else { "is" }),
+        "users" => "an operator sets up users and roles".to_owned(),
         "defrag" => format!("{node} {} asked to defragment", if are { "are" } else { "is" }),
         "quiesce" => "all faults end".to_owned(),
         "compact" => "history is compacted".to_owned(),

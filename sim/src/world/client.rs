@@ -18,6 +18,7 @@ use super::connection::Connection;
 use super::names::Names;
 use super::observer::MemberObserver;
 use super::run_log::RunLog;
+use super::users::{Session, Users};
 use super::{keys, leases, watcher};
 use crate::draw::Draws;
 
@@ -64,6 +65,8 @@ pub struct Shared {
     pub audited: AtomicI64,
     /// Leases that somebody was granted, the last ones.
     pub leases: leases::Known,
+    /// Those that clients log in as.
+    pub users: Arc<Users>,
     /// Members by the names that `bind` gave them.
     pub bound: Bound,
 }
@@ -77,7 +80,7 @@ pub fn asks(group: &Group) -> Vec<Asked> {
         group.knobs.mix.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
     };
     let mut asks = Vec::new();
-    if group.knobs.ops.0.is_empty() {
+    if group.knobs.ops.0.is_empty() && group.knobs.user.is_none() {
         asks.extend(wants(&[Operation::Put]).then_some(Asked::Put));
         let reads = group.knobs.serializable.0 < 1.0 && wants(&[Operation::Get, Operation::Range]);
         asks.extend(reads.then_some(Asked::Read));
@@ -107,14 +110,16 @@ pub struct Client {
     labels: Arc<Mutex<BTreeMap<&'static str, Label>>>,
     /// The members it drew for itself, by the selector.
     pub(super) choices: Bound,
+    /// Its last login, if it is a user.
+    pub(super) session: Arc<Mutex<Option<Session>>>,
 }
 
 impl Client {
     /// A client of a group.
     pub fn new(shared: Arc<Shared>, group: Arc<Group>, group_index: usize, id: u64, place: u64) -> Client {
         let label = format!("client/{}/{place}", group.id).into();
-        let (values, kept, late, labels, choices) = Default::default();
-        Client { shared, group, group_index, id: ClientId(id), label, values, kept, late, labels, choices }
+        let (values, kept, late, labels, choices, session) = Default::default();
+        Client { shared, group, group_index, id: ClientId(id), label, values, kept, late, labels, choices, session }
     }
 
     /// The label of this client's own choices about `what`.
@@ -211,7 +216,7 @@ impl Client {
         let shared = &self.shared;
         let op = shared.run_log.call(self.group_index, self.id, member, &request);
         shared.names.called(op, &request);
-        let connection = &shared.connections[member.0 as usize - 1];
+        let connection = self.connection(op, member, &request);
         let patience = self.group.knobs.timeout.to_std();
         let outcome = connection.call(&request, patience, &|header| shared.names.signer(header)).await;
         if let Outcome::Ok(_, Body::LeaseGrant { lease, .. }) = &outcome {
@@ -221,6 +226,7 @@ impl Client {
             shared.newest.fetch_max(header.revision.0, Ordering::Relaxed);
         }
         shared.run_log.returned(op, outcome.clone());
+        self.heed(&outcome).await;
         (op, outcome)
     }
 
@@ -314,7 +320,10 @@ impl Client {
             },
             Operation::Watch => {
                 if self.kept[0].fetch_add(1, Ordering::Relaxed) < WATCHES_MAX {
-                    tokio::spawn(watcher::keep(self.clone()));
+                    match self.group.knobs.user {
+                        Some(_) => tokio::spawn(self.clone().watch_as_user(member)),
+                        None => tokio::spawn(watcher::keep(self.clone())),
+                    };
                 } else {
                     self.kept[0].fetch_sub(1, Ordering::Relaxed);
                 }

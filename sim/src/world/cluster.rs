@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use evenkeel::boot::member_id;
 use evenkeel::cluster::REMOVED;
+use evenkeel::config::auth::{AuthConfig, Tokens};
 use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
@@ -36,6 +37,7 @@ use crate::draw::Draws;
 use crate::limits;
 use crate::net::{End, Quality, SimNet};
 use crate::runtime::create_node;
+use crate::secrets::SimSecrets;
 
 /// The cluster token of every run.
 const TOKEN: &str = "simulation";
@@ -87,6 +89,8 @@ pub struct Cluster {
     pub net: SimNet,
     /// Who is who.
     pub names: Names,
+    /// Where backups are restored, one at a time.
+    pub restored: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
     run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
@@ -154,8 +158,18 @@ impl Cluster {
             net.listens(station(number), &peer_url(number));
         }
         let clients = create_node("clients", CLIENT_MACHINE);
-        let caught_up = Mutex::default();
-        Cluster { machines, net, names, run_log: run_log.clone(), draws: draws.clone(), clients, doors, caught_up }
+        let (caught_up, restored) = Default::default();
+        Cluster {
+            machines,
+            net,
+            names,
+            restored,
+            run_log: run_log.clone(),
+            draws: draws.clone(),
+            clients,
+            doors,
+            caught_up,
+        }
     }
 
     /// Runs something on the clients' machine.
@@ -232,6 +246,7 @@ impl Cluster {
             network: self.net.plug(station(number)),
             clock: Arc::new(machine.clock.clone()),
             seed,
+            secrets: Arc::new(SimSecrets(self.draws.clone())),
             observer: machine.look.clone(),
         };
         self.run_log.aside("starting", || json!({"node": number, "release": machine.config().release.minor()}));
@@ -535,6 +550,17 @@ fn config(number: u64, settings: &Settings, doors: u16) -> Config {
         raft_log_bytes: settings.raft_log_bytes.0 as usize,
         quota_backend_bytes: Some(settings.quota.0).filter(|quota| 0 < *quota),
         wal_segment_bytes: settings.segment_bytes.0 as u32,
+        backup_slice_versions: 32,
+        auth: AuthConfig {
+            tokens: if settings.auth_token == evenkeel_scenario::cluster::Tokens::Jwt {
+                Tokens::Jwt(Default::default())
+            } else {
+                Tokens::Simple
+            },
+            token_ttl: settings.auth_token_ttl.to_std(),
+            by_certificate: true,
+            ..AuthConfig::default()
+        },
         value_cache_bytes: 256 * 1024,
         watch_progress_notify_interval: settings.watch_progress.to_std(),
         watch_fragment_bytes: Some(settings.watch_fragment.0 as usize),

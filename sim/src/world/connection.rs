@@ -9,9 +9,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel::service::Origin;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId};
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
 use evenkeel_proto::etcdserverpb::cluster_client::ClusterClient;
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::lease_client::LeaseClient;
@@ -33,10 +35,48 @@ pub fn doors(rate: f64) -> u16 {
 }
 
 /// What is odd about an answer, if anything: our requests are all valid, and no fault makes a server answer just anything.
-fn oddity(request: &impl std::fmt::Debug, status: &tonic::Status) -> Option<(tonic::Code, String)> {
-    let odd = matches!(wire::failed(status), Outcome::Unknown(Doubt::Other) | Outcome::DefinitelyNot(Refusal::Invalid));
+fn oddity(request: &impl std::fmt::Debug, status: &tonic::Status, by: &Credentials) -> Option<(tonic::Code, String)> {
+    let odd = match wire::failed(status) {
+        Outcome::DefinitelyNot(Refusal::Denied | Refusal::NotLoggedIn) => *by == Credentials::Root,
+        outcome => matches!(outcome, Outcome::Unknown(Doubt::Other) | Outcome::DefinitelyNot(Refusal::Invalid)),
+    };
     let (code, text) = (status.code(), status.message());
     odd.then(|| (code, format!("to {request:?} no member may answer {code:?}: {text}")))
+}
+
+/// The user who may do everything.
+pub const ROOT: &str = "root";
+
+/// What a client shows.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credentials {
+    /// A certificate of root. There is no TLS here: the simulated transport hands on what a port would have learnt of it.
+    Root,
+    /// A token, if it has one.
+    Token(Option<String>),
+}
+
+impl tonic::service::Interceptor for Credentials {
+    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
+        match self {
+            Credentials::Root => _ = request.extensions_mut().insert(Origin { address: None, name: Some(ROOT.into()) }),
+            Credentials::Token(Some(token)) => {
+                _ = request.metadata_mut().insert("token", token.parse().expect("ASCII"))
+            }
+            Credentials::Token(None) => {}
+        }
+        Ok(request)
+    }
+}
+
+/// The type of a stub that shows them.
+#[cfg(madsim)]
+macro_rules! stub {
+    ($client:ident) => { $client<Channel, Credentials> };
+}
+#[cfg(not(madsim))]
+macro_rules! stub {
+    ($client:ident) => { $client<tonic::service::interceptor::InterceptedService<Channel, Credentials>> };
 }
 
 /// Stubs for one member.
@@ -45,6 +85,7 @@ pub struct Connection {
     channels: Arc<[Channel]>,
     turn: Arc<AtomicUsize>,
     time: Time,
+    credentials: Credentials,
     odd: Arc<Mutex<Option<(tonic::Code, String)>>>,
 }
 
@@ -52,7 +93,13 @@ impl Connection {
     /// Connects when first used, to the ports in turn.
     pub fn lazy(urls: &[String], time: Time) -> Connection {
         let channel = |url: &String| Endpoint::from_shared(url.clone()).expect("our own URL").connect_lazy();
-        Connection { channels: urls.iter().map(channel).collect(), turn: Arc::default(), time, odd: Arc::default() }
+        Connection {
+            channels: urls.iter().map(channel).collect(),
+            turn: Arc::default(),
+            time,
+            credentials: Credentials::Root,
+            odd: Arc::default(),
+        }
     }
 
     /// The first answer that none of our requests, which are all valid, may get.
@@ -64,19 +111,29 @@ impl Connection {
         self.channels[self.turn.fetch_add(1, Ordering::Relaxed) % self.channels.len()].clone()
     }
 
+    /// The same way, for somebody else.
+    pub fn with(&self, credentials: Credentials) -> Connection {
+        Connection { credentials, ..self.clone() }
+    }
+
+    /// The stub for users and roles.
+    pub fn auth(&self) -> stub!(AuthClient) {
+        AuthClient::with_interceptor(self.channel(), self.credentials.clone())
+    }
+
     /// The watch stub.
-    pub fn watch(&self) -> WatchClient<Channel> {
-        WatchClient::new(self.channel())
+    pub fn watch(&self) -> stub!(WatchClient) {
+        WatchClient::with_interceptor(self.channel(), self.credentials.clone())
     }
 
     /// The membership stub.
-    pub fn cluster(&self) -> ClusterClient<Channel> {
-        ClusterClient::new(self.channel())
+    pub fn cluster(&self) -> stub!(ClusterClient) {
+        ClusterClient::with_interceptor(self.channel(), self.credentials.clone())
     }
 
     /// The maintenance stub.
-    pub fn maintenance(&self) -> MaintenanceClient<Channel> {
-        MaintenanceClient::new(self.channel())
+    pub fn maintenance(&self) -> stub!(MaintenanceClient) {
+        MaintenanceClient::with_interceptor(self.channel(), self.credentials.clone())
     }
 
     /// Asks for the hash of the whole history.
@@ -111,7 +168,7 @@ impl Connection {
 
     /// Keeps in mind that a request ended so, if none may.
     pub fn refused(&self, request: &impl std::fmt::Debug, status: &tonic::Status) {
-        let Some(odd) = oddity(request, status) else { return };
+        let Some(odd) = oddity(request, status, &self.credentials) else { return };
         // A value that cannot be read may have its reason: anything else counts more.
         let mut first = self.odd.lock().expect("one thread");
         if first.as_ref().is_none_or(|(known, _)| *known == tonic::Code::DataLoss) {
@@ -119,7 +176,8 @@ impl Connection {
         }
     }
 
-    async fn bounded<T>(&self, mut work: Pin<Box<impl Future<Output = T>>>, patience: Duration) -> Option<T> {
+    /// None when `work` takes longer.
+    pub async fn bounded<T>(&self, mut work: Pin<Box<impl Future<Output = T>>>, patience: Duration) -> Option<T> {
         tokio::select! {
             biased;
             done = &mut work => Some(done),
@@ -133,7 +191,10 @@ impl Connection {
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Result<(Header, Body), tonic::Status> {
         let channel = self.channel();
-        let (mut kv, mut lease) = (KvClient::new(channel.clone()), LeaseClient::new(channel));
+        let (mut kv, mut lease) = (
+            KvClient::with_interceptor(channel.clone(), self.credentials.clone()),
+            LeaseClient::with_interceptor(channel, self.credentials.clone()),
+        );
         Ok(match request {
             Request::Put(put) => {
                 let reply = kv.put(wire::put(put)).await?.into_inner();
@@ -209,7 +270,7 @@ mod tests {
             (Code::NotFound, "etcdserver: requested lease not found", false),
             (Code::Unknown, "error reading a body from connection", false),
         ] {
-            let found = oddity(&Request::LeaseLeases, &Status::new(code, text));
+            let found = oddity(&Request::LeaseLeases, &Status::new(code, text), &Credentials::Root);
             assert_eq!(found.is_some(), odd, "{code:?} {text}: {found:?}");
         }
     }

@@ -20,6 +20,7 @@ use super::coverage::Stands;
 use super::probes::{MISSED, RunProbes};
 use super::run_log::{RunLog, TXN};
 use super::steps::{DRIFT_BORNE, Power, Stage};
+use super::users::Users;
 use super::{figures, operate, scripted, watcher};
 use crate::draw::Draws;
 use crate::report::{INCONCLUSIVE, SharedRecorder};
@@ -176,17 +177,13 @@ impl Course {
             compacted: Default::default(),
             audited: Default::default(),
             leases: Default::default(),
+            users: Arc::new(Users::of(&resolved)),
             bound: Arc::clone(&bound),
         });
-        let stage = Arc::new(Stage::new(
-            Arc::clone(&cluster),
-            run_log.clone(),
-            draws.clone(),
-            connections,
-            bound,
-            view.clone(),
-            power,
-        ));
+        let mut stage =
+            Stage::new(Arc::clone(&cluster), run_log.clone(), draws.clone(), connections, bound, view.clone(), power);
+        stage.users = shared.users.clone();
+        let stage = Arc::new(stage);
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
         let (calm_since, loaded) = Default::default();

@@ -78,6 +78,8 @@ impl Stage {
             }
             Action::Stall(stall) => self.stall(stall, hold, id).await,
             Action::Swizzle(step) => self.swizzle(step, id).await,
+            Action::Users(step) => Box::pin(self.users(step, id)).await,
+            Action::Backup(step) => Box::pin(self.backup(step, id)).await,
             other => unreachable!("{} is played elsewhere", other.verb()),
         }
     }

@@ -7,7 +7,7 @@
 //! - [`client`], [`leases`], [`watcher`]: the load, through the real service code; [`scripted`]: a listed one; `aim`: whom
 //!   clients talk to.
 //! - [`steps`]: the script; [`operate`]: its steps that are an operator's; `bundles`: those that are many in one;
-//!   `faults`: those that need a simulated world.
+//!   `faults`: those that need a simulated world; `backup`; [`users`], with the clients that log in.
 //! - [`run_log`], [`observer`], [`status`], `traffic`: what happens, told to the event log and the oracles.
 //! - [`trace_text`]: requests, answers and messages in words, for traces.
 //! - [`happenings`]: what expressions may ask for; [`figures`]: what a run showed in a few numbers.
@@ -15,6 +15,8 @@
 //! - [`course`]: from the first boot to the verdict.
 
 mod aim;
+#[cfg(madsim)]
+mod backup;
 mod bundles;
 pub mod client;
 #[cfg(madsim)]
@@ -47,6 +49,7 @@ pub mod trace_text;
 #[cfg(madsim)]
 pub mod traffic;
 mod transactions;
+pub mod users;
 pub mod watcher;
 pub mod wire;
 

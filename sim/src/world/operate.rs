@@ -79,7 +79,7 @@ fn is_refusal(status: &tonic::Status) -> bool {
 
 impl Stage {
     /// Notes how a step's request ended, for expressions: `STEP.done`, `STEP.refused('why')`.
-    fn ended(&self, id: &str, refused: Option<&str>) {
+    pub(super) fn ended(&self, id: &str, refused: Option<&str>) {
         let mut event = Event {
             name: if refused.is_some() { "refused" } else { "done" }.to_owned(),
             at: self.run_log.nanos(),
@@ -106,7 +106,11 @@ impl Stage {
 
     /// Sends a request to the leader, or to whoever serves, until its outcome is known. `insist`: refusals are tried
     /// again as well. The error is the last refusal.
-    async fn ask<T, F>(&self, insist: bool, mut request: impl FnMut(Connection) -> F) -> (Result<T, String>, bool)
+    pub(super) async fn ask<T, F>(
+        &self,
+        insist: bool,
+        mut request: impl FnMut(Connection) -> F,
+    ) -> (Result<T, String>, bool)
     where
         F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
     {

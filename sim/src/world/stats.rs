@@ -52,6 +52,7 @@ fn doubt_as_told(doubt: Doubt) -> &'static str {
 fn refusal_as_told(refusal: &Refusal) -> Option<&'static str> {
     match refusal {
         Refusal::Compacted | Refusal::FutureRevision | Refusal::LeaseNotFound | Refusal::LeaseExists => None,
+        Refusal::Denied | Refusal::NotLoggedIn => None,
         Refusal::Overloaded => Some("overloaded"),
         Refusal::NoSpace => Some("no_space"),
         Refusal::Invalid => Some("invalid"),
@@ -83,6 +84,8 @@ pub struct Group {
     older_errors_until: Option<Duration>,
     /// What it can be counted on to ask for.
     asks: Vec<Asked>,
+    /// When it was last denied something. For a user who may do nothing that is all the service there is.
+    denied: Option<Duration>,
     /// Since when it asks for nothing any more.
     stopped: Option<Duration>,
     /// When it asks for the last time, if that is known from the beginning.
@@ -101,7 +104,9 @@ impl Group {
     /// Whether all of that, or at least something, was answered; or nothing was asked any more.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended || !self.acks(from, to).is_empty() && self.owed(from, to).is_none()
+        ended
+            || self.denied.is_some_and(|at| (from..=to).contains(&at))
+            || !self.acks(from, to).is_empty() && self.owed(from, to).is_none()
     }
 
     fn forget(&mut self, count: usize) {
@@ -240,6 +245,7 @@ impl Stats {
                 }
             }
             Outcome::Unknown(doubt) => figures.failed(now, doubt_as_told(*doubt)),
+            Outcome::DefinitelyNot(Refusal::Denied) => figures.denied = Some(now),
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(kind) = refusal_as_told(refusal) {
                     figures.failed(now, kind);

@@ -61,6 +61,8 @@ pub struct Stage {
     pub view: RunProbes,
     /// Whether a power loss loses and tears, per the scenario.
     pub power: Mutex<Power>,
+    /// Those that clients name.
+    pub users: Arc<super::users::Users>,
     troubles: Mutex<Troubles>,
     /// The members at which steps were triggered.
     subjects: Mutex<BTreeMap<String, u64>>,
@@ -112,6 +114,7 @@ impl Stage {
             bound,
             view,
             power: Mutex::new(power),
+            users: Arc::default(),
             troubles: Mutex::default(),
             subjects: Mutex::default(),
             acting: Mutex::default(),

@@ -122,6 +122,12 @@ pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
         format!("revoke lease{}", it.id)
     } else if said.lease_checkpoint.is_some() {
         "lease times".to_owned()
+    } else if said.data_format != 0 {
+        format!("data format {}", said.data_format)
+    } else if said.login.is_some() {
+        format!("login of {}", said.header.unwrap_or_default().username)
+    } else if evenkeel::state::auth::after(&Default::default(), &said).is_some() {
+        "users and roles".to_owned()
     } else if let Some(it) = &said.cluster_version_set {
         format!("cluster version {}", it.ver)
     } else if let Some(it) = &said.alarm {

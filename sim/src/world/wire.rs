@@ -1,6 +1,7 @@
 //! Between the history's words and the wire's: what a client asks, and what it is told.
 
 use bytes::Bytes;
+use evenkeel::error::RequestError;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId, Revision, Term};
 use evenkeel_proto::etcdserverpb as pb;
@@ -170,6 +171,10 @@ pub fn failed(status: &tonic::Status) -> Outcome {
         }
         Code::FailedPrecondition if text.contains("not supported for learner") => {
             Outcome::DefinitelyNot(Refusal::NotAllowed)
+        }
+        Code::PermissionDenied => Outcome::DefinitelyNot(Refusal::Denied),
+        _ if RequestError::told(text).is_some_and(RequestError::is_about_the_caller) => {
+            Outcome::DefinitelyNot(Refusal::NotLoggedIn)
         }
         Code::InvalidArgument => Outcome::DefinitelyNot(Refusal::Invalid),
         Code::ResourceExhausted if text.contains("space exceeded") => Outcome::DefinitelyNot(Refusal::NoSpace),

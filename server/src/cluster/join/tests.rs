@@ -13,6 +13,7 @@ use prost::Message;
 
 use super::*;
 use crate::env::queue::Sender;
+use crate::env::secrets::RealSecrets;
 use crate::env::{Clock, Inbound, MessageKind, Network, Nobody, Peer};
 use crate::release::Release;
 
@@ -151,7 +152,14 @@ fn world(says: &[Says]) -> (tempfile::TempDir, Config, Env) {
     let network = Arc::new(Others(others.collect()));
     let dir = tempfile::TempDir::new().unwrap();
     let disk = Arc::new(RealDisk::open(dir.path(), true).unwrap());
-    let env = Env { disk, network, clock: Arc::new(Hurry), seed: 1, observer: Arc::new(Nobody) };
+    let env = Env {
+        disk,
+        network,
+        clock: Arc::new(Hurry),
+        seed: 1,
+        secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
+        observer: Arc::new(Nobody),
+    };
     let cluster = (1..=size).map(|n| (format!("n{n}"), url(n))).collect();
     (dir, Config { name: "n3".into(), initial_cluster: cluster, ..Config::default() }, env)
 }

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::config::Config;
 use crate::env::clock::RealClock;
+use crate::env::secrets::RealSecrets;
 use crate::env::{Context, Env, Nobody};
 use crate::ports::peers::RealNetwork;
 use crate::state::shared::{Shared, Writer};
@@ -30,7 +31,14 @@ async fn joined(dir: &TempDir) -> (Arc<Stored>, Writer) {
     let level = state.cluster().level();
     found(&disk, IDS, &state, LogStart::BEGINNING).await.unwrap();
     let network = Arc::new(RealNetwork::bind(&config).unwrap());
-    let env = Env { disk, network, clock: Arc::new(RealClock::new()), seed: 1, observer: Arc::new(Nobody) };
+    let env = Env {
+        disk,
+        network,
+        clock: Arc::new(RealClock::new()),
+        seed: 1,
+        secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
+        observer: Arc::new(Nobody),
+    };
     let context = Context::new(IDS, config, env);
     let (shared, writer) = Shared::open(&context, state, wal.values()).unwrap();
     (Stored::new(&context, &shared, level), writer)

@@ -29,6 +29,8 @@ pub struct Facts {
     pub log_disk_bytes: u64,
     /// Room on this member's disk.
     pub room: Room,
+    pub data_format: u32,
+    pub auth_revision: u64,
     pub keys: u64,
     pub current_revision: i64,
     pub compact_revision: i64,

@@ -149,6 +149,10 @@ families! {
         db_total_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes");
     "Total size of the underlying database logically in use in bytes."
         db_in_use_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
+    "The data format: which builds can read this member's files." data_format: IntGauge = gauge("evenkeel_data_format");
+    "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
+    "Logins with a wrong name or password." logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");
+    "Backups that were sent whole." backups: IntCounter = counter("evenkeel_backups_sent_total");
     "Total number of keys." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
     "The current revision of store." current_revision: IntGauge = gauge("etcd_debugging_mvcc_current_revision");
     "The revision of the last compaction in store."
@@ -269,6 +273,8 @@ impl Metrics {
         self.log_disk_bytes.set(as_gauge(facts.log_disk_bytes));
         self.disk_full.set(i64::from(facts.room != Room::Enough));
         self.log_full.set(i64::from(facts.room == Room::None));
+        self.data_format.set(facts.data_format.into());
+        self.auth_revision.set(as_gauge(facts.auth_revision));
         self.keys.set(as_gauge(facts.keys));
         self.current_revision.set(facts.current_revision);
         self.compact_revision.set(facts.compact_revision);

@@ -107,7 +107,7 @@ async fn without_entries(
 ) -> Option<NodeId> {
     let voters = configuration.voters.union(&configuration.outgoing).copied();
     let others = voters.filter(|id| id.0 != context.ids.member);
-    let asked = others.map(async |id| (id, asks.versions(context, id).await.ok()));
+    let asked = others.map(async |id| (id, asks.versions(context, id, false).await.ok()));
     let told: BTreeMap<NodeId, u64> =
         join_all(asked).await.into_iter().filter_map(|(id, told)| Some((id, told?.last_index))).collect();
     let gets = |(id, last): (&NodeId, &u64)| *last == 0 || wanted.get(id).is_none_or(|next| next.0 <= *last);

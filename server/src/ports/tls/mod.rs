@@ -62,15 +62,17 @@ impl Tls {
         })
     }
 
-    /// Shakes hands with who has connected, `from` this address unless through a socket in the file system.
-    pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<Stream> {
+    /// Shakes hands with who has connected, `from` this address unless through a socket in the file system. Gives the
+    /// common name of its certificate too.
+    pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<(Stream, Option<Arc<str>>)> {
         let stream = self.acceptor.accept(stream).await.map_err(trust::readable)?;
-        if let (true, Some(from), Some([shown, ..])) =
-            (self.checks_address, from, stream.get_ref().1.peer_certificates())
-        {
+        let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        if let (true, Some(from), Some(shown)) = (self.checks_address, from, shown) {
             remote::check(shown, from).await.map_err(io::Error::other)?;
         }
-        Ok(Box::new(stream))
+        let shown = shown.and_then(|shown| certificate::parse(shown).ok());
+        let name = shown.as_ref().and_then(certificate::common_name).filter(|name| !name.is_empty()).map(Arc::from);
+        Ok((Box::new(stream), name))
     }
 
     /// Shakes hands with who must be `host`.

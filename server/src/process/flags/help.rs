@@ -10,6 +10,9 @@ Usage:
   evenkeel [flags]
     Start a server.
 
+  evenkeel util snapshot status|restore FILE
+    Check a backup, or make a data directory of it.
+
   evenkeel --version
     Show the version.
 

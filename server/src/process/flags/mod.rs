@@ -16,15 +16,16 @@
 
 use std::io;
 
+mod auth;
 mod compaction;
 mod file;
-mod go;
+pub mod go;
 mod help;
 mod hint;
 mod settings;
 mod table;
 mod tls;
-mod urls;
+pub mod urls;
 mod values;
 mod yaml;
 

@@ -243,6 +243,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         max_request_bytes: request_bytes(values, warnings)?,
         max_txn_ops: usize::try_from(at_least_one(values, "max-txn-ops")?).unwrap_or(usize::MAX),
         quota_backend_bytes: quota(values.signed("quota-backend-bytes"), warnings),
+        auth: super::auth::config(values, warnings)?,
         auto_compaction: super::compaction::keep(values, warnings)?,
         watch_progress_notify_interval: watch_progress(values)?,
         socket_reuse_port: values.is_true("socket-reuse-port"),

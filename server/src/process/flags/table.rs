@@ -211,9 +211,9 @@ const SECURITY: &[Flag] = &[
 
 #[rustfmt::skip]
 const AUTH: &[Flag] = &[
-    flag("auth-token", Text, "simple", Unsafe, "Kind of authentication token: simple or jwt."),
-    flag("bcrypt-cost", Uint, "10", Tolerated, "Cost of hashing passwords."),
-    flag("auth-token-ttl", Uint, "300", Tolerated, "Seconds that a simple token lives."),
+    flag("auth-token", Text, "simple", Used, "What a login gives: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m]."),
+    flag("bcrypt-cost", Uint, "10", Used, "Cost of hashing new passwords, 4 to 31."),
+    flag("auth-token-ttl", Uint, "300", Used, "Seconds that a simple token lives after its last use."),
 ];
 
 #[rustfmt::skip]

@@ -258,7 +258,9 @@ fn bad_configuration_exits_1() {
         ("--auto-tls --tls-min-version TLS1.3 --tls-max-version TLS1.2", "--tls-min-version is greater"),
         ("--auto-tls --tls-min-version TLS1.3 --cipher-suites A", "cipher suites cannot be configured"),
         ("--auto-tls --self-signed-cert-validity 0", "--self-signed-cert-validity must be 1 or more"),
-        ("--auth-token jwt,sign-method=RS256", "--auth-token is not supported yet"),
+        ("--auth-token jwt,sign-method", "invalid auth options: \"sign-method\" is not NAME=VALUE"),
+        ("--auth-token jwt,ttl=5", "invalid auth options: ttl=5 is no duration"),
+        ("--auth-token oauth", "invalid auth options: unknown token type"),
         ("--auto-compaction-mode=", "undefined auto-compaction-mode"),
         ("--auto-compaction-mode x", "unknown auto-compaction-mode \"x\""),
         (

@@ -9,7 +9,7 @@ use evenkeel::env::address::canonical;
 use super::Refusal;
 
 /// Reads a comma-separated list for `flag`. Sorted, as etcd keeps them.
-pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Refusal> {
+pub fn list(flag: &str, text: &str) -> Result<Vec<String>, Refusal> {
     let urls = text.split(',').map(|url| read(flag, url.trim())).collect::<Result<Vec<_>, _>>()?;
     Ok(once(urls))
 }
@@ -64,7 +64,7 @@ pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
 }
 
 /// Reads `name=URL,name=URL`. A name may stand several times.
-pub(super) fn cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, Refusal> {
+pub fn cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, Refusal> {
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, url) = part.split_once('=').unwrap_or((part, ""));

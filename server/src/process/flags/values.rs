@@ -98,6 +98,8 @@ impl Values {
             let flag = Flag::find(&name).filter(|flag| flag.variable() == *variable && name != "version");
             let Some(flag) = flag else {
                 if variable != "ETCD_UNSUPPORTED_ARCH" {
+                    // Charts hand root's password to their scripts in such a variable.
+                    let value = if variable.contains("PASSWORD") { "(hidden)" } else { value };
                     self.warnings.push(format!("unrecognized environment variable {variable}={value}"));
                 }
                 continue;

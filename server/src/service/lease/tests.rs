@@ -1,5 +1,7 @@
-use super::super::rig::{self, Asking, Rig};
+use evenkeel_auth::Caller;
+
 use super::*;
+use crate::service::rig::{self, Asking, Rig};
 
 #[test]
 fn a_lease_outlives_an_election() {
@@ -25,7 +27,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     assert_eq!(grant(9_000_000_000, 8).await.unwrap().into_inner().ttl, 9_000_000_000);
 
     let attach = pb::PutRequest { lease: -7, ..rig::put("k", "v") };
-    rig.services.kv.answer_put(attach).await.unwrap();
+    rig.services.kv.answer_put(attach, Caller::Nobody).await.unwrap();
     let ask = |id| leases.lease_time_to_live(Request::new(pb::LeaseTimeToLiveRequest { id, keys: true }));
     let known = ask(-7).await.unwrap().into_inner();
     assert_eq!((known.granted_ttl, known.keys), (60, vec![rig::bytes("k")]));
@@ -33,7 +35,8 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     assert_eq!((unknown.ttl, unknown.granted_ttl), (-1, 0));
 
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
+    let mut alive =
+        KeepAlive::new(leases.clone(), requests, Client::default(), Ending::new(&rig.services.lease.gate, true));
     for (id, ttl) in [(-7, 60), (99, 0)] {
         asking.ask(pb::LeaseKeepAliveRequest { id });
         let answer = rig::next(&mut alive).await.unwrap().expect("an answer");
@@ -45,7 +48,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     let revoke = |id| leases.lease_revoke(Request::new(pb::LeaseRevokeRequest { id }));
     revoke(-7).await.unwrap();
     assert_eq!(revoke(-7).await.unwrap_err().message(), "etcdserver: requested lease not found");
-    let gone = rig.services.kv.answer_range(rig::range("k", "")).await.unwrap();
+    let gone = rig.services.kv.answer_range(rig::range("k", ""), Caller::Nobody).await.unwrap();
     assert_eq!(gone.count, 0);
     let listed = leases.list().await.unwrap().leases;
     assert!(listed.iter().any(|lease| lease.id == 8) && listed.iter().all(|lease| lease.id != -7), "{listed:?}");
@@ -61,7 +64,8 @@ async fn renewals_of_a_stream_are_answered_in_order() {
         leases.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
     }
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
+    let mut alive =
+        KeepAlive::new(leases.clone(), requests, Client::default(), Ending::new(&rig.services.lease.gate, true));
     (1..=count).for_each(|id| asking.ask(pb::LeaseKeepAliveRequest { id }));
     drop(asking);
     for id in 1..=count {
@@ -81,7 +85,8 @@ async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
         leases.lease_grant(Request::new(pb::LeaseGrantRequest { ttl: 60, id })).await.unwrap();
     }
     let (asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(leases.clone(), requests, Ending::new(&rig.services.lease.gate, true));
+    let mut alive =
+        KeepAlive::new(leases.clone(), requests, Client::default(), Ending::new(&rig.services.lease.gate, true));
     for _ in 0..times {
         (1..=count).for_each(|id| asking.ask(pb::LeaseKeepAliveRequest { id }));
     }
@@ -118,7 +123,12 @@ async fn a_checkpointed_lease_is_renewed_for_its_whole_time() {
 async fn a_renewal_goes_on_when_one_before_it_has_ended_the_stream() {
     let rig = Rig::start().await;
     let (_asking, requests) = Asking::new();
-    let mut alive = KeepAlive::new(rig.services.lease.clone(), requests, Ending::new(&rig.services.lease.gate, true));
+    let mut alive = KeepAlive::new(
+        rig.services.lease.clone(),
+        requests,
+        Client::default(),
+        Ending::new(&rig.services.lease.gate, true),
+    );
     let (confirm, confirmed) = tokio::sync::oneshot::channel::<()>();
     let (renew, renewed) = tokio::sync::oneshot::channel();
     alive.renewals.push_back(std::future::ready(Err(Status::unavailable("timed out"))).boxed());

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use futures_core::stream::BoxStream;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
@@ -19,7 +20,16 @@ impl Client {
         let (asking, requests) = Asking::new();
         let ending = Ending::new(&rig.services.watch.gate, true);
         let stream = rig.services.watch.stream();
-        Client { asking, source: WatchSource { requests: Some(requests), ending, stream } }
+        Client {
+            asking,
+            source: WatchSource {
+                requests: Some(requests),
+                ending,
+                stream,
+                gate: rig.services.watch.gate.clone(),
+                client: Default::default(),
+            },
+        }
     }
 
     fn ask(&self, request: RequestUnion) {
@@ -58,17 +68,17 @@ fn watch(key: &str, range_end: &str) -> pb::WatchCreateRequest {
 }
 
 async fn put(rig: &Rig, key: &str, value: &str) {
-    rig.services.kv.answer_put(rig::put(key, value)).await.expect("a put");
+    rig.services.kv.answer_put(rig::put(key, value), Caller::Nobody).await.expect("a put");
 }
 
 async fn delete(rig: &Rig, key: &str) {
     let request = pb::DeleteRangeRequest { key: rig::bytes(key), ..Default::default() };
-    rig.services.kv.answer_delete(request).await.expect("a deletion");
+    rig.services.kv.answer_delete(request, Caller::Nobody).await.expect("a deletion");
 }
 
 async fn compact(rig: &Rig, revision: i64) {
     let request = pb::CompactionRequest { revision, physical: true };
-    rig.services.kv.answer_compact(request).await.expect("a compaction");
+    rig.services.kv.answer_compact(request, Caller::Nobody).await.expect("a compaction");
 }
 
 #[tokio::test]
@@ -93,7 +103,7 @@ async fn a_watch_from_the_past_gets_whole_revisions_at_once() {
     let rig = Rig::start().await;
     let op = |key: &str| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(rig::put(key, "x"))) };
     let txn = pb::TxnRequest { success: vec![op("b"), op("a")], ..Default::default() };
-    rig.services.kv.answer_txn(txn).await.expect("a transaction");
+    rig.services.kv.answer_txn(txn, Caller::Nobody).await.expect("a transaction");
     put(&rig, "c", "y").await;
     let mut client = Client::of(&rig);
     client.create(pb::WatchCreateRequest { start_revision: 1, ..watch("a", "\0") }).await;
@@ -212,7 +222,7 @@ async fn large_revisions_come_in_pieces_to_those_who_asked() {
     deleting.create(pb::WatchCreateRequest { fragment: true, ..with_prev.clone() }).await;
     deleting.create(with_prev).await;
     let request = pb::DeleteRangeRequest { key: rig::bytes("a"), range_end: rig::bytes("\0"), prev_kv: false };
-    rig.services.kv.answer_delete(request).await.expect("a deletion");
+    rig.services.kv.answer_delete(request, Caller::Nobody).await.expect("a deletion");
     let mut shapes = Vec::new();
     for _ in 0..3 {
         let response = deleting.next().await;

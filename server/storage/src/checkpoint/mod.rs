@@ -29,13 +29,16 @@ use crate::wal::{Identity, LogStart};
 /// The checkpoints' directory.
 pub const CHECKPOINT_DIR: &str = "checkpoint";
 
-const FORMAT_VERSION: u32 = 1;
+/// The newest data format that is read. Formats differ in their records, which are the caller's.
+pub const FORMAT_MAX: u32 = 2;
 /// The kind of the header's record; callers use the others.
 const KIND_HEADER: u8 = 255;
 
 /// Whose state it is, and where the log goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointHeader {
+    /// The data format that its records need, from 1.
+    pub format: u32,
     /// Whose state it is.
     pub identity: Identity,
     /// The last applied entry, its term, and the log segment where a restart begins to read.
@@ -45,7 +48,7 @@ pub struct CheckpointHeader {
 impl CheckpointHeader {
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        out.put_u32_le(FORMAT_VERSION);
+        out.put_u32_le(self.format);
         out.put_u64_le(self.identity.cluster_id);
         out.put_u64_le(self.identity.member_id);
         out.put_u64_le(self.start.index.0);
@@ -56,14 +59,15 @@ impl CheckpointHeader {
 
     fn decode(mut bytes: &[u8]) -> Result<CheckpointHeader, BadHeader> {
         const SHORT: &str = "the header is cut short";
-        if take_u32(&mut bytes).ok_or(SHORT)? != FORMAT_VERSION {
+        let format = take_u32(&mut bytes).ok_or(SHORT)?;
+        if !(1..=FORMAT_MAX).contains(&format) {
             return Err(BadHeader::OtherFormat);
         }
         let mut number = || take_u64(&mut bytes).ok_or(SHORT);
         let identity = Identity { cluster_id: number()?, member_id: number()? };
         let (index, term) = (Index(number()?), Term(number()?));
         let segment = take_u32(&mut bytes).ok_or(SHORT)?;
-        Ok(CheckpointHeader { identity, start: LogStart { segment, index, term } })
+        Ok(CheckpointHeader { format, identity, start: LogStart { segment, index, term } })
     }
 }
 

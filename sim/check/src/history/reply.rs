@@ -134,8 +134,12 @@ pub enum Refusal {
     LeaseExists,
     /// The request is malformed, too large, or breaks a rule of its kind.
     Invalid,
-    /// The caller may not.
+    /// A learner does not answer this.
     NotAllowed,
+    /// The user may not.
+    Denied,
+    /// There is no token, or one that does not count.
+    NotLoggedIn,
     /// The API layer is busy.
     Overloaded,
     /// The store has used up its space.

@@ -1,5 +1,6 @@
 //! Claims about the oracles: right histories pass, wrong ones are caught.
 
+mod access;
 mod availability;
 mod bench;
 mod black_box;

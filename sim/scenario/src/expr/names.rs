@@ -13,6 +13,9 @@ use crate::select::Selector;
 use crate::value::Value;
 use crate::verb;
 
+/// Verbs and events that the first release did not have. Where a file binds members to such a name, it means those.
+const LATER_WORDS: [&str; 4] = ["backup", "denied", "login", "users"];
+
 impl Parser<'_> {
     /// A function, probe, event, matrix parameter or setting.
     pub(super) fn named(&mut self, name: &str) -> Result<Typed, Fail> {
@@ -93,10 +96,9 @@ impl Parser<'_> {
     }
 
     fn is_event(&self, name: &str) -> bool {
-        find_event(name).is_some_and(|event| !event.of_step)
-            || verb::is_verb(name)
-            || self.names.steps.iter().any(|step| step == name)
-            || self.step_event(name).is_some()
+        let is_word = find_event(name).is_some_and(|event| !event.of_step) || verb::is_verb(name);
+        let is_members = LATER_WORDS.contains(&name) && self.names.bound.iter().any(|bound| bound.name == name);
+        is_word && !is_members || self.names.steps.iter().any(|step| step == name) || self.step_event(name).is_some()
     }
 
     /// `down.swapped`: an event of a step.

@@ -384,6 +384,22 @@ section! {
     }
 }
 section! {
+    /// An operator adds the users that clients name, gives them roles, and turns authentication on.
+    UsersSpec => Users, "the step `users`" {
+        /// For so long it then changes permissions, roles and passwords at random, and deletes and adds users and roles.
+        hold as "for": Option<Nanos> = unset(),
+        /// Time between two changes.
+        gap: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(20), high: Nanos::from_millis(400) }),
+    }
+}
+section! {
+    /// A backup is saved, restored into a new cluster of three, and compared with the history.
+    BackupSpec => Backup, "the step `backup`" {
+        /// The members that give one.
+        node: Selector = Some(Selector::Any),
+    }
+}
+section! {
     /// Members are cut off one by one and come back one by one, in drawn orders.
     SwizzleSpec => Swizzle, "the step `swizzle`" {
         /// The members.

@@ -123,6 +123,10 @@ verbs! {
     Disarm, DisarmSpec, "disarm";
     /// Defragments.
     Defrag, DefragSpec, "defrag";
+    /// Turns authentication on, with the users that clients name and roles that are drawn.
+    Users, UsersSpec, "users";
+    /// Saves a backup, restores it into a new cluster beside the old one, and compares.
+    Backup, BackupSpec, "backup";
     /// Cuts members off one by one.
     Swizzle, SwizzleSpec, "swizzle";
     /// Restarts members again and again.
@@ -231,6 +235,7 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
         ActionSpec::ClockStep(clock) => clock.hold.as_ref(),
         ActionSpec::Swizzle(swizzle) => swizzle.hold.as_ref(),
         ActionSpec::Attrition(attrition) => Some(&attrition.hold),
+        ActionSpec::Users(users) => users.hold.as_ref(),
         ActionSpec::Mark(mark) => mark.hold.as_ref(),
         _ => None,
     };
@@ -297,6 +302,7 @@ impl Action {
             Action::ClockStep(clock) => return vec![&clock.node],
             Action::Stop(stop) => return vec![&stop.node],
             Action::Transfer(transfer) => return vec![&transfer.to],
+            Action::Backup(backup) => return vec![&backup.node],
             Action::Defrag(defrag) => return vec![&defrag.node],
             Action::Swizzle(swizzle) => return vec![&swizzle.node],
             Action::Attrition(attrition) => return vec![&attrition.node],
@@ -305,6 +311,7 @@ impl Action {
             Action::Quiesce(_)
             | Action::Mark(_)
             | Action::Compact(_)
+            | Action::Users(_)
             | Action::Disarm(_)
             | Action::Roll(_)
             | Action::Downgrade(_) => return Vec::new(),

@@ -37,6 +37,11 @@ const SEEDS: &[(&str, u64)] = &[
 /// Bugs that the generic swarm finds too rarely to wait for, with the scenario that was written for each.
 const RARE: &[(&str, &str, &str)] = &[
     (
+        "auth-cache-stale",
+        "scenarios/users-among-faults.toml",
+        include_str!("../../../../scenarios/users-among-faults.toml"),
+    ),
+    (
         "readindex-reuse",
         "scenarios/old-rounds-confirm-nothing.toml",
         include_str!("../../../../scenarios/old-rounds-confirm-nothing.toml"),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use evenkeel::config::Keep;
 use evenkeel::env::{Event, Observer};
+use evenkeel_check::access;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::{Index, LeaseId, Revision, Term};
@@ -15,6 +16,7 @@ use super::{MemberObserver, folded};
 use crate::chain::Value;
 use crate::world::points::Pause;
 use crate::world::trace_text;
+use crate::world::users::operator;
 
 /// Of what one entry wrote, so much is told in a trace.
 const WRITES_TOLD: usize = 6;
@@ -188,6 +190,13 @@ impl Observer for MemberObserver {
                 });
                 self.run_log.observe(Observation::StateReplaced { member, index: Index(index.0) });
                 self.found(index.0, revision, state_hash);
+            }
+            Event::UsersChanged { index, revision, request } => {
+                if let Some(change) = operator::change(request) {
+                    self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
+                    let told = access::Told::Changed(Index(index.0), Revision(revision), change);
+                    self.run_log.observe(Observation::Users(Box::new(told)));
+                }
             }
             Event::LeaseExpired { lease } => {
                 self.run_log.log("lease_expired", &[node, ("lease", Value::I64(lease))]);

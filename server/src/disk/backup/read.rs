@@ -1,0 +1,184 @@
+//! Takes a backup apart, ours or etcd's, and says what is wrong with one.
+
+use std::fmt;
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Key, LeaseId, Revision, VersionKind, VersionRow};
+use evenkeel_proto::{authpb, etcdserverpb as pb, mvccpb, store as storepb};
+use evenkeel_storage::bbolt::{ReadError, Reader, Source};
+use prost::Message;
+use sha2::{Digest, Sha256};
+
+use super::schema;
+use crate::state::from_wire;
+
+const SHA_BYTES: u64 = 32;
+/// Pages are whole sectors. What is left over is the SHA-256.
+const SECTOR: u64 = 512;
+const HASHED_AT_ONCE: usize = 1 << 20;
+
+/// What is wrong with a file.
+#[derive(Debug)]
+pub enum Fault {
+    /// With its pages.
+    Pages(ReadError),
+    /// It does not end in a SHA-256.
+    NoChecksum,
+    /// It has changed since it was made.
+    Checksum,
+    /// With what the pages hold.
+    Contents(String),
+}
+
+impl From<ReadError> for Fault {
+    fn from(error: ReadError) -> Fault {
+        Fault::Pages(error)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fault::Pages(error) => error.fmt(f),
+            Fault::NoChecksum => f.write_str(
+                "snapshot missing hash but --skip-hash-check=false; set that flag for a copy of etcd's member/snap/db",
+            ),
+            Fault::Checksum => {
+                f.write_str("its sha256 does not match: it was damaged after it was saved; take another copy")
+            }
+            Fault::Contents(what) => f.write_str(what),
+        }
+    }
+}
+
+impl std::error::Error for Fault {}
+
+/// Whether a file is as it was saved.
+pub fn verify(file: &dyn Source) -> Result<(), Fault> {
+    // First: a file that is cut short lacks its checksum too.
+    Reader::open(file)?;
+    if file.size() % SECTOR != SHA_BYTES {
+        return Err(Fault::NoChecksum);
+    }
+    let (mut sha, end) = (Sha256::new(), file.size() - SHA_BYTES);
+    for at in (0..end).step_by(HASHED_AT_ONCE) {
+        sha.update(file.read(at, HASHED_AT_ONCE.min((end - at) as usize)).map_err(ReadError::Io)?);
+    }
+    let told = file.read(end, SHA_BYTES as usize).map_err(ReadError::Io)?;
+    if told[..] == sha.finalize()[..] { Ok(()) } else { Err(Fault::Checksum) }
+}
+
+/// What a backup holds beside its versions. Members are left out: a restored cluster has its own.
+#[derive(Default)]
+pub struct Contents {
+    /// Of all names and rows, as `etcdutl snapshot status` computes it.
+    pub hash: u32,
+    /// Of all pages.
+    pub bytes: u64,
+    /// The storage version; empty up to 3.5.
+    pub version: String,
+    /// That of the newest row.
+    pub revision: i64,
+    /// The floor. Versions below it may still be there: etcd takes its time to drop them.
+    pub compacted: Option<Revision>,
+    /// With their times to live.
+    pub leases: Vec<(LeaseId, i64)>,
+    /// Users and roles.
+    pub auth: storepb::Auth,
+    /// Those that were raised.
+    pub alarms: Vec<pb::AlarmMember>,
+}
+
+/// Where the versions of a backup go, oldest first.
+pub trait Versions {
+    /// Why it cannot go on.
+    type Error: From<Fault>;
+
+    /// One version, whose value has no place yet.
+    fn take(&mut self, version: VersionRow, value: Bytes) -> impl Future<Output = Result<(), Self::Error>> + Send;
+}
+
+/// Reads every row of a file.
+pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Contents, V::Error> {
+    let mut reader = Reader::open(file).map_err(Fault::Pages)?;
+    let buckets = reader.buckets().map_err(Fault::Pages)?;
+    if !buckets.iter().any(|bucket| bucket.name == schema::KEY) {
+        return Err(Fault::Contents("it is a database, but none of etcd's: it has no bucket \"key\"".into()).into());
+    }
+    let mut contents = Contents { bytes: reader.size(), ..Contents::default() };
+    for bucket in &buckets {
+        let (name, mut rows) = (String::from_utf8_lossy(&bucket.name), reader.rows(bucket).map_err(Fault::Pages)?);
+        contents.hash = crc32c::crc32c_append(contents.hash, &bucket.name);
+        while let Some((key, value)) = rows.next_row().map_err(Fault::Pages)? {
+            contents.hash = crc32c::crc32c_append(crc32c::crc32c_append(contents.hash, &key), &value);
+            let bad = || {
+                Fault::Contents(format!(
+                    "the row {:?} of the bucket {name:?} is malformed",
+                    key.slice(..key.len().min(64))
+                ))
+            };
+            if name != schema::KEY {
+                contents.take(&name, &key, &value).ok_or_else(bad)?;
+                continue;
+            }
+            let (row, value) = version(&key, value).ok_or_else(bad)?;
+            contents.revision = row.main.0;
+            // etcd bumps its revision by a row without a key.
+            if !row.key.is_empty() {
+                versions.take(row, value).await?;
+            }
+        }
+    }
+    Ok(contents)
+}
+
+fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
+    let ((main, sub, is_deletion), is_bump) = (schema::revision(key)?, encoded.is_empty());
+    let kv = mvccpb::KeyValue::decode(encoded).ok()?;
+    let row = VersionRow {
+        key: Key::from(&*kv.key),
+        main,
+        sub,
+        create: Revision(kv.create_revision),
+        version: kv.version,
+        lease: LeaseId(kv.lease),
+        kind: if is_deletion { VersionKind::Tombstone } else { VersionKind::Put(from_wire::unplaced(&kv.value)) },
+    };
+    let fits = if is_deletion { kv.value.is_empty() } else { kv.mod_revision == main.0 };
+    (is_bump || fits && !kv.key.is_empty()).then_some((row, kv.value))
+}
+
+impl Contents {
+    /// None when the row is malformed.
+    fn take(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Option<()> {
+        match (bucket, key) {
+            (schema::META, schema::COMPACTION_BEGUN | schema::COMPACTION_DONE) => {
+                self.compacted = self.compacted.max(Some(schema::revision(value)?.0));
+            }
+            (schema::META, schema::STORAGE_VERSION) => {
+                self.version =
+                    str::from_utf8(value).ok().filter(|text| text.parse::<crate::release::Version>().is_ok())?.into();
+            }
+            (schema::AUTH, schema::AUTH_ENABLED) => {
+                self.auth.enabled = matches!(value, [0 | 1]).then_some(value == [1])?
+            }
+            (schema::AUTH, schema::AUTH_REVISION) => self.auth.revision = u64::from_be_bytes(value.try_into().ok()?),
+            (schema::USERS, _) => {
+                // Nobody knows when a password changed last. The bucket with the revision has come before.
+                let (user, now) =
+                    (authpb::User::decode(value).ok().filter(|user| user.name == key)?, self.auth.revision);
+                self.auth.users.push(storepb::User { user: Some(user), added_at: now, logins_from: now });
+            }
+            (schema::ROLES, _) => {
+                self.auth.roles.push(authpb::Role::decode(value).ok().filter(|role| role.name == key)?)
+            }
+            (schema::LEASE, _) => {
+                let lease = schema::Lease::decode(value).ok().filter(|lease| lease.id.to_be_bytes() == key)?;
+                self.leases.push((LeaseId(lease.id), lease.ttl));
+            }
+            (schema::ALARM, _) => self.alarms.push(pb::AlarmMember::decode(key).ok()?),
+            _ => {}
+        }
+        Some(())
+    }
+}

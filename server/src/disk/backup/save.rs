@@ -1,0 +1,192 @@
+//! Makes a backup of the state of one moment, piece by piece, while writes go on.
+//!
+//! A pinned index costs memory for every page of it that writes change meanwhile, up to all of it. But what a revision has written
+//! never changes. So the pin moves on to the newest index at each turn, and stays behind only once a compaction has come.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use evenkeel_mvcc::{ByRevision, Revision, Store, ValueRef, VersionKind, VersionRow};
+use evenkeel_raft::Mutant;
+use evenkeel_storage::bbolt::{Layout, Writer};
+use evenkeel_storage::{Hold, Purpose};
+use prost::Message;
+
+use super::schema::{self, Lease, Rows};
+use crate::env::Context;
+use crate::error::RequestError;
+use crate::state::shared::Shared;
+use crate::state::{State, to_wire};
+
+/// Each slice of versions takes a walk through the index, so one is at least this part of the store.
+const SLICES_MAX: usize = 16;
+/// Between two moments at which other tasks get their turn.
+const KEYS_PER_TURN: usize = 16_384;
+const LEASES_PER_TURN: usize = 4_096;
+/// What a version takes of a piece beside its key and value, about.
+const ROW_BYTES: usize = 64;
+
+/// A backup on its way out, without its SHA-256.
+pub struct Backup {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    /// Has all versions up to `revision`, and perhaps later ones.
+    pinned: (Store, Hold),
+    revision: Revision,
+    /// That of the newest row so far.
+    written: Revision,
+    version: Option<&'static str>,
+    small: Vec<(&'static str, Rows)>,
+    leases: Vec<Lease>,
+    /// Known from the first pass, which reads no value.
+    layout: Option<Layout>,
+    writer: Writer,
+    next: Next,
+}
+
+enum Next {
+    Small,
+    Leases(usize),
+    Versions(ByRevision),
+    Done(Layout),
+}
+
+impl Backup {
+    /// Of `state`, whose values `hold` keeps.
+    pub async fn begin(
+        context: &Arc<Context>,
+        shared: &Arc<Shared>,
+        state: State,
+        hold: Hold,
+    ) -> Result<Backup, RequestError> {
+        let leases = state.store.lease_records();
+        let mut leases: Vec<_> =
+            leases.map(|it| Lease { id: it.id.0, ttl: it.ttl_seconds, remaining: it.remaining_seconds }).collect();
+        leases.sort_by_key(|lease| lease.id.to_be_bytes());
+        let mut backup = Backup {
+            context: context.clone(),
+            shared: shared.clone(),
+            revision: state.store.revision(),
+            version: schema::storage_version(&state),
+            small: schema::small_buckets(&state),
+            leases,
+            pinned: (state.store, hold),
+            written: Revision::EMPTY_STORE,
+            layout: None,
+            writer: Writer::new(Layout::default()),
+            next: Next::Small,
+        };
+        loop {
+            if let Next::Done(layout) = backup.next {
+                return Ok(Backup { layout: Some(layout), writer: Writer::new(layout), next: Next::Small, ..backup });
+            }
+            backup.next_pages().await?;
+        }
+    }
+
+    /// The length of all pages.
+    pub fn bytes(&self) -> u64 {
+        self.layout.unwrap_or_default().bytes()
+    }
+
+    /// The newest revision in it.
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// The oldest etcd that takes it; none for 3.5.
+    pub fn version(&self) -> Option<&'static str> {
+        self.version
+    }
+
+    /// One turn's pages, which may be none yet; `None` after the last.
+    pub async fn next_pages(&mut self) -> Result<Option<Bytes>, RequestError> {
+        tokio::task::yield_now().await;
+        self.move_pin();
+        match &mut self.next {
+            Next::Small => {
+                for (name, rows) in &self.small {
+                    rows.iter().for_each(|(key, value)| self.writer.put(key, value));
+                    self.writer.close_bucket(name);
+                }
+                self.next = Next::Leases(0);
+            }
+            Next::Leases(done) if *done < self.leases.len() => {
+                for lease in self.leases[*done..].iter().take(LEASES_PER_TURN) {
+                    self.writer.put(&lease.id.to_be_bytes(), &lease.encode_to_vec());
+                    *done += 1;
+                }
+            }
+            Next::Leases(_) => {
+                self.writer.close_bucket(schema::LEASE);
+                let slice =
+                    self.context.config.backup_slice_versions.max(self.pinned.0.version_count() as usize / SLICES_MAX);
+                self.next = Next::Versions(ByRevision::new(self.revision, slice));
+            }
+            Next::Versions(versions) if !versions.is_done() => {
+                versions.look(&self.pinned.0, KEYS_PER_TURN);
+                let (mut rows, mut bytes) = (Vec::new(), 0);
+                while bytes < self.context.config.snapshot_piece_bytes
+                    && let Some(row) = versions.take()
+                {
+                    bytes += ROW_BYTES + row.key.len() + value(&row).len as usize;
+                    if !self
+                        .context
+                        .config
+                        .mutants
+                        .bites(Mutant::BackupWithoutDeletions, || row.kind == VersionKind::Tombstone)
+                    {
+                        rows.push(row);
+                    }
+                }
+                self.put(&rows).await?;
+            }
+            Next::Versions(_) => {
+                if self.written < self.revision {
+                    self.writer.put(&schema::bumped(self.revision), &[]);
+                }
+                self.writer.close_bucket(schema::KEY);
+                let layout = self.writer.finish();
+                assert!(self.layout.is_none_or(|told| told == layout), "both passes see the same versions");
+                self.next = Next::Done(layout);
+            }
+            Next::Done(_) => return Ok(None),
+        }
+        Ok(Some(self.writer.take()))
+    }
+
+    /// The new hold keeps all that the old one kept.
+    fn move_pin(&mut self) {
+        let newest = self.shared.held_view();
+        if newest.0.compacted() == self.pinned.0.compacted()
+            || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
+        {
+            self.pinned = newest;
+        }
+    }
+
+    async fn put(&mut self, rows: &[VersionRow]) -> Result<(), RequestError> {
+        let places: Vec<ValueRef> = rows.iter().map(value).collect();
+        let values = if self.layout.is_some() {
+            self.shared.values().read(&places, Purpose::PassOn).await
+        } else {
+            let zeros = Bytes::from(vec![0; places.iter().map(|at| at.len as usize).max().unwrap_or(0)]);
+            places.iter().map(|at| Ok(zeros.slice(..at.len as usize))).collect()
+        };
+        let mut encoded = Vec::new();
+        for (row, value) in rows.iter().zip(values) {
+            self.written = row.main;
+            encoded.clear();
+            let key_bytes = to_wire::bucket_row(row, value.map_err(|error| to_wire::unreadable(&error))?, &mut encoded);
+            self.writer.put(&encoded[..key_bytes], &encoded[key_bytes..]);
+        }
+        Ok(())
+    }
+}
+
+fn value(row: &VersionRow) -> ValueRef {
+    match row.kind {
+        VersionKind::Put(at) => at,
+        VersionKind::Tombstone => ValueRef::EMPTY,
+    }
+}

@@ -1,0 +1,126 @@
+//! etcd's buckets and what lies in them. Numbers are big-endian.
+//!
+//! | bucket | key | value |
+//! |---|---|---|
+//! | `key` | revision, `_`, place in it, and `t` for a deletion | `mvccpb.KeyValue` |
+//! | `lease` | id | [`Lease`] |
+//! | `authUsers`, `authRoles` | name | `authpb.User`, `authpb.Role` |
+//! | `members`, `members_removed` | id in hex | JSON; `removed` |
+//! | `alarm` | `AlarmMember` | nothing |
+//! | `meta`, `auth`, `cluster` | names | counters and versions |
+
+use std::collections::BTreeMap;
+
+use evenkeel_mvcc::Revision;
+use evenkeel_proto::etcdserverpb as pb;
+use prost::Message;
+use serde_json::json;
+
+use crate::state::auth::stored;
+use crate::state::{State, level, to_wire};
+
+pub const KEY: &str = "key";
+pub const LEASE: &str = "lease";
+pub const META: &str = "meta";
+pub const ALARM: &str = "alarm";
+pub const AUTH: &str = "auth";
+pub const USERS: &str = "authUsers";
+pub const ROLES: &str = "authRoles";
+
+pub const COMPACTION_BEGUN: &[u8] = b"scheduledCompactRev";
+pub const COMPACTION_DONE: &[u8] = b"finishedCompactRev";
+pub const STORAGE_VERSION: &[u8] = b"storageVersion";
+pub const AUTH_ENABLED: &[u8] = b"authEnabled";
+pub const AUTH_REVISION: &[u8] = b"authRevision";
+
+/// A lease, with its times in seconds.
+#[derive(Clone, PartialEq, Message)]
+pub struct Lease {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    #[prost(int64, tag = "3")]
+    pub remaining: i64,
+}
+
+/// A bucket that is small enough to be in memory.
+pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// What a backup says it is; at level 3.5, nothing.
+pub fn storage_version(state: &State) -> Option<&'static str> {
+    Some(state.cluster().level()).filter(|at| level::STORAGE_VERSION <= *at).map(|at| at.cluster())
+}
+
+/// All buckets but those of keys and leases.
+pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
+    let (cluster, auth) = (state.cluster(), stored::to_proto(&state.auth().cloned().unwrap_or_default()));
+    let hex = |id: &u64| format!("{id:x}").into_bytes();
+    let members = cluster.members.iter().map(|(id, it)| {
+        let member = json!({
+            "id": id, "name": it.name, "isLearner": it.is_learner, "peerURLs": it.peer_urls, "clientURLs": it.client_urls,
+        });
+        (hex(id), member.to_string().into())
+    });
+    let version = cluster.version.map(|version| ("clusterVersion".into(), version.to_string().into()));
+    let downgrade = cluster.downgrade.map(|target| json!({"target-version": target.to_string(), "enabled": true}));
+    let alarms = cluster.alarms.iter().map(|&(member_id, alarm)| pb::AlarmMember { member_id, alarm }.encode_to_vec());
+    vec![
+        (META, meta(state)),
+        (
+            AUTH,
+            [
+                (AUTH_ENABLED.into(), vec![auth.enabled.into()]),
+                (AUTH_REVISION.into(), auth.revision.to_be_bytes().into()),
+            ]
+            .into(),
+        ),
+        (
+            USERS,
+            auth.users.iter().flat_map(|it| &it.user).map(|user| (user.name.to_vec(), user.encode_to_vec())).collect(),
+        ),
+        (ROLES, auth.roles.iter().map(|role| (role.name.to_vec(), role.encode_to_vec())).collect()),
+        (ALARM, alarms.filter(|alarm| !alarm.is_empty()).map(|alarm| (alarm, Vec::new())).collect()),
+        (
+            "cluster",
+            version.into_iter().chain(downgrade.map(|it| ("downgrade".into(), it.to_string().into()))).collect(),
+        ),
+        ("members", members.collect()),
+        ("members_removed", cluster.removed.iter().map(|id| (hex(id), "removed".into())).collect()),
+    ]
+}
+
+fn meta(state: &State) -> Rows {
+    let ((index, term), configuration) = (state.store.applied(), &state.cluster().configuration);
+    let [voters, learners] =
+        [&configuration.voters, &configuration.learners].map(|ids| Vec::from_iter(ids.iter().map(|id| id.0)));
+    let mut rows = Rows::from([
+        ("consistent_index".into(), index.to_be_bytes().into()),
+        ("term".into(), term.to_be_bytes().into()),
+        ("confState".into(), json!({"voters": voters, "learners": learners, "auto_leave": false}).to_string().into()),
+    ]);
+    rows.extend(storage_version(state).map(|version| (STORAGE_VERSION.into(), version.into())));
+    if state.store.compacted() != Revision::NEVER_COMPACTED {
+        let mut floor = Vec::new();
+        to_wire::bucket_revision(state.store.compacted(), 0, &mut floor);
+        rows.extend([COMPACTION_BEGUN, COMPACTION_DONE].map(|name| (name.into(), floor.clone())));
+    }
+    rows
+}
+
+/// The revision in a key, the place in it, and whether it is a deletion.
+pub fn revision(key: &[u8]) -> Option<(Revision, u32, bool)> {
+    let (main, rest) = key.split_first_chunk()?;
+    let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
+    let (main, sub) = (i64::from_be_bytes(*main), u64::from_be_bytes(*sub).try_into().ok()?);
+    (0 <= main && matches!(mark, [] | [to_wire::TOMBSTONE])).then_some((Revision(main), sub, !mark.is_empty()))
+}
+
+/// The key of an empty row for a revision that was bumped to, and has none of its own: `etcdutl` goes by the last row. A deletion,
+/// for at the floor those count for no `HashKV`.
+pub fn bumped(revision: Revision) -> Vec<u8> {
+    let mut key = Vec::new();
+    to_wire::bucket_revision(revision, 0, &mut key);
+    key.push(to_wire::TOMBSTONE);
+    key
+}

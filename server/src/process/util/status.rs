@@ -1,0 +1,82 @@
+//! `snapshot status`. Unlike `etcdutl` it checks the SHA-256 as well: people run it to learn whether a backup is good.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+
+use bytes::Bytes;
+use evenkeel::disk::backup::read::{self, Contents, Fault, Versions};
+use evenkeel_mvcc::{Key, VersionKind, VersionRow};
+
+use super::file::BackupFile;
+
+/// How a status is printed.
+#[derive(Clone, Copy, Default, clap::ValueEnum)]
+pub enum Format {
+    #[default]
+    Simple,
+    Table,
+    Json,
+    Fields,
+}
+
+/// The keys that live.
+#[derive(Default)]
+struct Live(BTreeSet<Key>);
+
+impl Versions for Live {
+    type Error = Fault;
+
+    async fn take(&mut self, row: VersionRow, _: Bytes) -> Result<(), Fault> {
+        match row.kind {
+            VersionKind::Put(_) => self.0.insert(row.key),
+            VersionKind::Tombstone => self.0.remove(&row.key),
+        };
+        Ok(())
+    }
+}
+
+/// Prints the status of a backup that has no fault.
+pub async fn print(path: &Path, format: Format) -> Result<(), String> {
+    let (file, mut live) = (BackupFile::open(path, 2)?, Live::default());
+    let named = |fault: Fault| format!("{}: {fault}", path.display());
+    match read::verify(&file) {
+        Err(Fault::NoChecksum) => super::tell("Warning: the file has no sha256; to restore it takes --skip-hash-check"),
+        verified => verified.map_err(named)?,
+    }
+    let Contents { hash, revision, bytes, version, .. } = read::read(&file, &mut live).await.map_err(named)?;
+    let keys = live.0.len();
+    let cells = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size(bytes), version.clone()];
+    let text = match format {
+        Format::Simple => cells.join(", "),
+        Format::Table => table(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], &cells),
+        Format::Json => {
+            let version = serde_json::Value::from(version);
+            format!(
+                r#"{{"hash":{hash},"revision":{revision},"totalKey":{keys},"totalSize":{bytes},"version":{version}}}"#
+            )
+        }
+        Format::Fields => format!(
+            "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\"Size\" : {bytes}\n\"Version\" : {version}"
+        ),
+    };
+    writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
+}
+
+/// Rounded as `etcdutl` rounds it.
+fn size(bytes: u64) -> String {
+    let power = bytes.max(1).ilog(1_000);
+    let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;
+    format!("{number:.*} {}", usize::from(number < 10.0), ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize])
+}
+
+fn table<const N: usize>(heads: [&str; N], cells: &[String; N]) -> String {
+    let line = |[left, between, right]: [&str; 3], cell: &dyn Fn(usize, usize) -> String| {
+        let all: Vec<_> = (0..N).map(|column| cell(column, heads[column].len().max(cells[column].len()))).collect();
+        format!("{left}{}{right}", all.join(between))
+    };
+    let rule = |corners| line(corners, &|_, width| "─".repeat(width + 2));
+    let head = line(["│"; 3], &|column, width| format!(" {:^width$} ", heads[column]));
+    let row = line(["│"; 3], &|column, width| format!(" {:>width$} ", cells[column]));
+    [rule(["┌", "┬", "┐"]), head, rule(["├", "┼", "┤"]), row, rule(["└", "┴", "┘"])].join("\n")
+}

@@ -1,0 +1,123 @@
+//! Passwords: a new one becomes a hash before it is proposed, and the right one buys a token.
+//!
+//! A user that does not exist, one without a password and a wrong password get the same answer after the same time. The log
+//! tells them apart.
+
+use std::net::IpAddr;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use evenkeel_auth::{Caller, NoLeases, Operation, Proof};
+use evenkeel_proto::etcdserverpb as pb;
+use tonic::Status;
+
+use super::{AuthService, jwt};
+use crate::config::auth::Tokens;
+use crate::env::secrets::Password;
+use crate::error::RequestError;
+use crate::state::auth::sessions::fingerprint;
+
+/// bcrypt does not look at more.
+const PASSWORD_BYTES_MAX: usize = 72;
+/// A shorter one is taken with a warning.
+const PASSWORD_CHARS_MIN: usize = 8;
+/// So often a login begins anew because the password changed under it.
+const ROUNDS_MAX: usize = 3;
+/// Of a name that a stranger has sent.
+const LOGGED_NAME_BYTES: usize = 128;
+
+impl AuthService {
+    /// Takes the password out of a request that has one, and leaves its hash.
+    pub(super) async fn hide_password(&self, request: &mut pb::InternalRaftRequest) -> Result<(), RequestError> {
+        let (user, password, hashed, wanted) =
+            match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
+                (Some(add), _) => (
+                    &add.name,
+                    &mut add.password,
+                    &mut add.hashed_password,
+                    !add.options.is_some_and(|it| it.no_password),
+                ),
+                (_, Some(new)) => (&new.name, &mut new.password, &mut new.hashed_password, true),
+                _ => return Ok(()),
+            };
+        let password = Password::new(std::mem::take(password));
+        if !wanted {
+            hashed.clear();
+        } else if PASSWORD_BYTES_MAX < password.len() {
+            return Err(RequestError::PasswordTooLong);
+        } else if !password.is_empty() {
+            if password.chars().count() < PASSWORD_CHARS_MIN {
+                tracing::warn!(user, "a new password has fewer than {PASSWORD_CHARS_MIN} characters");
+            }
+            *hashed = BASE64_STANDARD.encode(self.context.env.secrets.hash(password).await);
+        } else if hashed.is_empty() {
+            return Err(RequestError::PasswordEmpty);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn log_in(
+        &self,
+        request: pb::AuthenticateRequest,
+        from: Option<IpAddr>,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        let (name, password) = (request.name, Password::new(request.password));
+        for _ in 0..ROUNDS_MAX {
+            let checked_at = self.check_password(&name, &password, from).await?;
+            match self.token(&name, checked_at).await {
+                Err(RequestError::InvalidAuthToken) => {}
+                token => return Ok(pb::AuthenticateResponse { token: token?, header: self.header() }),
+            }
+        }
+        Err(RequestError::AuthOldRevision.into())
+    }
+
+    /// The revision at which this was the user's password.
+    async fn check_password(&self, name: &str, password: &Password, from: Option<IpAddr>) -> Result<u64, RequestError> {
+        let users = self.current().await?;
+        if !users.is_enabled() {
+            return Err(RequestError::AuthNotEnabled);
+        }
+        let hash = users.user(name).map(|user| user.hash.clone().unwrap_or_default());
+        let reason = match &hash {
+            Ok(hash) if hash.is_empty() => "the user has no password",
+            Ok(_) => "invalid password",
+            Err(_) => "there is no such user",
+        };
+        let matches = async {
+            self.context.env.secrets.matches(password.clone(), hash.unwrap_or_default()).await && !password.is_empty()
+        };
+        if self.attempts.attempt(name, from, || self.context.now(), matches).await? {
+            return Ok(users.revision());
+        }
+        let (user, remote_addr) =
+            (&name[..name.floor_char_boundary(LOGGED_NAME_BYTES)], from.map(tracing::field::display));
+        tracing::warn!(user, remote_addr, reason, "invalid authentication was requested");
+        self.context.metrics.logins_failed.inc();
+        Err(RequestError::AuthFailed)
+    }
+
+    /// `InvalidAuthToken` when the password has changed since it was checked.
+    async fn token(&self, name: &str, checked_at: u64) -> Result<String, RequestError> {
+        let (config, env) = (&self.context.config.auth, &self.context.env);
+        let caller = Caller::User(name.into(), Proof::Login(checked_at));
+        match &config.tokens {
+            Tokens::None => Err(RequestError::AuthFailed),
+            Tokens::Simple => {
+                let token = format!("{:032x}", env.secrets.random());
+                let token_sha256 = fingerprint(token.as_bytes()).to_vec().into();
+                let login = Some(Box::new(pb::Login { token_sha256, given_at_seconds: env.clock.wall().as_secs() }));
+                self.consensus.propose_for(&caller, pb::InternalRaftRequest { login, ..Default::default() }).await?;
+                Ok(token)
+            }
+            Tokens::Jwt(keys) => {
+                let users = self.current().await?;
+                if !users.is_enabled() {
+                    return Err(RequestError::AuthNotEnabled);
+                }
+                users.authorise(&caller, &Operation::Named, &NoLeases)?;
+                let end = env.clock.wall().saturating_add(config.token_ttl);
+                jwt::sign(&*env.secrets, &keys.method, name, users.revision(), end).ok_or(RequestError::VerifyOnly)
+            }
+        }
+    }
+}

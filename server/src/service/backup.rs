@@ -1,0 +1,123 @@
+//! The stream of `etcdctl snapshot save`.
+//!
+//! Unlike other streams it is pushed, by a task. While a backup lasts no segment of the log is freed, and only a task can give up
+//! on a client that has stopped reading.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_auth::Caller;
+use evenkeel_proto::etcdserverpb as pb;
+use sha2::{Digest, Sha256};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tonic::Status;
+
+use super::Parts;
+use super::rpc::Source;
+use crate::consensus::Consensus;
+use crate::disk::backup::save::Backup;
+use crate::env::Context;
+use crate::error::RequestError;
+use crate::state::shared::Shared;
+
+/// Under way at one member.
+const BACKUPS_MAX: usize = 4;
+/// A client that takes no piece for so long loses its backup.
+const STALL_MAX: Duration = Duration::from_secs(120);
+/// Made before the client asks for them.
+const PIECES_AHEAD: usize = 4;
+
+/// Makes backups.
+pub(super) struct Backups {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    room: Arc<Semaphore>,
+}
+
+/// One on its way.
+pub(super) struct Pieces {
+    pieces: mpsc::Receiver<pb::SnapshotResponse>,
+    outcome: oneshot::Receiver<Result<(), RequestError>>,
+}
+
+impl Backups {
+    pub(super) fn new(parts: &Parts<'_>) -> Backups {
+        let room = Arc::new(Semaphore::new(BACKUPS_MAX));
+        Backups {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            room,
+        }
+    }
+
+    pub(super) async fn begin(self: Arc<Self>, caller: Caller) -> Result<Pieces, Status> {
+        let room = self.room.clone().try_acquire_owned().map_err(|_| RequestError::TooManyRequests)?;
+        let ((to, pieces), (ended, outcome)) = (mpsc::channel(PIECES_AHEAD), oneshot::channel());
+        tokio::spawn(async move {
+            let outcome = tokio::select! {
+                biased;
+                () = to.closed() => Err(RequestError::Canceled),
+                () = self.context.life.draining() => Err(RequestError::Stopped),
+                sent = self.send(&caller, &to) => sent,
+            };
+            drop(room);
+            let _ = ended.send(
+                outcome.inspect_err(|error| tracing::warn!(%error, "failed to send database snapshot to client")),
+            );
+        });
+        Ok(Pieces { pieces, outcome })
+    }
+
+    async fn send(&self, caller: &Caller, to: &mpsc::Sender<pb::SnapshotResponse>) -> Result<(), RequestError> {
+        // The last member of a lost cluster must give what it has.
+        if self.consensus.standing().leader.is_none() || self.consensus.read_barrier().await.is_err() {
+            tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
+        }
+        let (began, (state, hold)) = (self.context.now(), self.shared.held_state());
+        state.authorise(caller, &pb::SnapshotRequest {})?;
+        let mut backup = Backup::begin(&self.context, &self.shared, state, hold).await?;
+        let (total_bytes, revision, version) =
+            (backup.bytes(), backup.revision().0, backup.version().unwrap_or_default());
+        tracing::info!(total_bytes, revision, storage_version = version, "sending database snapshot to client");
+        let header = Some(self.consensus.header(revision));
+        let send = async |blob: Bytes, remaining_bytes| {
+            let piece = pb::SnapshotResponse { header, remaining_bytes, blob, version: version.to_owned() };
+            tokio::select! {
+                biased;
+                sent = to.send(piece) => sent.map_err(|_| RequestError::Canceled),
+                () = self.context.timer(STALL_MAX) => Err(RequestError::DeadlineExceeded),
+            }
+        };
+        let (mut sha, mut left) = (Sha256::new(), total_bytes);
+        while let Some(mut pages) = backup.next_pages().await? {
+            sha.update(&pages);
+            while !pages.is_empty() {
+                let blob = pages.split_to(pages.len().min(self.context.config.snapshot_piece_bytes));
+                left -= blob.len() as u64;
+                send(blob, left).await?;
+            }
+        }
+        send(sha.finalize().to_vec().into(), 0).await?;
+        let took = self.context.now().saturating_sub(began);
+        tracing::info!(total_bytes, revision, ?took, "successfully sent database snapshot to client");
+        self.context.metrics.backups.inc();
+        Ok(())
+    }
+}
+
+impl Source for Pieces {
+    type Answer = pb::SnapshotResponse;
+
+    async fn next(&mut self) -> Result<Option<pb::SnapshotResponse>, Status> {
+        let piece = self.pieces.recv().await;
+        if piece.is_none() {
+            (&mut self.outcome)
+                .await
+                .map_err(|_| Status::internal("evenkeel: the backup has failed; see the member's log"))??;
+        }
+        Ok(piece)
+    }
+}

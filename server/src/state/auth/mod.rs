@@ -1,0 +1,135 @@
+//! Users and roles in the state: who asked for an entry, and what an entry about them does.
+//!
+//! Nothing is decided here; `evenkeel-auth` does that. [`needs`] says what each request asks for, [`stored`] how users and roles
+//! are written, and [`sessions`] which tokens a member knows.
+
+pub mod needs;
+pub mod sessions;
+pub mod stored;
+
+use std::sync::Arc;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use evenkeel_auth::{Auth, Caller, Change, Keys, Leases, Proof};
+use evenkeel_mvcc::LeaseId;
+use evenkeel_proto::etcdserverpb as pb;
+
+use super::State;
+use super::shared::Shared;
+use crate::error::RequestError;
+
+/// In the place of a login's revision: there was no login.
+const BY_CERTIFICATE: u64 = u64::MAX;
+
+/// The header of an entry that `caller` asks for.
+pub fn header(caller: &Caller) -> pb::RequestHeader {
+    let (name, auth_revision) = match caller {
+        Caller::Nobody | Caller::BadToken | Caller::Member => ("", 0),
+        Caller::User(name, Proof::Certificate) => (&**name, BY_CERTIFICATE),
+        Caller::User(name, Proof::Login(at) | Proof::Signed(at) | Proof::Watching(at)) => (&**name, *at),
+    };
+    pb::RequestHeader {
+        username: name.to_owned(),
+        auth_revision,
+        by_member: *caller == Caller::Member,
+        ..Default::default()
+    }
+}
+
+/// Who asked for an entry.
+pub fn caller(request: &pb::InternalRaftRequest) -> Caller {
+    match &request.header {
+        Some(header) if header.by_member => Caller::Member,
+        Some(header) if !header.username.is_empty() => {
+            let proof = if header.auth_revision == BY_CERTIFICATE {
+                Proof::Certificate
+            } else {
+                Proof::Login(header.auth_revision)
+            };
+            Caller::User(header.username.as_str().into(), proof)
+        }
+        _ => Caller::Nobody,
+    }
+}
+
+/// The users and roles after an entry; none when it is not about them.
+pub fn after(auth: &Auth, request: &pb::InternalRaftRequest) -> Option<Result<Auth, RequestError>> {
+    let apply = |change| auth.apply(&change).map_err(RequestError::from);
+    let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| RequestError::BadPasswordHash);
+    Some(if let Some(add) = &request.auth_user_add {
+        let has_password = !add.options.is_some_and(|options| options.no_password);
+        hash(&add.hashed_password)
+            .and_then(|hash| Ok(auth.apply(&Change::AddUser { name: &add.name, hash: has_password.then_some(&hash) })?))
+    } else if let Some(new) = &request.auth_user_change_password {
+        hash(&new.hashed_password)
+            .and_then(|hash| Ok(auth.apply(&Change::ChangePassword { name: &new.name, hash: &hash })?))
+    } else if let Some(delete) = &request.auth_user_delete {
+        apply(Change::DeleteUser { name: &delete.name })
+    } else if let Some(grant) = &request.auth_user_grant_role {
+        apply(Change::GrantRole { user: &grant.user, role: &grant.role })
+    } else if let Some(revoke) = &request.auth_user_revoke_role {
+        apply(Change::RevokeRole { user: &revoke.name, role: &revoke.role })
+    } else if let Some(add) = &request.auth_role_add {
+        apply(Change::AddRole { name: &add.name })
+    } else if let Some(delete) = &request.auth_role_delete {
+        apply(Change::DeleteRole { name: &delete.role })
+    } else if let Some(grant) = &request.auth_role_grant_permission {
+        let permission = grant.perm.as_ref().and_then(stored::permission_from).ok_or(RequestError::PermissionNotGiven);
+        permission.and_then(|permission| apply(Change::GrantPermission { role: &grant.name, permission }))
+    } else if let Some(revoke) = &request.auth_role_revoke_permission {
+        apply(Change::RevokePermission {
+            role: &revoke.role,
+            keys: Keys { key: &revoke.key, range_end: &revoke.range_end },
+        })
+    } else if request.auth_enable.is_some() {
+        apply(Change::Enable)
+    } else {
+        request.auth_disable.map(|_| apply(Change::Disable))?
+    })
+}
+
+/// Says in the log what an entry has changed, in etcd's words, and who asked for it.
+pub fn tell(request: &pb::InternalRaftRequest) {
+    let told = [
+        request.auth_enable.map(|_| ("enabled authentication", None, None)),
+        request.auth_disable.map(|_| ("disabled authentication", None, None)),
+        request.auth_user_add.as_ref().map(|it| ("added a user", Some(&it.name), None)),
+        request.auth_user_delete.as_ref().map(|it| ("deleted a user", Some(&it.name), None)),
+        request.auth_user_change_password.as_ref().map(|it| ("changed a password of a user", Some(&it.name), None)),
+        request.auth_user_grant_role.as_ref().map(|it| ("granted a role to a user", Some(&it.user), Some(&it.role))),
+        request.auth_user_revoke_role.as_ref().map(|it| ("revoked a role from a user", Some(&it.name), Some(&it.role))),
+        request.auth_role_add.as_ref().map(|it| ("created a role", None, Some(&it.name))),
+        request.auth_role_delete.as_ref().map(|it| ("deleted a role", None, Some(&it.role))),
+        request
+            .auth_role_grant_permission
+            .as_ref()
+            .map(|it| ("granted/updated a permission to a user", None, Some(&it.name))),
+        request.auth_role_revoke_permission.as_ref().map(|it| ("revoked a permission on range", None, Some(&it.role))),
+    ];
+    let by = request.header.as_ref().map(|header| &header.username);
+    for (what, user_name, role_name) in told.into_iter().flatten() {
+        tracing::info!(user_name, role_name, by, "{what}");
+    }
+}
+
+impl Leases for State {
+    fn key_from(&self, lease: i64, from: &[u8]) -> Option<Arc<[u8]>> {
+        self.store.lease(LeaseId(lease))?.key_from(from).cloned()
+    }
+
+    fn all(&self, holds: &dyn Fn(i64) -> bool) -> bool {
+        self.store.leases().all(|(id, _)| holds(id.0))
+    }
+}
+
+/// Waits for the state only when a lease is asked about.
+impl Leases for Shared {
+    fn key_from(&self, lease: i64, from: &[u8]) -> Option<Arc<[u8]>> {
+        self.read().key_from(lease, from)
+    }
+
+    fn all(&self, holds: &dyn Fn(i64) -> bool) -> bool {
+        let state = self.state();
+        super::to_wire::block_in_place(self, state.store.lease_count(), || state.all(holds))
+    }
+}

@@ -1,0 +1,147 @@
+//! The reference authoriser: users and roles as plain lists, and a look at every key where a permission could end.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use crate::history::{KeyRange, Put, Request, Txn, TxnOp};
+use crate::ids::LeaseId;
+
+/// What a permission is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names say it")]
+pub enum Right {
+    Read,
+    Write,
+}
+
+/// A change of users or roles that took effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each is named after its call")]
+pub enum Change {
+    Enable,
+    Disable,
+    /// Of a new user, too.
+    Password {
+        user: String,
+        password: String,
+    },
+    DeleteUser {
+        user: String,
+    },
+    Role {
+        user: String,
+        role: String,
+        has: bool,
+    },
+    DeleteRole {
+        role: String,
+    },
+    /// Without rights it is revoked.
+    Permission {
+        role: String,
+        keys: KeyRange,
+        rights: Vec<Right>,
+    },
+}
+
+/// Users and roles at one moment. Root is not among those who are asked about.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Rights {
+    pub enabled: bool,
+    /// Each with the number of the last change that ended its tokens.
+    pub passwords: BTreeMap<String, (String, usize)>,
+    roles: BTreeSet<(String, String)>,
+    permissions: BTreeMap<(String, KeyRange), Vec<Right>>,
+}
+
+/// The keys of a lease, or of all.
+pub(super) type Attached<'a> = &'a dyn Fn(Option<LeaseId>) -> Vec<Bytes>;
+
+impl Rights {
+    pub fn change(&mut self, number: usize, change: Change) {
+        match change {
+            Change::Enable => self.enabled = true,
+            Change::Disable => {
+                self.enabled = false;
+                self.passwords.values_mut().for_each(|(_, since)| *since = number);
+            }
+            Change::Password { user, password } => _ = self.passwords.insert(user, (password, number)),
+            Change::DeleteUser { user } => {
+                self.passwords.remove(&user);
+                self.roles.retain(|(holder, _)| *holder != user);
+            }
+            Change::Role { user, role, has: true } => _ = self.roles.insert((user, role)),
+            Change::Role { user, role, has: false } => _ = self.roles.remove(&(user, role)),
+            Change::DeleteRole { role } => {
+                self.roles.retain(|(_, held)| *held != role);
+                self.permissions.retain(|(of, _), _| *of != role);
+            }
+            Change::Permission { role, keys, rights } => _ = self.permissions.insert((role, keys), rights),
+        }
+    }
+
+    /// A gap in what is granted begins where the range does, or where a permission ends.
+    pub fn may(&self, user: &str, right: Right, keys: &KeyRange) -> bool {
+        let holds = |role: &String| self.roles.iter().any(|(holder, held)| holder == user && held == role);
+        let granted = self.permissions.iter().filter(|((role, _), rights)| rights.contains(&right) && holds(role));
+        let granted: Vec<&KeyRange> = granted.map(|((_, keys), _)| keys).collect();
+        let ends = granted.iter().flat_map(|it| [it.end.to_vec(), [&it.key[..], &[0]].concat()]);
+        ends.filter(|key| keys.contains(key))
+            .chain([keys.key.to_vec()])
+            .all(|key| granted.iter().any(|it| it.contains(&key)))
+    }
+
+    pub fn allow(&self, user: &str, request: &Request, attached: Attached<'_>) -> bool {
+        let mut wants = Wants { all: Vec::new(), attached };
+        match request {
+            Request::Put(put) => wants.put(put),
+            Request::Range(range) => wants.all.push((Right::Read, range.keys.clone())),
+            Request::DeleteRange(delete) => wants.write(&delete.keys, delete.prev_kv),
+            Request::Txn(txn) => wants.txn(txn),
+            Request::Compact { .. } => return false,
+            Request::LeaseGrant { .. } | Request::LeaseTimeToLive { keys: false, .. } => {}
+            Request::LeaseRevoke { lease } | Request::LeaseKeepAlive { lease } => {
+                wants.lease(Right::Write, Some(*lease))
+            }
+            Request::LeaseTimeToLive { lease, .. } => wants.lease(Right::Read, Some(*lease)),
+            Request::LeaseLeases => wants.lease(Right::Read, None),
+        }
+        wants.all.iter().all(|(right, keys)| self.may(user, *right, keys))
+    }
+}
+
+struct Wants<'a> {
+    all: Vec<(Right, KeyRange)>,
+    attached: Attached<'a>,
+}
+
+impl Wants<'_> {
+    fn write(&mut self, keys: &KeyRange, prev_kv: bool) {
+        self.all.push((Right::Write, keys.clone()));
+        self.all.extend(prev_kv.then(|| (Right::Read, keys.clone())));
+    }
+
+    fn put(&mut self, put: &Put) {
+        self.write(&KeyRange::one(put.key.clone()), put.prev_kv);
+        if put.lease != LeaseId::NONE {
+            self.lease(Right::Write, Some(put.lease));
+        }
+    }
+
+    fn lease(&mut self, right: Right, lease: Option<LeaseId>) {
+        self.all.extend((self.attached)(lease).into_iter().map(|key| (right, KeyRange::one(key))));
+    }
+
+    fn txn(&mut self, txn: &Txn) {
+        self.all.extend(txn.compares.iter().map(|compare| (Right::Read, compare.keys.clone())));
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                TxnOp::Put(put) => self.put(put),
+                TxnOp::Range(range) => self.all.push((Right::Read, range.keys.clone())),
+                TxnOp::DeleteRange(delete) => self.write(&delete.keys, delete.prev_kv),
+                TxnOp::Txn(nested) => self.txn(nested),
+            }
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Users get what they were allowed at that revision, and are refused nothing else.
+
+use evenkeel_check::access::{Access, Change, Login, Right, Told};
+use evenkeel_check::history::*;
+use evenkeel_check::model::Model;
+use evenkeel_check::*;
+
+fn at(time: u64) -> Moment {
+    Moment::new(time, time)
+}
+
+fn password(password: &str) -> Change {
+    Change::Password { user: "app".into(), password: password.into() }
+}
+
+fn role(has: bool) -> Change {
+    Change::Role { user: "app".into(), role: "r".into(), has }
+}
+
+fn login(password: &str, time: u64) -> Login {
+    Login { user: "app".into(), password: password.into(), during: time..time + 1, good_until: u64::MAX }
+}
+
+fn holds(oracle: &mut Access, time: u64, told: Told) -> bool {
+    oracle.told(at(time), told, &Model::default()).is_ok()
+}
+
+/// `app` may read the keys from a to c.
+fn oracle() -> Access {
+    let mut oracle = Access::new(true);
+    let grant = Change::Permission { role: "r".into(), keys: KeyRange::span("a", "c"), rights: vec![Right::Read] };
+    for (time, change) in (1..).zip([password("one"), role(true), grant, Change::Enable]) {
+        assert!(holds(&mut oracle, time, Told::Changed(Index(time), Revision(1), change)));
+    }
+    oracle
+}
+
+#[test]
+fn an_answer_is_judged_by_the_permissions_of_its_revision() {
+    let answered = |revision| {
+        Outcome::Ok(Header { revision: Revision(revision), ..Header::default() }, Body::Range(RangeReply::default()))
+    };
+    let [denied, unknown] = [Refusal::Denied, Refusal::NotLoggedIn].map(Outcome::DefinitelyNot);
+    for (end, meanwhile, outcome, is_right) in [
+        ("c", None, &answered(1), true),
+        ("c\0", None, &answered(1), false),
+        ("c", None, &denied, false),
+        ("\0", None, &denied, true),
+        ("c", None, &unknown, false),
+        ("c", Some(role(false)), &denied, true),
+        ("c", Some(role(false)), &answered(1), true),
+        ("c", Some(role(false)), &answered(2), false),
+        ("c", Some(password("two")), &answered(2), false),
+        ("c", Some(password("two")), &unknown, true),
+    ] {
+        let (mut oracle, read) = (oracle(), Request::Range(Range::of(KeyRange::span("a", end))));
+        assert!(holds(&mut oracle, 20, Told::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));
+        assert!(meanwhile.clone().is_none_or(|change| holds(
+            &mut oracle,
+            21,
+            Told::Changed(Index(9), Revision(1), change)
+        )));
+        let verdict = oracle.returned(at(22), OpId(1), outcome, &Model::default());
+        assert_eq!(verdict.is_ok(), is_right, "{end:?} {meanwhile:?} {outcome:?}");
+    }
+}
+
+#[test]
+fn an_old_password_opens_nothing_and_a_watch_ends_with_its_role() {
+    let oracle = &mut oracle();
+    for (time, change) in [(10, password("two")), (11, role(false))] {
+        assert!(holds(oracle, time, Told::Changed(Index(time), Revision(5), change)));
+    }
+    let logins = [("one", 9, true), ("one", 12, true), ("two", 12, true), ("two", 12, false)];
+    assert_eq!(
+        logins.map(|(word, time, ok)| holds(oracle, 20, Told::LoggedIn(login(word, time), ok))),
+        [true, false, true, false]
+    );
+    assert_eq!(
+        [5, 6].map(|revision| holds(oracle, 20, Told::Saw(Some("app".into()), "a".into(), Revision(revision)))),
+        [true, false]
+    );
+}
