@@ -101,7 +101,7 @@ pub async fn restore(
     if !options.skip_hash_check {
         read::verify(file)?;
     }
-    let contents = read::read(file, &mut Unused).await?;
+    let contents = read::read(file, &mut SizeCheck).await?;
     if contents.version.parse::<Version>().is_ok_and(|version| Release::NEWEST.version() < version) {
         let (theirs, ours) = (&contents.version, Release::NEWEST.cluster());
         return Err(Fault::Contents(format!(
@@ -174,9 +174,10 @@ fn index(
     Ok(store)
 }
 
-struct Unused;
+/// Refuses a value that the log cannot hold, before anything is written.
+struct SizeCheck;
 
-impl Versions for Unused {
+impl Versions for SizeCheck {
     type Error = Fault;
 
     async fn take(&mut self, _: VersionRow, value: Bytes) -> Result<(), Fault> {
