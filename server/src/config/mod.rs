@@ -1,6 +1,7 @@
 //! What a member is told at its start: checked values, no text left to parse.
 
 pub mod auth;
+pub mod care;
 pub mod encoding;
 pub mod limits;
 pub mod tls;
@@ -14,6 +15,7 @@ use evenkeel_raft::mutant::Mutants;
 use crate::release::Release;
 
 use auth::AuthConfig;
+use care::{Capacity, Checks};
 use limits::Limits;
 use tls::TlsConfig;
 
@@ -115,6 +117,16 @@ pub struct Config {
     pub replace: bool,
     /// As the leader, promote every learner as soon as it has caught up.
     pub auto_promote_learners: bool,
+    /// When data are checked.
+    pub checks: Checks,
+    /// How much clients may have.
+    pub capacity: Capacity,
+    /// Slower calls are logged.
+    pub warning_unary_request_duration: Duration,
+    /// Keep a histogram of the time of calls for each method (`--metrics=extensive`).
+    pub extensive_metrics: bool,
+    /// For the metrics: name, etcd's stage, and whether it is on.
+    pub feature_gates: Vec<(&'static str, &'static str, bool)>,
     /// What no flag sets.
     pub limits: Limits,
     /// Planted bugs (testbed builds only).
@@ -201,6 +213,11 @@ impl Default for Config {
             force_new_cluster: false,
             replace: false,
             auto_promote_learners: false,
+            checks: Checks::USUAL,
+            capacity: Capacity::USUAL,
+            warning_unary_request_duration: Duration::from_millis(300),
+            extensive_metrics: false,
+            feature_gates: Vec::new(),
             limits: Limits::USUAL,
             mutants: Mutants::NONE,
         }

@@ -1,0 +1,51 @@
+//! How a member looks after its data, and how much it takes on.
+
+use std::time::Duration;
+
+/// When data are checked, and what follows when they are damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Checks {
+    /// Compare with the others before the first client is served (gate `InitialCorruptCheck`).
+    pub at_start: bool,
+    /// Compare with the others, and read every value back, this often (`--corrupt-check-time`).
+    pub every: Option<Duration>,
+    /// Look this often whether there was a compaction, and compare then (gate `CompactHashCheck`, `--compact-hash-check-time`).
+    pub after_compaction: Option<Duration>,
+    /// A damaged member gets the data of the others (`--auto-repair`).
+    pub repair: bool,
+}
+
+impl Checks {
+    /// Of a server as it ships. Comparing costs a message, for the hash of the state is always at hand.
+    pub const USUAL: Checks =
+        Checks { at_start: true, every: None, after_compaction: Some(Duration::from_secs(60)), repair: true };
+}
+
+/// How much clients may have of one member. Each is at least 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// `--max-watchers`
+    pub watchers: usize,
+    /// `--max-watchers-per-stream`
+    pub watchers_per_stream: usize,
+    /// `--max-watch-streams`
+    pub watch_streams: usize,
+    /// Leases of the cluster, beyond which this member proposes no further one (`--max-leases`).
+    pub leases: usize,
+    /// Reads of many keys that are worked on at a time; the others wait (`--max-long-reads`).
+    pub long_reads: usize,
+    /// Fewer if the limit of open files says so (`--max-client-connections`).
+    pub client_connections: usize,
+}
+
+impl Capacity {
+    /// Of a server as it ships.
+    pub const USUAL: Capacity = Capacity {
+        watchers: 1 << 20,
+        watchers_per_stream: 1 << 17,
+        watch_streams: 1 << 20,
+        leases: 1 << 25,
+        long_reads: 4,
+        client_connections: 1 << 20,
+    };
+}
