@@ -55,8 +55,11 @@ enum End {
 pub fn main() -> ExitCode {
     let lossy = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let arguments: Vec<String> = std::env::args_os().skip(1).map(lossy).collect();
+    if program() == "etcdutl" {
+        return util::main("etcdutl", std::env::args_os());
+    }
     if arguments.first().is_some_and(|first| first == "util") {
-        return util::main();
+        return util::main("evenkeel util", std::env::args_os().skip(1));
     }
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
@@ -86,6 +89,12 @@ pub fn main() -> ExitCode {
             ExitCode::from(refusal.exit)
         }
     }
+}
+
+/// The name by which the program was called.
+fn program() -> String {
+    let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
 // The configuration file and what the kernel knows of this process: nothing of a member's.

@@ -2,7 +2,7 @@
 
 use evenkeel::release::{EVENKEEL, Release};
 
-use super::table::{Effect, FLAGS};
+use super::table::FLAGS;
 
 const USAGE: &str = "\
 Usage:
@@ -11,7 +11,7 @@ Usage:
     Start a server.
 
   evenkeel util snapshot status|restore FILE
-    Check a backup, or make a data directory of it.
+    Check a backup, or make a data directory of it. `evenkeel util --help` has more.
 
   evenkeel --version
     Show the version.
@@ -31,13 +31,7 @@ pub(super) fn help() -> String {
         text += &format!("\n{section}:\n");
         for flag in *flags {
             text += &format!("  --{} '{}'\n", flag.name, flag.default);
-            let note = match flag.effect {
-                Effect::Used => "",
-                Effect::Tolerated => " (accepted, no effect)",
-                Effect::Later | Effect::Unsafe => " (not supported yet)",
-            };
-            let line = format!("{}{note}", flag.help);
-            text += &format!("    {}\n", line.trim_start());
+            text += &format!("    {}\n", flag.about());
         }
     }
     text

@@ -17,13 +17,15 @@
 use std::io;
 
 mod auth;
+mod care;
 mod compaction;
 mod file;
+mod gates;
 pub mod go;
 mod help;
 mod hint;
 mod settings;
-mod table;
+pub mod table;
 mod tls;
 pub mod urls;
 mod values;

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL};
 
-use super::table::{Effect, FEATURE_GATES, FEATURE_GATES_LATER};
+use super::gates::Gates;
+use super::table::Effect;
 use super::values::{Source, Values};
-use super::{Refusal, urls};
+use super::{Refusal, care, urls};
 
 /// etcd's longest election timeout.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
-const WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
-const WATCH_PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// The leader asks every member at each look.
-const DOWNGRADE_CHECK_MIN: Duration = Duration::from_millis(100);
+/// Of progress notifications (etcd's), and of looks at a downgrade, at each of which the leader asks every member.
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Longer than a process lives.
+const NEVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 /// Larger requests and quotas work, but other parts suffer; etcd warns, too.
 const REQUEST_BYTES_WARN: u64 = 10 << 20;
 const QUOTA_BYTES_WARN: i64 = 8 << 30;
@@ -110,7 +111,8 @@ fn unsupported(values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusa
             Source::File => format!("{} in the configuration file", flag.name),
         };
         match (flag.effect, source) {
-            (Effect::Used | Effect::Tolerated, _) => {}
+            (Effect::Used | Effect::Own, _) => {}
+            (Effect::Idle(why), _) => warnings.push(format!("{origin} has no effect: {why}")),
             (Effect::Later, Source::File) => {
                 warnings.push(format!("{origin} is not supported yet and has no effect ({value:?})"));
             }
@@ -123,24 +125,6 @@ fn unsupported(values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusa
                 return Err(Refusal::config(format!("{origin} is not supported yet ({value:?}); {instead}")));
             }
         }
-    }
-    feature_gates(values, warnings)
-}
-
-fn feature_gates(values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusal> {
-    for gate in values.text("feature-gates").split(',').map(str::trim).filter(|gate| !gate.is_empty()) {
-        let (name, value) = gate.split_once('=').unwrap_or((gate, ""));
-        let wrong = if !FEATURE_GATES.contains(&name) {
-            format!("unrecognized feature gate: {name}; known are {}", FEATURE_GATES.join(", "))
-        } else if let Some(on) = super::go::boolean(value) {
-            if on && FEATURE_GATES_LATER.contains(&name) {
-                warnings.push(format!("the feature gate {name} is not supported yet and has no effect"));
-            }
-            continue;
-        } else {
-            format!("invalid value of {name}: write {name}=true or {name}=false")
-        };
-        return Err(Refusal::usage(format!("invalid value {gate:?} for flag -feature-gates: {wrong}")));
     }
     Ok(())
 }
@@ -214,12 +198,11 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         Some(text) => urls::cluster(text)?,
         None => vec![(name.clone(), peer_urls.clone())],
     };
-    if values.duration("compact-hash-check-time").is_zero() {
-        return Err(Refusal::config("--compact-hash-check-time must be >0 (set to 0s)"));
-    }
+    let (gates, usual) = (Gates::read(values, warnings)?, Config::default());
+    let count = |flag| Some(values.unsigned(flag)).filter(|count| 0 < *count);
     Ok(Config {
         release: values.text("release-level").parse().expect("checked when set"),
-        downgrade_check_time: downgrade_check(values)?,
+        downgrade_check_time: interval(values, "downgrade-check-time", warnings).unwrap_or(NEVER),
         data_dir: values.set("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned),
         name,
         listen_client_urls,
@@ -237,15 +220,16 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         election_timeout: election,
         pre_vote: values.is_true("pre-vote"),
         initial_election_tick_advance: values.is_true("initial-election-tick-advance"),
-        snapshot_count: at_least_one(values, "snapshot-count")?,
-        snapshot_catchup_entries: values.unsigned("snapshot-catchup-entries"),
+        snapshot_count: count("snapshot-count").unwrap_or(usual.snapshot_count),
+        snapshot_catchup_entries: count("snapshot-catchup-entries").unwrap_or(usual.snapshot_catchup_entries),
         snapshot_transfer_rate: values.unsigned("snapshot-transfer-rate"),
         max_request_bytes: request_bytes(values, warnings)?,
-        max_txn_ops: usize::try_from(at_least_one(values, "max-txn-ops")?).unwrap_or(usize::MAX),
+        max_txn_ops: usize::try_from(values.unsigned("max-txn-ops")).unwrap_or(usize::MAX),
         quota_backend_bytes: quota(values.signed("quota-backend-bytes"), warnings),
         auth: super::auth::config(values, warnings)?,
         auto_compaction: super::compaction::keep(values, warnings)?,
-        watch_progress_notify_interval: watch_progress(values)?,
+        watch_progress_notify_interval: interval(values, "watch-progress-notify-interval", warnings)
+            .unwrap_or(usual.watch_progress_notify_interval),
         socket_reuse_port: values.is_true("socket-reuse-port"),
         max_concurrent_streams: match values.unsigned("max-concurrent-streams") {
             // gRPC's word for no limit.
@@ -255,21 +239,22 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         grpc_keepalive_interval: values.duration("grpc-keepalive-interval"),
         grpc_keepalive_timeout: values.duration("grpc-keepalive-timeout"),
         warning_apply_duration: values.duration("warning-apply-duration"),
-        lease_checkpoint_interval: gate(values, "LeaseCheckpoint", true).then_some(LEASE_CHECKPOINT_INTERVAL),
+        lease_checkpoint_interval: gates.is_on("LeaseCheckpoint").then_some(LEASE_CHECKPOINT_INTERVAL),
         strict_reconfig_check: values.is_true("strict-reconfig-check"),
         max_learners: max_learners(values)?,
         force_new_cluster: values.is_true("force-new-cluster"),
         replace: replace(values)?,
         auto_promote_learners: values.is_true("auto-promote-learners"),
-        ..Config::default()
+        checks: care::checks(values, &gates)?,
+        capacity: care::capacity(values)?,
+        limits: care::limits(values)?,
+        warning_unary_request_duration: values
+            .interval("warning-unary-request-duration")
+            .unwrap_or(usual.warning_unary_request_duration),
+        extensive_metrics: values.text("metrics") == "extensive",
+        feature_gates: gates.0,
+        ..usual
     })
-}
-
-/// The last word about a feature gate.
-fn gate(values: &Values, name: &str, unless_said: bool) -> bool {
-    let gates = values.text("feature-gates").split(',').filter_map(|gate| gate.trim().split_once('='));
-    let said = gates.filter(|(gate, _)| *gate == name).filter_map(|(_, value)| super::go::boolean(value)).next_back();
-    said.unwrap_or(unless_said)
 }
 
 fn timing(values: &Values) -> Result<(Duration, Duration), Refusal> {
@@ -310,14 +295,13 @@ fn replace(values: &Values) -> Result<bool, Refusal> {
     Ok(replace)
 }
 
-fn downgrade_check(values: &Values) -> Result<Duration, Refusal> {
-    let interval = values.duration("downgrade-check-time");
-    if interval < DOWNGRADE_CHECK_MIN {
-        return Err(Refusal::config(format!(
-            "--downgrade-check-time must be at least {DOWNGRADE_CHECK_MIN:?} (set to {interval:?})"
-        )));
+/// Between two times that something is done; none for zero.
+fn interval(values: &Values, flag: &str, warnings: &mut Vec<String>) -> Option<Duration> {
+    let interval = values.interval(flag)?;
+    if interval < INTERVAL_MIN {
+        warnings.push(format!("--{flag}={} is raised to the least, {INTERVAL_MIN:?}", values.text(flag)));
     }
-    Ok(interval)
+    Some(interval.max(INTERVAL_MIN))
 }
 
 fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<usize, Refusal> {
@@ -340,18 +324,5 @@ fn quota(bytes: i64, warnings: &mut Vec<String>) -> Option<u64> {
     match bytes {
         0 => Some(DEFAULT_QUOTA_BYTES),
         _ => u64::try_from(bytes).ok(),
-    }
-}
-
-fn watch_progress(values: &Values) -> Result<Duration, Refusal> {
-    let interval = values.duration("watch-progress-notify-interval");
-    if interval.is_zero() {
-        Ok(WATCH_PROGRESS_INTERVAL)
-    } else if interval < WATCH_PROGRESS_INTERVAL_MIN {
-        Err(Refusal::config(format!(
-            "--watch-progress-notify-interval must be at least {WATCH_PROGRESS_INTERVAL_MIN:?} (set to {interval:?})"
-        )))
-    } else {
-        Ok(interval)
     }
 }

@@ -1,13 +1,13 @@
 //! Every flag of etcd 3.7, and what it does here.
 
-use Effect::{Later, Tolerated, Unsafe, Used};
+use Effect::{Idle, Later, Own, Unsafe, Used};
 use Kind::{Bool, Duration, Ignored, Int, OneOf, Text, Uint};
 
 use super::go;
 
 /// What a flag's value looks like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     Text,
     Bool,
     Uint,
@@ -20,11 +20,13 @@ pub(super) enum Kind {
 
 /// What a flag does here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub enum Effect {
     /// What it says.
     Used,
-    /// Nothing: it tunes what we do not have, or do without being asked.
-    Tolerated,
+    /// The same, and etcd does not have it.
+    Own,
+    /// Nothing, for this reason. Who sets it finds the reason in the log.
+    Idle(&'static str),
     /// Nothing yet. An error on the command line; a warning in a configuration file, where samples set such things.
     Later,
     /// Nothing yet, and leaving it out would serve less safely than was asked for. An error everywhere.
@@ -33,32 +35,47 @@ pub(super) enum Effect {
 
 /// One row.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Flag {
-    pub(super) name: &'static str,
-    pub(super) kind: Kind,
-    pub(super) default: &'static str,
-    pub(super) effect: Effect,
-    pub(super) help: &'static str,
+pub struct Flag {
+    pub name: &'static str,
+    pub kind: Kind,
+    pub default: &'static str,
+    pub effect: Effect,
+    pub help: &'static str,
 }
 
 impl Flag {
+    /// All of them.
+    pub fn all() -> impl Iterator<Item = &'static Flag> {
+        FLAGS.iter().flat_map(|(_, flags)| *flags)
+    }
+
+    /// What it is for, and what differs from etcd.
+    pub fn about(&self) -> String {
+        match self.effect {
+            Used => self.help.to_owned(),
+            Own => format!("{} Not in etcd.", self.help),
+            Idle(why) => format!("{} No effect: {why}.", self.help).trim_start().to_owned(),
+            Later | Unsafe => format!("{} (not supported yet)", self.help),
+        }
+    }
+
     /// The flag of this name.
-    pub(super) fn find(name: &str) -> Option<&'static Flag> {
-        FLAGS.iter().flat_map(|(_, flags)| *flags).find(|flag| flag.name == name)
+    pub fn find(name: &str) -> Option<&'static Flag> {
+        Flag::all().find(|flag| flag.name == name)
     }
 
     /// Its environment variable.
-    pub(super) fn variable(&self) -> String {
+    pub fn variable(&self) -> String {
         format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
     /// Whether it may stand without a value.
-    pub(super) fn is_boolean(&self) -> bool {
+    pub fn is_boolean(&self) -> bool {
         matches!(self.kind, Kind::Bool | Kind::Ignored)
     }
 
     /// Go's complaint about a value of the wrong kind.
-    pub(super) fn check(&self, text: &str) -> Result<(), String> {
+    pub fn check(&self, text: &str) -> Result<(), String> {
         let fits = match self.kind {
             Kind::Text | Kind::Ignored => true,
             Kind::Bool => go::boolean(text).is_some(),
@@ -79,7 +96,7 @@ impl Flag {
     }
 
     /// Whether `text` asks for something else than what happens without the flag.
-    pub(super) fn differs(&self, text: &str) -> bool {
+    pub fn differs(&self, text: &str) -> bool {
         match self.kind {
             Kind::Bool => go::boolean(text) != go::boolean(self.default),
             Kind::Uint => go::unsigned(text) != go::unsigned(self.default),
@@ -94,8 +111,13 @@ const fn flag(name: &'static str, kind: Kind, default: &'static str, effect: Eff
     Flag { name, kind, default, effect, help }
 }
 
+const FILES: &str = "old files go as soon as nothing needs them";
+const BBOLT: &str = "there is no bbolt; values stay in the log, whose writes are batched by load";
+const V2: &str = "there is no v2 store";
+const TRACES: &str = "no traces are sent; /metrics has the times of requests";
+
 /// All flags by section.
-pub(super) const FLAGS: &[(&str, &[Flag])] = &[
+pub const FLAGS: &[(&str, &[Flag])] = &[
     ("Member", MEMBER),
     ("Clustering", CLUSTERING),
     ("Discovery", DISCOVERY),
@@ -104,6 +126,7 @@ pub(super) const FLAGS: &[(&str, &[Flag])] = &[
     ("Profiling and monitoring", MONITORING),
     ("Logging", LOGGING),
     ("Maintenance", MAINTENANCE),
+    ("Limits", LIMITS),
     ("Unsafe", UNSAFE),
     ("General", GENERAL),
     ("Ignored, for compatibility", IGNORED),
@@ -121,22 +144,22 @@ const MEMBER: &[Flag] = &[
     flag("listen-peer-urls", Text, "http://localhost:2380", Used, "URLs to listen on for members."),
     flag("listen-client-urls", Text, "http://localhost:2379", Used, "URLs to listen on for clients, gRPC and HTTP."),
     flag("listen-client-http-urls", Text, "", Later, "URLs to listen on for HTTP alone."),
-    flag("max-snapshots", Uint, "5", Tolerated, "Snapshot files to keep."),
-    flag("max-wals", Uint, "5", Tolerated, "Log files to keep."),
+    flag("max-snapshots", Uint, "5", Idle(FILES), "Snapshot files to keep."),
+    flag("max-wals", Uint, "5", Idle(FILES), "Log files to keep."),
     flag("quota-backend-bytes", Int, "0", Used, "Store size at which writes stop (0 is 2 GiB, negative is no limit)."),
-    flag("backend-bbolt-freelist-type", Text, "map", Tolerated, "Free list of etcd's storage engine."),
-    flag("backend-batch-interval", Duration, "0", Tolerated, "Batching of etcd's storage engine."),
-    flag("backend-batch-limit", Int, "0", Tolerated, "Batching of etcd's storage engine."),
+    flag("backend-bbolt-freelist-type", Text, "map", Idle(BBOLT), "Free list of etcd's storage engine."),
+    flag("backend-batch-interval", Duration, "0", Idle(BBOLT), "Batching of etcd's storage engine."),
+    flag("backend-batch-limit", Int, "0", Idle(BBOLT), "Batching of etcd's storage engine."),
     flag("max-txn-ops", Uint, "128", Used, "Operations in one list of a transaction."),
     flag("max-request-bytes", Uint, "1572864", Used, "Bytes of one request."),
     flag("max-concurrent-streams", Uint, "4294967295", Used, "Streams that a client may have open on one connection."),
-    flag("grpc-keepalive-min-time", Duration, "5s", Tolerated, "How often clients may ping. They may always."),
+    flag("grpc-keepalive-min-time", Duration, "5s", Idle("clients may ping as often as they like"), "How often clients may ping."),
     flag("grpc-keepalive-interval", Duration, "2h", Used, "Ping idle clients this often (0 is 2h)."),
     flag("grpc-keepalive-timeout", Duration, "20s", Used, "Cut clients that leave a ping unanswered this long."),
     flag("socket-reuse-port", Bool, "false", Used, "Share listening ports with other processes."),
-    flag("socket-reuse-address", Bool, "false", Tolerated, "Bind to ports in TIME_WAIT. Always on."),
-    flag("raft-read-timeout", Duration, "5s", Tolerated, "Read timeout between members."),
-    flag("raft-write-timeout", Duration, "5s", Tolerated, "Write timeout between members."),
+    flag("socket-reuse-address", Bool, "false", Idle("it is always on"), "Bind to ports in TIME_WAIT."),
+    flag("raft-read-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Read timeout between members."),
+    flag("raft-write-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Write timeout between members."),
     flag("memory-mlock", Bool, "false", Later, "Keep the process in memory."),
 ];
 
@@ -150,24 +173,24 @@ const CLUSTERING: &[Flag] = &[
     flag("strict-reconfig-check", Bool, "true", Used, "Refuse changes of membership that would lose the quorum."),
     flag("pre-vote", Bool, "true", Used, "Ask before calling an election."),
     flag("max-learners", Int, "1", Used, "Learners at one time."),
-    flag("auto-promote-learners", Bool, "false", Used, "Evenkeel's own: as the leader, promote every learner as soon as it has caught up."),
-    flag("replace", Bool, "false", Used, "Evenkeel's own: with --initial-cluster-state existing and an empty disk, take the place of the member with these peer URLs."),
+    flag("auto-promote-learners", Bool, "false", Own, "As the leader, promote every learner as soon as it has caught up."),
+    flag("replace", Bool, "false", Own, "With --initial-cluster-state existing and an empty disk, take the place of the member with these peer URLs."),
     flag("snapshot-catchup-entries", Uint, "5000", Used, "Entries kept for slow followers."),
-    flag("snapshot-transfer-rate", Uint, "67108864", Used, "Bytes per second of snapshots sent to members (0 is no limit). Not in etcd."),
-    flag("enable-grpc-gateway", Bool, "true", Tolerated, "Serve JSON over HTTP."),
-    flag("v2-deprecation", OneOf(&["write-only", "write-only-drop-data", "gone"]), "gone", Tolerated, "Phase of etcd's v2 store."),
+    flag("snapshot-transfer-rate", Uint, "67108864", Own, "Bytes per second of snapshots sent to members (0 is no limit)."),
+    flag("enable-grpc-gateway", Bool, "true", Idle("there is no JSON gateway; clients must speak gRPC"), "Serve JSON over HTTP."),
+    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Idle(V2), "Phase of etcd's v2 store."),
 ];
 
 #[rustfmt::skip]
 const DISCOVERY: &[Flag] = &[
     flag("discovery-endpoints", Text, "", Later, "A cluster to find the other members with."),
     flag("discovery-token", Text, "", Later, "This cluster's name there."),
-    flag("discovery-dial-timeout", Duration, "2s", Tolerated, "Timeout of discovery."),
-    flag("discovery-request-timeout", Duration, "5s", Tolerated, "Timeout of discovery."),
-    flag("discovery-keepalive-time", Duration, "2s", Tolerated, "Pings of discovery."),
-    flag("discovery-keepalive-timeout", Duration, "6s", Tolerated, "Pings of discovery."),
-    flag("discovery-insecure-transport", Bool, "true", Tolerated, "Discovery without TLS."),
-    flag("discovery-insecure-skip-tls-verify", Bool, "false", Tolerated, "Discovery without checking certificates."),
+    flag("discovery-dial-timeout", Duration, "2s", Used, "Timeout of discovery."),
+    flag("discovery-request-timeout", Duration, "5s", Used, "Timeout of discovery."),
+    flag("discovery-keepalive-time", Duration, "2s", Used, "Pings of discovery."),
+    flag("discovery-keepalive-timeout", Duration, "6s", Used, "Pings of discovery."),
+    flag("discovery-insecure-transport", Bool, "true", Used, "Discovery without TLS."),
+    flag("discovery-insecure-skip-tls-verify", Bool, "false", Used, "Discovery without checking certificates."),
     flag("discovery-cert", Text, "", Later, "Certificate for discovery."),
     flag("discovery-key", Text, "", Later, "Key for discovery."),
     flag("discovery-cacert", Text, "", Later, "CA for discovery."),
@@ -175,18 +198,18 @@ const DISCOVERY: &[Flag] = &[
     flag("discovery-password", Text, "", Later, "Password for discovery."),
     flag("discovery-srv", Text, "", Later, "Domain whose SRV records list the members."),
     flag("discovery-srv-name", Text, "", Later, "Suffix of the SRV record's name."),
-    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Later, "What to do when discovery fails."),
+    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Idle("a member whose discovery fails always ends"), "What to do when discovery fails."),
 ];
 
 #[rustfmt::skip]
 const SECURITY: &[Flag] = &[
     flag("cert-file", Text, "", Used, "Certificate for clients."),
     flag("key-file", Text, "", Used, "Its key."),
-    flag("client-cert-file", Text, "", Tolerated, "Certificate for calls to ourselves."),
-    flag("client-key-file", Text, "", Tolerated, "Its key."),
+    flag("client-cert-file", Text, "", Idle("a member never calls its own client port"), "Certificate for calls to ourselves."),
+    flag("client-key-file", Text, "", Idle("a member never calls its own client port"), "Its key."),
     flag("client-cert-auth", Bool, "false", Used, "Clients must have a certificate."),
     flag("client-crl-file", Text, "", Used, "Revoked certificates of clients."),
-    flag("client-cert-allowed-cn", Text, "", Used, "Common names allowed in certificates of clients. etcd has this in its configuration file only."),
+    flag("client-cert-allowed-cn", Text, "", Own, "Common names allowed in certificates of clients. etcd has this in its configuration file only."),
     flag("client-cert-allowed-hostname", Text, "", Used, "Names allowed in certificates of clients."),
     flag("trusted-ca-file", Text, "", Used, "CAs of clients' certificates. With it, clients must have one."),
     flag("auto-tls", Bool, "false", Used, "Make a certificate for clients."),
@@ -205,7 +228,7 @@ const SECURITY: &[Flag] = &[
     flag("cipher-suites", Text, "", Used, "Cipher suites of TLS 1.2, by Go's names."),
     flag("tls-min-version", Text, "TLS1.2", Used, "Oldest TLS version: TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Used, "Newest TLS version."),
-    flag("cors", Text, "*", Tolerated, "Origins allowed to use the JSON gateway."),
+    flag("cors", Text, "*", Used, "Origins allowed to use the JSON gateway."),
     flag("host-whitelist", Text, "*", Unsafe, "Host names that HTTP clients may use."),
 ];
 
@@ -218,16 +241,16 @@ const AUTH: &[Flag] = &[
 
 #[rustfmt::skip]
 const MONITORING: &[Flag] = &[
-    flag("enable-pprof", Bool, "false", Later, "Serve profiles under /debug/pprof."),
-    flag("metrics", OneOf(&["basic", "extensive"]), "basic", Tolerated, "Detail of the metrics."),
+    flag("enable-pprof", Bool, "false", Idle("there is no Go runtime to profile; use perf"), "Serve profiles under /debug/pprof."),
+    flag("metrics", OneOf(&["basic", "extensive"]), "basic", Used, "basic, or extensive for a histogram of the time of calls."),
     flag("listen-metrics-urls", Text, "", Used, "URLs to listen on for metrics and health alone."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Log applies that take longer."),
-    flag("warning-unary-request-duration", Duration, "300ms", Tolerated, "Log requests that take longer."),
-    flag("enable-distributed-tracing", Bool, "false", Later, "Send traces."),
-    flag("distributed-tracing-address", Text, "localhost:4317", Tolerated, "Where to send traces."),
-    flag("distributed-tracing-service-name", Text, "etcd", Tolerated, "Name in traces."),
-    flag("distributed-tracing-instance-id", Text, "", Tolerated, "Instance in traces."),
-    flag("distributed-tracing-sampling-rate", Int, "0", Tolerated, "Traces per million requests."),
+    flag("warning-unary-request-duration", Duration, "300ms", Used, "Log requests that take longer."),
+    flag("enable-distributed-tracing", Bool, "false", Idle(TRACES), "Send traces."),
+    flag("distributed-tracing-address", Text, "localhost:4317", Idle(TRACES), "Where to send traces."),
+    flag("distributed-tracing-service-name", Text, "etcd", Idle(TRACES), "Name in traces."),
+    flag("distributed-tracing-instance-id", Text, "", Idle(TRACES), "Instance in traces."),
+    flag("distributed-tracing-sampling-rate", Int, "0", Idle(TRACES), "Traces per million requests."),
 ];
 
 #[rustfmt::skip]
@@ -237,22 +260,35 @@ const LOGGING: &[Flag] = &[
     flag("log-level", Text, "info", Used, "debug, info, warn, error, panic or fatal."),
     flag("log-format", Text, "json", Used, "json or console."),
     flag("enable-log-rotation", Bool, "false", Later, "Rotate a log file."),
-    flag("log-rotation-config-json", Text, "", Tolerated, "How to rotate it."),
+    flag("log-rotation-config-json", Text, "", Used, "How to rotate it."),
 ];
 
 #[rustfmt::skip]
 const MAINTENANCE: &[Flag] = &[
     flag("auto-compaction-retention", Text, "0", Used, "History to keep: a time (5m, 8h; a number is hours) or, by mode, a number of revisions. 0 is all."),
     flag("auto-compaction-mode", Text, "periodic", Used, "Whether retention counts time (periodic) or revisions (revision)."),
-    flag("compaction-batch-limit", Int, "0", Tolerated, "Batching of compaction."),
-    flag("compaction-sleep-interval", Duration, "0", Tolerated, "Pauses of compaction."),
-    flag("corrupt-check-time", Duration, "0", Later, "Compare members' data this often."),
-    flag("compact-hash-check-time", Duration, "1m", Tolerated, "Compare members' compactions this often."),
+    flag("compaction-batch-limit", Int, "0", Idle("compaction works on the index in memory, and paces itself"), "Batching of compaction."),
+    flag("compaction-sleep-interval", Duration, "0", Idle("compaction works on the index in memory, and paces itself"), "Pauses of compaction."),
+    flag("corrupt-check-time", Duration, "0", Used, "Compare members' data, and read every value back, this often (0 is never)."),
+    flag("compact-hash-check-time", Duration, "1m", Used, "Look this often for a compaction, after which members' data are compared."),
+    flag("auto-repair", Bool, "true", Own, "A member whose data are damaged gets those of the others."),
     flag("watch-progress-notify-interval", Duration, "0", Used, "Tell quiet watchers the revision this often (0 is 10m)."),
-    flag("downgrade-check-time", Duration, "5s", Used, "As the leader, look this often whether a downgrade is complete."),
-    flag("release-level", OneOf(&["3.5", "3.6", "3.7"]), "3.7", Used, "Evenkeel's own: behave as this release, to roll a cluster through releases."),
-    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Tolerated, "Defragment at start. There is nothing to defragment."),
-    flag("feature-gates", Text, "", Used, "Feature gates: Name=true,Name=false. Only LeaseCheckpoint has an effect (on unless it is turned off)."),
+    flag("downgrade-check-time", Duration, "5s", Used, "As the leader, look this often whether a downgrade is complete (0 is never)."),
+    flag("release-level", OneOf(&["3.5", "3.6", "3.7"]), "3.7", Own, "Behave as this release, to roll a cluster through releases."),
+    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Idle("there is nothing to defragment"), "Defragment at start."),
+    flag("feature-gates", Text, "", Used, "Name=true,Name=false. InitialCorruptCheck, CompactHashCheck and LeaseCheckpoint are on unless they are turned off."),
+];
+
+#[rustfmt::skip]
+const LIMITS: &[Flag] = &[
+    flag("max-watchers", Uint, "1048576", Own, "Watchers of this member."),
+    flag("max-watchers-per-stream", Uint, "131072", Own, "Watchers of one stream."),
+    flag("max-watch-streams", Uint, "1048576", Own, "Watch streams of this member."),
+    flag("max-leases", Uint, "33554432", Own, "Leases of the cluster, beyond which this member grants none."),
+    flag("max-long-reads", Uint, "4", Own, "Reads of many keys that are worked on at a time; the others wait."),
+    flag("max-client-connections", Uint, "1048576", Own, "Connections of clients; fewer if the limit of open files says so."),
+    flag("max-apply-backlog", Uint, "5000", Own, "Entries committed but not applied, beyond which writes are refused."),
+    flag("max-waiting-reads", Uint, "65536", Own, "Linearizable reads that wait for the leader; more are refused."),
 ];
 
 #[rustfmt::skip]
@@ -269,38 +305,19 @@ const GENERAL: &[Flag] = &[
 
 #[rustfmt::skip]
 const IGNORED: &[Flag] = &[
-    flag("cluster-active-size", Ignored, "", Tolerated, ""),
-    flag("cluster-remove-delay", Ignored, "", Tolerated, ""),
-    flag("cluster-sync-interval", Ignored, "", Tolerated, ""),
-    flag("config", Ignored, "", Tolerated, ""),
-    flag("force", Ignored, "", Tolerated, ""),
-    flag("max-result-buffer", Ignored, "", Tolerated, ""),
-    flag("max-retry-attempts", Ignored, "", Tolerated, ""),
-    flag("peer-heartbeat-interval", Ignored, "", Tolerated, ""),
-    flag("peer-election-timeout", Ignored, "", Tolerated, ""),
-    flag("retry-interval", Ignored, "", Tolerated, ""),
-    flag("snapshot", Ignored, "", Tolerated, ""),
-    flag("v", Ignored, "", Tolerated, ""),
-    flag("vv", Ignored, "", Tolerated, ""),
-    flag("test.coverprofile", Ignored, "", Tolerated, ""),
-    flag("test.outputdir", Ignored, "", Tolerated, ""),
-];
-
-/// Those of [`FEATURE_GATES`] that promise a check we do not make yet. Tools that set up clusters turn them on.
-pub(super) const FEATURE_GATES_LATER: &[&str] = &["CompactHashCheck", "InitialCorruptCheck"];
-
-/// Feature gates of etcd 3.7. All are accepted. `LeaseCheckpoint` does here what it does there, but is on unless turned
-/// off; the others that matter to clients are always on, and the rest concern etcd's own workings.
-pub(super) const FEATURE_GATES: &[&str] = &[
-    "AllAlpha",
-    "AllBeta",
-    "CompactHashCheck",
-    "FastLeaseKeepAlive",
-    "InitialCorruptCheck",
-    "LeaseCheckpoint",
-    "LeaseCheckpointPersist",
-    "PriorityRequest",
-    "SetMemberLocalAddr",
-    "StopGRPCServiceOnDefrag",
-    "TxnModeWriteWithSharedBuffer",
+    flag("cluster-active-size", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("cluster-remove-delay", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("cluster-sync-interval", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("config", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("force", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("max-result-buffer", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("max-retry-attempts", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("peer-heartbeat-interval", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("peer-election-timeout", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("retry-interval", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("snapshot", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("v", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("vv", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("test.coverprofile", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("test.outputdir", Ignored, "", Idle("etcd ignores it too"), ""),
 ];

@@ -32,7 +32,10 @@ fn refused(result: Result<Command, Refusal>) -> (u8, String) {
 #[test]
 fn without_flags_the_defaults_are_etcds() {
     let settings = serve("");
-    assert_eq!(format!("{:?}", settings.config), format!("{:?}", Config::default()));
+    assert_eq!(
+        format!("{:?}", Config { feature_gates: Vec::new(), ..settings.config }),
+        format!("{:?}", Config::default())
+    );
     assert_eq!(settings.log, LogSettings::default());
 }
 
@@ -86,7 +89,7 @@ fn what_kubeadm_passes_without_tls_is_accepted() {
          --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s \
          --initial-cluster=node=http://127.0.0.1:2380 --client-cert-auth=false --cert-file=",
     );
-    assert_eq!(settings.warnings, ["the feature gate InitialCorruptCheck is not supported yet and has no effect"]);
+    assert_eq!(settings.warnings, [""; 0]);
 }
 
 #[test]
@@ -273,20 +276,18 @@ fn bad_configuration_exits_1() {
              number of revisions",
         ),
         ("--auto-compaction-retention=-5m", "error parsing CompactionRetention: the duration \"-5m\" is negative"),
-        ("--corrupt-check-time 1h", "--corrupt-check-time is not supported yet"),
+        ("--max-watchers 0", "--max-watchers must be at least 1"),
+        ("--max-waiting-reads 63", "--max-waiting-reads must be at least 64"),
         ("--replace", "--replace needs --initial-cluster-state existing"),
         ("--max-learners=-1", "--max-learners must be 0 or more"),
         ("--discovery-srv example.org", "--discovery-srv is not supported yet"),
         ("--wal-dir /w", "--wal-dir is not supported yet"),
         ("--listen-client-http-urls http://127.0.0.1:1", "--listen-client-http-urls is not supported yet"),
-        ("--enable-pprof", "--enable-pprof is not supported yet"),
         ("--host-whitelist a", "--host-whitelist is not supported yet"),
         ("--log-level loud", "unrecognized level: \"loud\""),
         ("--log-format xml", "unknown log format: \"xml\""),
         ("--logger capnslog", "unknown logger option \"capnslog\""),
-        ("--snapshot-count 0", "--snapshot-count must be >0"),
         ("--max-request-bytes 999999999999", "--max-request-bytes must be at most"),
-        ("--watch-progress-notify-interval 1ms", "--watch-progress-notify-interval must be at least 100ms"),
         ("--compact-hash-check-time 0", "--compact-hash-check-time must be >0"),
         ("--config-file nowhere", "cannot read the configuration file nowhere"),
     ] {
@@ -405,7 +406,7 @@ fn etcds_sample_file_starts_a_server_and_says_what_is_missing() {
     let settings = from_file(SAMPLE);
     assert_eq!(settings.config.data_dir, "default.etcd");
     let missing = |name: &str| {
-        settings.warnings.iter().any(|warning| warning.starts_with(&format!("{name} in the configuration file is not")))
+        settings.warnings.iter().any(|warning| warning.starts_with(&format!("{name} in the configuration file has no")))
     };
     assert!(missing("enable-pprof"), "{:?}", settings.warnings);
     assert!(settings.config.auto_compaction.is_some());

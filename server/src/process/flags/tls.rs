@@ -102,16 +102,12 @@ impl Side<'_> {
             allowed,
             checks_address: is_peer && !values.is_true("peer-skip-client-san-verification"),
             versions: self.versions()?,
-            cipher_suites: self.list("cipher-suites"),
+            cipher_suites: self.values.list("cipher-suites"),
         }))
     }
 
     fn text(&self, flag: &str) -> Option<String> {
         Some(self.values.text(flag).to_owned()).filter(|text| !text.is_empty())
-    }
-
-    fn list(&self, flag: &str) -> Vec<String> {
-        self.values.text(flag).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
     fn key_files(&self, prefix: &str) -> Result<Option<KeyFiles>, Refusal> {
@@ -124,7 +120,7 @@ impl Side<'_> {
 
     fn allowed(&self) -> Result<Allowed, Refusal> {
         let [by_name, by_host] = ["cn", "hostname"].map(|what| format!("{}-cert-allowed-{what}", self.name));
-        let (names, hosts) = (self.list(&by_name), self.list(&by_host));
+        let (names, hosts) = (self.values.list(&by_name), self.values.list(&by_host));
         match (names.is_empty(), hosts.is_empty()) {
             (true, true) => Ok(Allowed::Any),
             (false, true) => Ok(Allowed::CommonNames(names)),
@@ -155,7 +151,7 @@ impl Side<'_> {
         if max < min {
             return Err(Refusal::config("--tls-min-version is greater than --tls-max-version"));
         }
-        if min == TlsVersion::V1_3 && !self.list("cipher-suites").is_empty() {
+        if min == TlsVersion::V1_3 && !self.values.list("cipher-suites").is_empty() {
             return Err(Refusal::config(
                 "cipher suites cannot be configured when only TLS1.3 is enabled; remove --cipher-suites",
             ));

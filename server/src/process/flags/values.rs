@@ -139,6 +139,16 @@ impl Values {
         self.set(name).unwrap_or_else(|| Flag::find(name).expect("in the table").default)
     }
 
+    /// What stands between the commas.
+    pub(super) fn list(&self, name: &str) -> Vec<String> {
+        self.text(name).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// A duration, unless it is zero.
+    pub(super) fn interval(&self, name: &str) -> Option<std::time::Duration> {
+        Some(self.duration(name)).filter(|time| !time.is_zero())
+    }
+
     pub(super) fn is_true(&self, name: &str) -> bool {
         go::boolean(self.text(name)).expect("checked when set")
     }

@@ -1,23 +1,31 @@
 //! `evenkeel util`: work on files, without a running member. Commands, flags, output and exit codes are `etcdutl`'s.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an operator's files, and no member runs")]
 
+mod completion;
 mod file;
+mod manual;
 mod restore;
 mod status;
 
+use std::ffi::OsString;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use evenkeel::release::{EVENKEEL, Release};
 
 pub use restore::UNFINISHED;
 
 const EXIT_BAD_ARGUMENTS: u8 = 128;
+const MIGRATE_INSTEAD: &str =
+    "members migrate their data while they run; to go down a release, use `etcdctl downgrade enable`";
+const BBOLT_INSTEAD: &str =
+    "a data directory has no bbolt file; `etcdctl snapshot save` makes one, which etcd's tools read";
 
 /// Work on backups, without a running member.
 #[derive(Parser)]
-#[command(name = "evenkeel util", bin_name = "evenkeel util", args_override_self = true)]
+#[command(name = "util", infer_subcommands = true, args_override_self = true)]
 struct Util {
     #[command(subcommand)]
     command: Command,
@@ -34,6 +42,35 @@ enum Command {
     /// Backups of Evenkeel or etcd, as `etcdctl snapshot save` makes them.
     #[command(subcommand)]
     Snapshot(Snapshot),
+    /// Does nothing, and succeeds: a member gives space back by itself.
+    Defrag {
+        /// The data directory.
+        #[arg(long)]
+        data_dir: PathBuf,
+    },
+    /// Print the version.
+    Version,
+    /// Print completions for a shell.
+    Completion {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Write the manual pages evenkeel.1 and evenkeel-util.1.
+    Manual {
+        /// Where to.
+        dir: PathBuf,
+    },
+    #[command(hide = true)]
+    Migrate(Anything),
+    #[command(hide = true, aliases = ["list-bucket", "iterate-bucket", "hash"])]
+    Backup(Anything),
+}
+
+/// The arguments of a command that is only answered with advice.
+#[derive(clap::Args)]
+struct Anything {
+    #[arg(allow_hyphen_values = true, trailing_var_arg = true, hide = true)]
+    rest: Vec<OsString>,
 }
 
 #[derive(Subcommand)]
@@ -47,32 +84,26 @@ enum Snapshot {
     Restore(Box<restore::Restore>),
 }
 
-/// Runs the command after `evenkeel util`.
-pub fn main() -> ExitCode {
-    let Util { command: Command::Snapshot(command), write_out, .. } =
-        match Util::try_parse_from(std::env::args_os().skip(1)) {
-            Ok(util) => util,
-            Err(error) => {
-                let _ = error.print();
-                return if error.use_stderr() { EXIT_BAD_ARGUMENTS.into() } else { ExitCode::SUCCESS };
-            }
-        };
-    if let Snapshot::Restore(restore) = &command
+/// Runs the command that follows the first of `arguments`. `called` is what was typed before it.
+pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let matches = Util::command().bin_name(called).try_get_matches_from(arguments);
+    let Util { command, write_out, .. } = match matches.and_then(|matches| Util::from_arg_matches(&matches)) {
+        Ok(util) => util,
+        Err(error) => {
+            let _ = error.print();
+            return if error.use_stderr() { EXIT_BAD_ARGUMENTS.into() } else { ExitCode::SUCCESS };
+        }
+    };
+    if let Command::Snapshot(Snapshot::Restore(restore)) = &command
         && let Some(why) = restore.contradiction()
     {
         tell(&format!("Error: {why}"));
         return EXIT_BAD_ARGUMENTS.into();
     }
-    let run = async {
-        match command {
-            Snapshot::Status { file } => status::print(&file, write_out).await,
-            Snapshot::Restore(restore) => restore.run().await,
-        }
-    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime
         .map_err(|error| format!("cannot start the runtime: {error}"))
-        .and_then(|runtime| runtime.block_on(run))
+        .and_then(|runtime| runtime.block_on(run(command, called, write_out)))
     {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
@@ -80,6 +111,32 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+async fn run(command: Command, called: &'static str, format: status::Format) -> Result<(), String> {
+    match command {
+        Command::Snapshot(Snapshot::Status { file }) => status::print(&file, format).await,
+        Command::Snapshot(Snapshot::Restore(restore)) => restore.run().await,
+        Command::Defrag { data_dir } => {
+            let shown = data_dir.display();
+            if data_dir.join("member/snap/db").exists() || !data_dir.join("member").is_dir() {
+                return Err(format!("{shown} is no data directory of Evenkeel; check --data-dir"));
+            }
+            print(&format!("nothing to do for {shown}: a member gives space back by itself after a compaction"))
+        }
+        Command::Version => {
+            let (server, api) = (Release::NEWEST.server(), Release::NEWEST);
+            print(&format!("etcdutl version: {server}\nAPI version: {api}\nEvenkeel version: {EVENKEEL}"))
+        }
+        Command::Completion { shell } => print(&completion::script(shell, called, Util::command())),
+        Command::Manual { dir } => manual::write(&dir, Util::command()),
+        Command::Migrate(_) => Err(MIGRATE_INSTEAD.into()),
+        Command::Backup(_) => Err(BBOLT_INSTEAD.into()),
+    }
+}
+
+fn print(text: &str) -> Result<(), String> {
+    writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
 /// Work goes on when nobody listens.

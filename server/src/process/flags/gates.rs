@@ -1,0 +1,56 @@
+//! `--feature-gates`: etcd's gates, with its stages. A gate that is named wins over `AllAlpha` and `AllBeta`, wherever they stand.
+
+use std::collections::BTreeMap;
+
+use super::values::Values;
+use super::{Refusal, go};
+
+const ALPHA: &str = "ALPHA";
+const BETA: &str = "BETA";
+
+/// Name, stage, whether it is on unless something is said, and why it changes nothing here, if so.
+pub(super) const GATES: &[(&str, &str, bool, Option<&str>)] = &[
+    ("AllAlpha", ALPHA, false, None),
+    ("AllBeta", BETA, false, None),
+    ("CompactHashCheck", ALPHA, true, None),
+    ("FastLeaseKeepAlive", BETA, true, Some("renewals have one way, which does not go through the log")),
+    ("InitialCorruptCheck", ALPHA, true, None),
+    ("LeaseCheckpoint", ALPHA, true, None),
+    ("LeaseCheckpointPersist", ALPHA, false, Some("what is stored of leases follows the cluster's version")),
+    ("PriorityRequest", ALPHA, false, Some("--max-apply-backlog says when requests are refused")),
+    ("SetMemberLocalAddr", ALPHA, false, Some("the routing table chooses the address from which members are called")),
+    ("StopGRPCServiceOnDefrag", ALPHA, false, Some("there is nothing to defragment")),
+    ("TxnModeWriteWithSharedBuffer", BETA, true, Some("transactions copy no buffer")),
+];
+
+/// Every gate: name, stage, and whether it is on.
+pub(super) struct Gates(pub(super) Vec<(&'static str, &'static str, bool)>);
+
+impl Gates {
+    pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<Gates, Refusal> {
+        let mut said = BTreeMap::new();
+        for gate in values.list("feature-gates") {
+            let wrong = |why| Refusal::usage(format!("invalid value {gate:?} for flag -feature-gates: {why}"));
+            let (name, value) = gate.split_once('=').unwrap_or((&gate, ""));
+            let Some((name, ..)) = GATES.iter().find(|(known, ..)| *known == name.trim()) else {
+                let known: Vec<_> = GATES.iter().map(|(name, ..)| *name).collect();
+                return Err(wrong(format!("unrecognized feature gate: {name}; known are {}", known.join(", "))));
+            };
+            let no_truth = || wrong(format!("invalid value of {name}: write {name}=true or {name}=false"));
+            said.insert(*name, go::boolean(value.trim()).ok_or_else(no_truth)?);
+        }
+        let mut gates = Vec::new();
+        for &(name, stage, usual, idle) in GATES {
+            if let Some(why) = idle.filter(|_| said.contains_key(name)) {
+                warnings.push(format!("the feature gate {name} has no effect: {why}"));
+            }
+            let all = if stage == ALPHA { "AllAlpha" } else { "AllBeta" };
+            gates.push((name, stage, *said.get(name).or(said.get(all)).unwrap_or(&usual)));
+        }
+        Ok(Gates(gates))
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        self.0.iter().find(|(gate, ..)| *gate == name).expect("in the table").2
+    }
+}

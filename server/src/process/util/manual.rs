@@ -1,0 +1,120 @@
+//! The manual pages, made of what `--help` is made of. They have no date, so that a package can be built again bit for bit.
+
+use std::path::Path;
+
+use clap::{Arg, Command};
+use evenkeel::release::EVENKEEL;
+use roff::{Roff, bold, italic, roman};
+
+use crate::process::flags::table::{FLAGS, Kind};
+
+const SERVER: &str = "Runs one member of a cluster, with the flags of etcd 3.7. A flag that is true or false takes its value \
+    only behind an equals sign. Durations are written as 100ms, 5s or 1h30m, lists with commas.";
+const ENVIRONMENT: &str = "Every flag is a variable too: --data-dir is ETCD_DATA_DIR. Only one of the two may be set. \
+    Beside --config-file neither counts. NOTIFY_SOCKET and WATCHDOG_USEC are used as systemd sets them.";
+const SIGNALS: &str = "On SIGTERM or SIGINT a member hands over its leadership, answers the requests that it has taken, \
+    and dies by the signal. A second signal ends it at once.";
+const EXITS: &str = "0 after --help and --version, and for a member that was removed; 2 for wrong usage; otherwise 1.";
+
+/// Writes both pages.
+pub fn write(dir: &Path, util: Command) -> Result<(), String> {
+    let pages = [("evenkeel.1", of_server()), ("evenkeel-util.1", of_util(util))];
+    std::fs::create_dir_all(dir)
+        .and_then(|()| pages.iter().try_for_each(|(name, page)| std::fs::write(dir.join(name), page.render())))
+        .map_err(|error| format!("cannot write into {}: {error}", dir.display()))
+}
+
+fn begin(name: &str, about: &str, synopsis: &str, description: &str) -> Roff {
+    let mut page = Roff::new();
+    page.control("TH", [&name.to_uppercase(), "1", " ", &format!("Evenkeel {EVENKEEL}")]);
+    // A flag must not be broken at the end of a line.
+    page.control("nh", []).control("ad", ["l"]);
+    sections(
+        &mut page,
+        &[("NAME", &format!("{name} - {about}")), ("SYNOPSIS", synopsis), ("DESCRIPTION", description)],
+    );
+    page
+}
+
+fn sections(page: &mut Roff, sections: &[(&str, &str)]) {
+    for &(title, text) in sections {
+        page.control("SH", [title]).text([roman(text)]);
+    }
+}
+
+fn of_server() -> Roff {
+    let mut page =
+        begin("evenkeel", "replicated key-value store that speaks etcd's protocol", "evenkeel [FLAG]...", SERVER);
+    page.control("SH", ["OPTIONS"]);
+    for &(section, flags) in FLAGS {
+        page.control("SS", [section]);
+        for flag in flags {
+            let value = match flag.kind {
+                Kind::Bool | Kind::Ignored => String::new(),
+                Kind::Text => " TEXT".into(),
+                Kind::Uint | Kind::Int => " NUMBER".into(),
+                Kind::Duration => " DURATION".into(),
+                Kind::OneOf(choices) => format!(" {}", choices.join("|")),
+            };
+            page.control("TP", []).text([bold(format!("--{}", flag.name)), italic(value)]).text([roman(flag.about())]);
+            if !flag.default.is_empty() {
+                page.text([roman(format!("Default: {}", flag.default))]);
+            }
+        }
+    }
+    let others = "evenkeel-util(1), etcdctl(1)";
+    sections(
+        &mut page,
+        &[("ENVIRONMENT", ENVIRONMENT), ("SIGNALS", SIGNALS), ("EXIT STATUS", EXITS), ("SEE ALSO", others)],
+    );
+    page
+}
+
+fn of_util(util: Command) -> Roff {
+    let description = "Called by the name etcdutl, the program takes these commands without the word util.";
+    let mut page = begin(
+        "evenkeel-util",
+        "work on backups, without a running member",
+        "evenkeel util COMMAND [OPTION]...",
+        description,
+    );
+    page.control("SH", ["OPTIONS"]);
+    arguments(&mut page, &util);
+    page.control("SH", ["COMMANDS"]);
+    commands(&mut page, "", &util);
+    let exits = "0 on success, 128 for wrong usage, otherwise 1.";
+    sections(&mut page, &[("EXIT STATUS", exits), ("SEE ALSO", "evenkeel(1), etcdctl(1)")]);
+    page
+}
+
+fn commands(page: &mut Roff, before: &str, parent: &Command) {
+    for command in parent.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let name = format!("{before}{} ", command.get_name());
+        if !command.has_subcommands() {
+            let title = name.clone() + &command.get_positionals().map(value).collect::<Vec<_>>().join(" ");
+            page.control("SS", [title.trim()]).text([roman(command.get_about().unwrap_or_default().to_string())]);
+            arguments(page, command);
+        }
+        commands(page, &name, command);
+    }
+}
+
+fn arguments(page: &mut Roff, command: &Command) {
+    for argument in command.get_arguments().filter(|argument| !argument.is_hide_set()) {
+        let Some(long) = argument.get_long() else { continue };
+        let short = argument.get_short().map(|short| format!("-{short}, ")).unwrap_or_default();
+        page.control("TP", []).text([bold(format!("{short}--{long}=")), italic(value(argument))]);
+        page.text([roman(argument.get_help().unwrap_or_default().to_string())]);
+        for default in argument.get_default_values() {
+            page.text([roman(format!("[default: {}]", default.display()))]);
+        }
+    }
+}
+
+fn value(argument: &Arg) -> String {
+    let choices = argument.get_value_parser().possible_values();
+    match choices {
+        Some(choices) => choices.map(|choice| choice.get_name().to_owned()).collect::<Vec<_>>().join("|"),
+        None => argument.get_value_names().unwrap_or_default().iter().map(ToString::to_string).collect(),
+    }
+}
