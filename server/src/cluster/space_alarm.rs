@@ -7,9 +7,9 @@
 //! raises it before having heard the newest state: a member that was cut off while others made room would take it back.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use evenkeel_proto::etcdserverpb as pb;
+use tokio::sync::watch;
 
 use crate::consensus::Consensus;
 use crate::env::space::Room;
@@ -24,7 +24,7 @@ pub struct SpaceAlarm {
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     /// One alarm is on its way at a time.
-    raising: AtomicBool,
+    raising: watch::Sender<bool>,
 }
 
 impl SpaceAlarm {
@@ -34,18 +34,25 @@ impl SpaceAlarm {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
-            raising: AtomicBool::new(false),
+            raising: watch::Sender::new(false),
         })
     }
 
-    /// Refuses a request that does not fit into the quota any more, and sees to the alarm.
-    pub fn admit(self: &Arc<Self>, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
+    /// Refuses a request that does not fit into the quota any more. As with etcd, who hears that finds the alarm raised, unless
+    /// raising it takes longer than an election timeout.
+    pub async fn admit(self: &Arc<Self>, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
         match quota::cost(request) {
             Some(_) if Room::Low <= self.context.space.room() && self.consensus.reign().is_some() => {
                 Err(RequestError::NoSpace)
             }
             Some(cost) if !self.has_room(cost) => {
                 self.begin_to_raise(cost);
+                let mut raising = self.raising.subscribe();
+                tokio::select! {
+                    biased;
+                    _ = raising.wait_for(|raising| !raising) => {}
+                    () = self.context.timer(self.context.config.election_timeout) => {}
+                }
                 Err(RequestError::NoSpace)
             }
             _ => Ok(()),
@@ -67,13 +74,13 @@ impl SpaceAlarm {
         if self.shared.has_alarm(pb::AlarmType::Nospace) {
             return;
         }
-        if !self.raising.swap(true, Ordering::Relaxed) {
+        if !self.raising.send_replace(true) {
             let alarm = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = alarm.raise(cost).await {
                     tracing::warn!(%error, "the space alarm could not be raised; the next refused request tries again");
                 }
-                alarm.raising.store(false, Ordering::Relaxed);
+                alarm.raising.send_replace(false);
             });
         }
     }

@@ -26,7 +26,7 @@ use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::release::Release;
 use crate::state::shared::Shared;
-use crate::state::{auth, level};
+use crate::state::{auth, level, quota};
 
 use input::{Health, Input};
 use waiters::{Answer, Waiters};
@@ -100,7 +100,7 @@ impl Consensus {
             header.requester_member_id = self.context.ids.member;
         }
         let data = request.encode_to_vec();
-        if data.len() > self.context.config.max_request_bytes {
+        if quota::entry_bytes(&request, data.len(), self.shared.published()) > self.context.config.max_request_bytes {
             return Err(RequestError::RequestTooLarge);
         }
         let awaited = self.await_answer(id);

@@ -275,9 +275,13 @@ impl Applier {
         let planted = entry::Planted { mutants: self.context.config.mutants, release: self.context.config.release };
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
+            let uncompacted = request.compaction.map(|_| state.store.clone());
             let answer = match entry::apply(state, (index, term), request, command.as_ref(), memory, planted)? {
                 Effect::Refused(refusal) => Err(refusal),
                 Effect::Store(command, outcome) => {
+                    if let Some(before) = uncompacted.filter(|_| outcome.result.is_ok()) {
+                        self.shared.hashes.compacted(&self.context, before, state.store.compacted());
+                    }
                     changes.clone_from(&outcome.events);
                     Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
                 }

@@ -7,9 +7,9 @@ use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
-use super::Parts;
 use super::access::Judged;
 use super::rpc::{self, Gate, Method};
+use super::{Parts, patience};
 use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::consensus::Consensus;
@@ -43,7 +43,7 @@ impl ClusterService {
 
     async fn list(&self, request: pb::MemberListRequest) -> Result<pb::MemberListResponse, Status> {
         if request.linearizable {
-            self.consensus.read_barrier().await?;
+            patience::read_barrier(&self.context, &self.consensus).await?;
         }
         Ok(pb::MemberListResponse { header: self.header(), members: self.shared.members() })
     }

@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{Error, RangeQuery, Response as Applied, Store, Txn};
+use evenkeel_mvcc::{RangeQuery, Response as Applied, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
 
-use super::Parts;
 use super::access::Judged;
 use super::range_stream::RangeStream;
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
+use super::{Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
@@ -55,7 +55,7 @@ impl KvService {
 
     /// Waits until a read of the asked kind may be answered here.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
-        if serializable { Ok(()) } else { self.consensus.read_barrier().await }
+        if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
     }
 
     async fn ranged(&self, store: Store, query: &RangeQuery) -> Result<pb::RangeResponse, RequestError> {
@@ -101,8 +101,9 @@ impl KvService {
 
     /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
     async fn write(&self, request: pb::InternalRaftRequest, caller: Caller) -> Result<Written, RequestError> {
-        self.space_alarm.admit(&request)?;
-        let Reply { result, revision, pin } = self.consensus.propose_for(&caller, request).await?;
+        self.space_alarm.admit(&request).await?;
+        let Reply { result, revision, pin } =
+            patience::propose(&self.context, &self.consensus, &caller, &request).await?;
         Ok((result?, self.consensus.header(revision), pin))
     }
 
@@ -130,8 +131,12 @@ impl KvService {
         }
     }
 
-    pub(super) async fn answer_txn(&self, request: pb::TxnRequest, caller: Caller) -> Result<pb::TxnResponse, Status> {
-        let txn = self.checked_txn(&request).map_err(RequestError::from)?;
+    pub(super) async fn answer_txn(
+        &self,
+        mut request: pb::TxnRequest,
+        caller: Caller,
+    ) -> Result<pb::TxnResponse, Status> {
+        let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
         if txn.is_read_only() {
             self.barrier(from_wire::is_serializable(&request)).await?;
             let first = self.looked_up(&self.shared.view_for(&caller, &request)?, &txn).await;
@@ -176,17 +181,6 @@ impl KvService {
             }
             other => unreachable!("{other:?} does not answer a transaction"),
         }
-    }
-
-    fn checked_txn(&self, request: &pb::TxnRequest) -> Result<Txn, Error> {
-        let max_ops = self.context.config.max_txn_ops;
-        // Before any operation is looked at, as in etcd.
-        if max_ops < request.compare.len().max(request.success.len()).max(request.failure.len()) {
-            return Err(Error::TooManyOps);
-        }
-        let txn = from_wire::txn(request, &from_wire::unplaced)?;
-        Store::check_txn(&txn, max_ops)?;
-        Ok(txn)
     }
 
     /// Compaction drops versions while it is applied, so `physical` asks for nothing more.

@@ -17,11 +17,11 @@ use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Parts;
 use super::access::{Client, Judged};
 use super::intake::{Intake, Shelf};
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Ending, Gate, Method, Source};
+use super::{Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -30,6 +30,7 @@ use crate::error::RequestError;
 use crate::leader::lease::Leases;
 use crate::peers::ask::{Asks, LeaseTtl};
 use crate::state::shared::Shared;
+use crate::state::to_wire;
 
 const SERVICE: &str = "etcdserverpb.Lease";
 
@@ -78,7 +79,8 @@ impl LeaseService {
     }
 
     async fn grant(&self, request: pb::LeaseGrantRequest, caller: Caller) -> Result<pb::LeaseGrantResponse, Status> {
-        if request.ttl > LEASE_TTL_MAX_SECONDS {
+        // The store refuses it too, and names an alarm first.
+        if request.ttl > LEASE_TTL_MAX_SECONDS && self.shared.alarms().is_empty() {
             return Err(RequestError::LeaseTtlTooLarge.into());
         }
         // Chosen before the request enters the log: applying must not depend on a member's configuration.
@@ -86,8 +88,8 @@ impl LeaseService {
         let id = if request.id == 0 { self.next_lease_id() } else { request.id };
         let granted = pb::LeaseGrantRequest { ttl, id };
         let request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
-        self.space_alarm.admit(&request)?;
-        let reply = self.consensus.propose_for(&caller, request).await?;
+        self.space_alarm.admit(&request).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -99,7 +101,7 @@ impl LeaseService {
 
     async fn revoke(&self, request: pb::LeaseRevokeRequest, caller: Caller) -> Result<pb::LeaseRevokeResponse, Status> {
         let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        let reply = self.consensus.propose_for(&caller, request).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }
@@ -120,7 +122,7 @@ impl LeaseService {
         let lease = self.time_to_live_at_leader(request.id, request.keys).await?;
         if self.shared.published().has_users() && !lease.keys.is_empty() {
             // The leader may know of keys, and of revocations, that had not come here.
-            self.consensus.read_barrier().await?;
+            patience::read_barrier(&self.context, &self.consensus).await?;
             let shown = Operation::All(lease.keys.iter().map(|key| Operation::Read(Keys::one(key))).collect());
             let users = self.shared.published().auth().unwrap_or_default();
             users.authorise(&caller, &shown, &NoLeases).map_err(RequestError::from)?;
@@ -134,9 +136,14 @@ impl LeaseService {
         })
     }
 
+    /// As in etcd, the leader names first what ends first. The others know no deadlines.
     async fn list(&self) -> Result<pb::LeaseLeasesResponse, Status> {
         let store = self.shared.view();
-        let leases = store.leases().map(|(id, _)| pb::LeaseStatus { id: id.0 }).collect();
+        let leases = to_wire::block_in_place(&self.shared, store.lease_count(), || {
+            let mut ending = Vec::from_iter(store.leases().map(|(id, _)| (self.leases.deadlines().of(id), id.0)));
+            ending.sort_unstable();
+            ending.into_iter().map(|(_, id)| pb::LeaseStatus { id }).collect()
+        });
         Ok(pb::LeaseLeasesResponse { header: Some(self.consensus.header(store.revision().0)), leases })
     }
 
@@ -183,6 +190,7 @@ impl LeaseService {
             };
             match outcome {
                 Err(RequestError::NotLeader | RequestError::NoLeader | RequestError::LeaderChanged) => {}
+                Err(RequestError::TooManyRequests) => {} // A full queue: see `patience`.
                 outcome => return outcome,
             }
             if deadline <= self.context.now() {

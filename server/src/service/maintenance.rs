@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_auth::Caller;
+use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::maintenance_server::Maintenance;
 use evenkeel_raft::{Mutant, NodeId};
@@ -10,10 +11,10 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
-use super::Parts;
 use super::access::Judged;
 use super::backup::Backups;
 use super::rpc::{self, Answers, Gate, Method};
+use super::{Parts, patience};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
@@ -30,6 +31,8 @@ const SERVICE: &str = "etcdserverpb.Maintenance";
 
 /// How a quota that is switched off is told.
 const NO_QUOTA: i64 = -1;
+/// Every other number is a kind of alarm, as in etcd, though only two have a name and an effect.
+const NO_ALARM: i32 = pb::AlarmType::None as i32;
 
 /// `etcdserverpb.Maintenance`.
 #[derive(Clone)]
@@ -91,20 +94,19 @@ impl MaintenanceService {
     }
 
     async fn answer_alarm(&self, request: pb::AlarmRequest, caller: Caller) -> Result<pb::AlarmResponse, Status> {
-        let unknown = |_| Status::invalid_argument("evenkeel: unknown alarm or action");
-        let kind = pb::AlarmType::try_from(request.alarm).map_err(unknown)?;
+        let unknown = |_| Status::invalid_argument("evenkeel: unknown action; use GET, ACTIVATE or DEACTIVATE");
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
             AlarmAction::Get => {
-                self.consensus.read_barrier().await?;
+                patience::read_barrier(&self.context, &self.consensus).await?;
                 // Of any member: etcd does not look at the member's id here.
-                let of_kind = |alarm: &pb::AlarmMember| kind == pb::AlarmType::None || alarm.alarm == kind as i32;
+                let of_kind = |alarm: &pb::AlarmMember| [NO_ALARM, alarm.alarm].contains(&request.alarm);
                 self.shared.alarms().into_iter().filter(of_kind).collect()
             }
-            AlarmAction::Activate => self.change_alarm(request, caller, kind, true).await?,
+            AlarmAction::Activate => self.change_alarm(request, caller, true).await?,
             AlarmAction::Deactivate => {
                 let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
                 let was_active = self.shared.alarms().contains(&named);
-                self.change_alarm(request, caller, kind, was_active).await?
+                self.change_alarm(request, caller, was_active).await?
             }
         };
         Ok(pb::AlarmResponse { header: self.header(), alarms })
@@ -115,15 +117,17 @@ impl MaintenanceService {
         &self,
         request: pb::AlarmRequest,
         caller: Caller,
-        kind: pb::AlarmType,
         means_something: bool,
     ) -> Result<Vec<pb::AlarmMember>, Status> {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
-        if kind != pb::AlarmType::None {
+        if named.alarm != NO_ALARM {
             let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            self.consensus.propose_for(&caller, request).await?.result.map_err(RequestError::from)?;
+            patience::propose(&self.context, &self.consensus, &caller, &request)
+                .await?
+                .result
+                .map_err(RequestError::from)?;
         }
-        Ok(Some(named).filter(|_| means_something && kind != pb::AlarmType::None).into_iter().collect())
+        Ok(Some(named).filter(|_| means_something && named.alarm != NO_ALARM).into_iter().collect())
     }
 
     async fn answer_hash(&self) -> Result<pb::HashResponse, Status> {
@@ -137,7 +141,10 @@ impl MaintenanceService {
     async fn answer_hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
         // It takes turns: meanwhile a compaction must not free what it has still to read.
         let (store, _hold) = self.shared.held_view();
-        let found = hash_kv::hash_kv(&store, request.revision, &*self.shared).await?;
+        let found = match self.shared.hashes.at(Revision(request.revision)).await {
+            Some(remembered) => remembered,
+            None => hash_kv::hash_kv(&store, request.revision, &*self.shared).await?,
+        };
         Ok(pb::HashKvResponse {
             header: Some(self.consensus.header(store.revision().0)),
             hash: found.hash,
@@ -170,7 +177,7 @@ pub(crate) fn database_bytes(state: &State) -> u64 {
 
 /// An alarm as protobuf's text format has it, which is what etcd puts into a status.
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
-    let kind = pb::AlarmType::try_from(alarm.alarm).map_or("UNKNOWN", |kind| kind.as_str_name());
+    let kind = pb::AlarmType::try_from(alarm.alarm).map_or(alarm.alarm.to_string(), |kind| kind.as_str_name().into());
     // A field that is 0 is left out.
     if alarm.member_id == 0 {
         return format!("alarm:{kind}");

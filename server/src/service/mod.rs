@@ -19,6 +19,7 @@ mod intake;
 mod kv;
 pub mod lease;
 mod maintenance;
+mod patience;
 mod peers;
 mod range_stream;
 mod relay;

@@ -124,7 +124,10 @@ impl Source for RangeStream {
             Some(last) if result.more && self.wanted != Some(0) => {
                 self.query.interval = after(&self.query.interval, &last.key);
                 let target_bytes = self.context.config.max_request_bytes;
-                self.piece_keys = next_piece_keys(limit, response.encoded_len(), target_bytes);
+                // etcd measures these too, though it does not send them.
+                let header = Some(pb::ResponseHeader { revision: revision.0, ..Default::default() });
+                let unsent = pb::RangeResponse { header, more: true, count: limit + 1, kvs: Vec::new() };
+                self.piece_keys = next_piece_keys(limit, response.encoded_len() + unsent.encoded_len(), target_bytes);
             }
             _ => {
                 self.done = true;

@@ -6,6 +6,8 @@
 //! The values in a decoded log entry are slices of its payload, so a value's place in the log is the payload's
 //! place plus the slice's offset: see [`value_ref`]. The way back is in `to_wire`.
 
+mod asked;
+
 use bytes::Bytes;
 use evenkeel_mvcc::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Error, Interval, Key, LeaseCheckpoint, LeaseId, Op,
@@ -15,6 +17,8 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::Place;
 use pb::compare::{CompareResult as PbResult, CompareTarget as PbTarget, TargetUnion};
 use pb::request_op::Request as PbOp;
+
+pub use asked::asked_txn;
 
 /// Where a value lies in the log, given the payload it was decoded from and where that lies.
 ///
@@ -140,7 +144,7 @@ fn op(request: &pb::RequestOp, place: &impl Fn(&Bytes) -> ValueRef) -> Result<Op
 }
 
 /// A comparison. A missing operand, or one of another kind, is zero, as in etcd. An unknown result means "equal" and
-/// an unknown target the version; etcd lets such a comparison hold.
+/// an unknown target the version: only the entries of older builds have them (see [`asked_txn`]).
 fn compare(request: &pb::Compare) -> Compare {
     let result = match PbResult::try_from(request.result) {
         Ok(PbResult::Equal) | Err(_) => CompareResult::Equal,

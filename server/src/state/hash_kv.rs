@@ -6,20 +6,26 @@
 //!
 //! Of what the last compaction left behind, only versions that still live at the revision asked for count, and its
 //! tombstones never do. When nothing lives at that revision, etcd forgets the first rule and counts everything;
-//! so do we. Absent: etcd's memory of the last ten compactions' numbers, which answers for a compacted revision as
-//! if the compaction had not happened, until the member restarts.
+//! so do we. The numbers of the last compactions outlive the history that they cover: see `remembered`.
+
+mod remembered;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Interval, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
+use evenkeel_mvcc::{Interval, LeaseId, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
+use prost::encoding::{self, WireType};
 
 use super::lookup::NoValues;
 use super::to_wire::{self, Fetch, Shown};
 use crate::error::RequestError;
+pub(crate) use remembered::Remembered;
 
 /// Versions hashed between two moments at which other tasks get their turn.
 const VERSIONS_PER_TURN: usize = 256;
 
 const BUCKET: &[u8] = b"key";
+/// The last two fields of a `mvccpb.KeyValue`.
+const VALUE_FIELD: u32 = 5;
+const LEASE_FIELD: u32 = 6;
 
 /// A hash, and what it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +46,6 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
     }
     let revision = if revision == 0 { store.revision() } else { Revision(revision) };
     let nothing_lives = live_keys(store, revision) == 0;
-    let counts = |version: &VersionRow| match version.kind {
-        VersionKind::Tombstone => compacted < version.main,
-        VersionKind::Put(_) => compacted < version.main || nothing_lives || lives(store, version, revision),
-    };
     let mut hasher = Hasher::new();
     let mut versions = store.versions_by_revision(Revision(0), revision);
     loop {
@@ -51,7 +53,8 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         if some.is_empty() {
             break;
         }
-        let counting: Vec<&VersionRow> = some.iter().filter(|version| counts(version)).collect();
+        let counting: Vec<&VersionRow> =
+            some.iter().filter(|version| counts(store, version, revision, nothing_lives)).collect();
         let shown: Vec<Shown<'_>> = counting.iter().map(|version| shown(version)).collect();
         for (version, value) in counting.into_iter().zip(values.fetch(&shown).await?) {
             hasher.version(version, value);
@@ -61,6 +64,11 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         }
     }
     Ok(HashKv { hash: hasher.crc, compacted, revision })
+}
+
+fn counts(store: &Store, version: &VersionRow, revision: Revision, nothing_lives: bool) -> bool {
+    store.compacted() < version.main
+        || matches!(version.kind, VersionKind::Put(_)) && (nothing_lives || lives(store, version, revision))
 }
 
 fn shown(version: &VersionRow) -> Shown<'_> {
@@ -102,6 +110,29 @@ impl Hasher {
         self.buffer.clear();
         to_wire::bucket_row(version, value, &mut self.buffer);
         self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
+    }
+
+    /// The same without the value. A CRC is linear: that of the value stands in, after as many zeros as it has bytes.
+    fn unread(&mut self, version: &VersionRow) {
+        static ZEROS: [u8; 4096] = [0; 4096];
+        let value = shown(version).at;
+        if value.is_empty() {
+            return self.version(version, Bytes::new());
+        }
+        self.buffer.clear();
+        to_wire::bucket_row(&VersionRow { lease: LeaseId::NONE, ..version.clone() }, Bytes::new(), &mut self.buffer);
+        encoding::encode_key(VALUE_FIELD, WireType::LengthDelimited, &mut self.buffer);
+        encoding::encode_varint(value.len.into(), &mut self.buffer);
+        let head = crc32c::crc32c_append(self.crc, &self.buffer);
+        // Not `crc32c_combine`, which squares matrices for each call.
+        let len = value.len as usize;
+        let zeros = (0..len).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(len - done)]);
+        self.crc = !zeros.fold(!head, crc32c::crc32c_append) ^ value.crc;
+        if version.lease != LeaseId::NONE {
+            self.buffer.clear();
+            encoding::int64::encode(LEASE_FIELD, &version.lease.0, &mut self.buffer);
+            self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! What counts against the space quota.
+//! What counts against the space quota, and against the largest request.
 //!
 //! Counted is what lives, not what lies on disk: all stored versions and leases. So compaction makes room at once; what was
 //! deleted counts until then.
@@ -6,6 +6,9 @@
 use evenkeel_mvcc::Store;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::request_op::Request;
+use prost::Message;
+
+use super::published::Published;
 
 /// What a put costs beside its key and value (etcd's figure).
 const PUT_OVERHEAD_BYTES: u64 = 256;
@@ -41,6 +44,19 @@ fn txn_cost(txn: &pb::TxnRequest) -> u64 {
             .sum::<u64>()
     };
     branch(&txn.success).max(branch(&txn.failure))
+}
+
+/// How large etcd's entry would be, where ours has `bytes`: the same requests must fit, and our header says more.
+pub fn entry_bytes(request: &pb::InternalRaftRequest, bytes: usize, published: &Published) -> usize {
+    let Some(ours) = &request.header else { return bytes };
+    let mut etcds = pb::RequestHeader { id: ours.id, ..Default::default() };
+    if !ours.username.is_empty()
+        && let Some(users) = published.auth().filter(|users| users.is_enabled())
+    {
+        (etcds.username, etcds.auth_revision) = (ours.username.clone(), users.revision());
+    }
+    let framed = |len| prost::length_delimiter_len(len) + len;
+    bytes - framed(ours.encoded_len()) + framed(etcds.encoded_len())
 }
 
 /// What a store takes of the quota.

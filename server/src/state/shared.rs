@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::State;
 use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
+use super::hash_kv::Remembered;
 use super::published::Published;
 use super::values::ValueReader;
 use crate::env::{Clock, Context};
@@ -53,6 +54,8 @@ pub struct Shared {
     values: ValueReader,
     published: Published,
     sessions: Sessions,
+    /// What `HashKV` says of the last compactions.
+    pub(crate) hashes: Remembered,
 }
 
 /// The right to change the state. There is one, and the apply task has it.
@@ -76,6 +79,7 @@ impl Shared {
             published: Published::of(&state, context),
             state: RwLock::new(state),
             sessions: Sessions::default(),
+            hashes: Remembered::default(),
         });
         Ok((shared.clone(), Writer(shared)))
     }
@@ -244,6 +248,7 @@ impl Writer {
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
         *current = state;
+        self.0.hashes.forget();
         let before = self.0.published.auth();
         self.0.published.update(&current);
         if self.0.context.config.mutants.bites(Mutant::AuthCacheStale, || before.as_ref() != current.auth()) {

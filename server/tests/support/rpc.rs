@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, Value};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -18,6 +18,15 @@ pub static METHODS: LazyLock<Vec<(String, MethodDescriptor)>> = LazyLock::new(||
     let methods = services.iter().flat_map(|service| service.methods());
     methods.map(|method| (format!("{}/{}", method.parent_service().name(), method.name()), method)).collect()
 });
+
+pub fn method(name: &str) -> &'static MethodDescriptor {
+    &METHODS.iter().find(|(known, _)| known == name).expect(name).1
+}
+
+/// A request of the call with this name.
+pub fn parsed(name: &str, request: &str) -> DynamicMessage {
+    DynamicMessage::parse_text_format(method(name).input(), request).expect(request)
+}
 
 /// A client of one member.
 #[derive(Clone)]
@@ -51,9 +60,17 @@ impl Rpc {
 
     /// The answers to one request. A stream of requests stays open behind it.
     pub async fn open(&self, name: &str, request: &str) -> Result<Answers, Status> {
-        let (_, method) = METHODS.iter().find(|(known, _)| known == name).expect(name);
-        let first = stream::iter([DynamicMessage::parse_text_format(method.input(), request).expect(request)]);
-        let mut request = Request::new(first.chain(stream::pending().take(method.is_client_streaming().into())));
+        let open = stream::pending().take(method(name).is_client_streaming().into());
+        self.stream(name, stream::iter([parsed(name, request)]).chain(open)).await
+    }
+
+    /// The answers to any number of requests.
+    pub async fn stream(
+        &self,
+        name: &str,
+        requests: impl Stream<Item = DynamicMessage> + Send + 'static,
+    ) -> Result<Answers, Status> {
+        let (method, mut request) = (method(name), Request::new(requests));
         self.metadata.iter().for_each(|(name, value)| _ = request.metadata_mut().insert(*name, value.parse().unwrap()));
         let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
         let mut grpc = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
@@ -81,7 +98,7 @@ impl Rpc {
     }
 }
 
-fn words(status: Status) -> String {
+pub fn words(status: Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 

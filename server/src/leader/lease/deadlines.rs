@@ -252,9 +252,12 @@ impl Deadlines {
 
     /// Seconds left, 0 for one whose time is over and whose end is not in the log yet; none for an unknown lease.
     pub fn remaining(&self, id: LeaseId, now: Duration) -> Option<i64> {
-        let reign = self.lock();
-        let deadline = reign.as_ref()?.leases.get(&id)?.deadline;
-        Some(deadline.saturating_sub(now).as_secs() as i64)
+        Some(self.of(id)?.saturating_sub(now).as_secs() as i64)
+    }
+
+    /// When a lease ends, if this member leads.
+    pub fn of(&self, id: LeaseId) -> Option<Duration> {
+        Some(self.lock().as_ref()?.leases.get(&id)?.deadline)
     }
 
     /// The first `max` leases past their deadline that nobody renews; none when there are none.

@@ -15,10 +15,10 @@ use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tonic::{Request, Response, Status};
 
-use super::Parts;
 use super::access::Origin;
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Gate, Method};
+use super::{Parts, patience};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -64,7 +64,7 @@ impl AuthService {
 
     /// With every change that was acknowledged.
     async fn current(&self) -> Result<Arc<Users>, RequestError> {
-        self.consensus.read_barrier().await?;
+        patience::read_barrier(&self.context, &self.consensus).await?;
         Ok(self.shared.published().auth().unwrap_or_default())
     }
 
@@ -94,7 +94,7 @@ impl AuthService {
                 self.versions.raise_format(format::USERS).await?;
             }
         }
-        let reply = self.consensus.propose_for(&caller, request).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
         Ok(Some(self.consensus.header(reply.revision)))
     }
 }

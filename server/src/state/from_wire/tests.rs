@@ -225,6 +225,8 @@ fn comparisons_keep_target_operand_and_result() {
             CompareTarget::Value(b"v".to_vec()),
         ),
         (wire(0, 4, Some(TargetUnion::Lease(6))), CompareResult::Equal, CompareTarget::Lease(6)),
+        // As the first release has applied it.
+        (wire(9, 9, Some(TargetUnion::Version(3))), CompareResult::Equal, CompareTarget::Version(3)),
         (wire(0, 2, None), CompareResult::Equal, CompareTarget::Mod(0)),
         (wire(0, 2, Some(TargetUnion::Version(9))), CompareResult::Equal, CompareTarget::Mod(0)),
     ] {
