@@ -6,6 +6,8 @@
 //! backups, or not at all, and survivors of the old cluster, refuse each other. With one id they would agree on every new entry,
 //! and serve different data.
 
+pub mod hash;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;

@@ -16,7 +16,8 @@ use support::{Cluster, Node, PATIENCE, READY, evenkeel, run};
 
 /// Exit code, standard output and standard error of `evenkeel ARGUMENTS`, which must end by itself.
 fn ends(arguments: &[&str]) -> (Option<i32>, String, String) {
-    let output = run(&mut evenkeel(arguments));
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let output = run(evenkeel(arguments).current_dir(&place));
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("output is text");
     (output.status.code(), text(output.stdout), text(output.stderr))
 }
@@ -48,7 +49,7 @@ fn a_stray_argument_is_refused() {
 
 #[test]
 fn a_contradiction_is_refused() {
-    refused(&["--name=a", "--initial-cluster=b=http://127.0.0.1:1"], 1, &["initial-cluster"]);
+    refused(&with(&Cluster::new(1), "--initial-cluster=b=http://127.0.0.1:1"), 1, &["initial-cluster"]);
     refused(&["--listen-client-urls=ftp://127.0.0.1:1"], 1, &["listen-client-urls"]);
     refused(&["--heartbeat-interval=1000", "--election-timeout=1000"], 1, &["election-timeout"]);
 }

@@ -20,6 +20,7 @@ const TOUCH_FILES: &[&str] = &[
     "server/src/ports/socket.rs",
     "server/src/ports/tls/",
     "server/src/process/log_lines.rs",
+    "server/src/process/log_lines/rotation.rs",
     "server/src/process/mod.rs",
     "server/src/process/util/",
     "server/storage/src/real.rs",

@@ -32,6 +32,12 @@ pub struct Config {
     pub data_dir: String,
     /// Listen for clients here: see [`url::Url`].
     pub listen_client_urls: Vec<String>,
+    /// Serve plain HTTP here, and then only gRPC there.
+    pub listen_client_http_urls: Vec<String>,
+    /// The origins whose pages may read HTTP answers; `None` is all.
+    pub cors: Option<Vec<String>>,
+    /// The names by which HTTP clients may call this member without TLS; `None` is all.
+    pub host_whitelist: Option<Vec<String>>,
     /// Listen for members here.
     pub listen_peer_urls: Vec<String>,
     /// Serve `/metrics`, `/health`, `/livez` and `/readyz` here too.
@@ -171,6 +177,9 @@ impl Default for Config {
             name: "default".into(),
             data_dir: "default.etcd".into(),
             listen_client_urls: vec!["http://localhost:2379".into()],
+            listen_client_http_urls: Vec::new(),
+            cors: None,
+            host_whitelist: None,
             listen_peer_urls: vec![DEFAULT_PEER_URL.into()],
             listen_metrics_urls: Vec::new(),
             client_tls: None,

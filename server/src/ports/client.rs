@@ -12,13 +12,15 @@ use evenkeel_proto::etcdserverpb::watch_server::WatchServer;
 use evenkeel_proto::health::health_server::HealthServer;
 use futures_core::future::BoxFuture;
 use hyper::body::Incoming;
-use hyper::{Request, Response};
+use hyper::header::CONTENT_TYPE;
+use hyper::{Request, Response, StatusCode};
 use prometheus::process_collector::ProcessCollector;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::body::Body;
 use tonic::codec::CompressionEncoding::Gzip;
 
+use super::browsers::Browsers;
 use super::compression::is_gzip;
 use super::http::Surface;
 use super::listen::{self, Answer, is_grpc, plain, through};
@@ -37,7 +39,9 @@ pub use super::socket::BindError;
 /// Ports taken, not yet served.
 pub struct Listeners {
     clients: Vec<Port>,
+    http: Vec<Port>,
     metrics: Vec<Port>,
+    browsers: Arc<Browsers>,
     tuning: Tuning,
     request_bytes_max: usize,
     stop: watch::Sender<bool>,
@@ -46,11 +50,14 @@ pub struct Listeners {
 
 /// Takes all client and metrics ports, or none.
 pub async fn bind(config: &Config) -> Result<Listeners, BindError> {
-    let urls = [&config.listen_client_urls[..], &config.advertise_client_urls].concat();
+    let urls =
+        [&config.listen_client_urls[..], &config.listen_client_http_urls, &config.advertise_client_urls].concat();
     let tls = config.client_tls.as_ref().map(|tls| Tls::open(tls, &urls)).transpose().map_err(BindError::Tls)?;
     let take = |urls, flag| Port::bind_all(urls, flag, tls.as_ref(), config.socket_reuse_port);
     Ok(Listeners {
         clients: take(&config.listen_client_urls, "listen-client-urls")?,
+        http: take(&config.listen_client_http_urls, "listen-client-http-urls")?,
+        browsers: Arc::new(Browsers::of(config)),
         metrics: take(&config.listen_metrics_urls, "listen-metrics-urls")?,
         tuning: Tuning::of_clients(config),
         request_bytes_max: config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
@@ -63,7 +70,7 @@ impl Listeners {
     /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().register(Box::new(ProcessCollector::for_self()));
-        let answer = Plain { inspect, surface: Surface::Metrics };
+        let answer = Probes(inspect);
         for listener in std::mem::take(&mut self.metrics) {
             self.serving.spawn(listen::serve(
                 listener,
@@ -81,12 +88,17 @@ impl Listeners {
             received: Some(inspect.metrics().client_received_bytes.clone()),
             ..self.tuning
         };
+        let web = Web { inspect: Arc::clone(&inspect), browsers: self.browsers };
         let answer = Clients {
             grpc: Grpc::new(services, self.request_bytes_max),
-            plain: Plain { inspect: Arc::clone(&inspect), surface: Surface::Client },
+            web: self.http.is_empty().then(|| web.clone()),
         };
         for listener in self.clients {
             self.serving.spawn(listen::serve(listener, answer.clone(), tuning.clone(), self.stop.subscribe()));
+        }
+        for listener in self.http {
+            let uncounted = Tuning { sent: None, received: None, ..tuning.clone() };
+            self.serving.spawn(listen::serve(listener, web.clone(), uncounted, self.stop.subscribe()));
         }
         inspect.draining().await;
         self.stop.send_replace(true);
@@ -99,26 +111,57 @@ impl Listeners {
 #[derive(Clone)]
 struct Clients {
     grpc: Grpc,
-    plain: Plain,
+    /// None when that has ports of its own.
+    web: Option<Web>,
 }
 
 impl Answer for Clients {
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
-        if is_grpc(&request) { self.grpc.call(request) } else { self.plain.answer(request) }
+        match &self.web {
+            _ if is_grpc(&request) => self.grpc.call(request),
+            Some(web) => web.answer(request),
+            None => refuse(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                "only gRPC is served here: ask at --listen-client-http-urls\n".into(),
+            ),
+        }
     }
 }
 
-/// Plain HTTP.
-#[derive(Clone)]
-struct Plain {
-    inspect: Arc<dyn Inspect>,
-    surface: Surface,
+fn refuse(status: StatusCode, why: String) -> BoxFuture<'static, Response<Body>> {
+    let response = Response::builder().status(status).header(CONTENT_TYPE, "text/plain; charset=utf-8");
+    Box::pin(std::future::ready(response.body(Body::new(why)).expect("a valid header")))
 }
 
-impl Answer for Plain {
+/// Plain HTTP for clients.
+#[derive(Clone)]
+struct Web {
+    inspect: Arc<dyn Inspect>,
+    browsers: Arc<Browsers>,
+}
+
+impl Answer for Web {
     fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
-        let Plain { inspect, surface } = self.clone();
-        Box::pin(async move { plain(request, Some(&*inspect), surface).await })
+        let inspect = Arc::clone(&self.inspect);
+        match self.browsers.admit(&request) {
+            Err(why) => refuse(StatusCode::MISDIRECTED_REQUEST, why),
+            Ok(headers) => Box::pin(async move {
+                let mut response = plain(request, Some(&*inspect), Surface::Client).await;
+                response.headers_mut().extend(headers);
+                response
+            }),
+        }
+    }
+}
+
+/// Health and metrics.
+#[derive(Clone)]
+struct Probes(Arc<dyn Inspect>);
+
+impl Answer for Probes {
+    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
+        let inspect = Arc::clone(&self.0);
+        Box::pin(async move { plain(request, Some(&*inspect), Surface::Metrics).await })
     }
 }
 

@@ -99,24 +99,35 @@ impl Handshakes {
     }
 }
 
+/// What a connection has turned out to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transport {
+    Clear,
+    Tls,
+}
+
 impl Handshake {
     /// The connection once a first byte of HTTP has come; none when it was refused, or says nothing.
-    pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<(Stream, Origin)> {
+    pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<(Stream, Origin, Transport)> {
         let address = from.map(|from| from.ip());
-        let Some(tls) = &self.rules.tls else { return Some((speaks(stream).await?, Origin { address, name: None })) };
+        let Some(tls) = &self.rules.tls else {
+            return Some((speaks(stream).await?, Origin { address, name: None }, Transport::Clear));
+        };
         let shaken = timeout(HANDSHAKE_TIMEOUT, async {
             // Who hangs up without a word has only looked whether the port is open.
             let Some((first, stream)) = first_byte(stream).await else { return Ok(None) };
             match first {
-                TLS_FIRST_BYTE => tls.accept(stream, address).await.map(Some),
-                _ if self.rules.takes_plain => Ok(Some((stream, None))),
+                TLS_FIRST_BYTE => {
+                    tls.accept(stream, address).await.map(|(stream, name)| Some((stream, name, Transport::Tls)))
+                }
+                _ if self.rules.takes_plain => Ok(Some((stream, None, Transport::Clear))),
                 _ => Err(io::Error::other("first record does not look like a TLS handshake")),
             }
         });
         let shaken = shaken.await.unwrap_or_else(|_| Err(io::Error::other("the TLS handshake timed out")));
-        let (stream, name) = shaken.inspect_err(|error| self.rules.tell(from, error)).ok()??;
+        let (stream, name, transport) = shaken.inspect_err(|error| self.rules.tell(from, error)).ok()??;
         drop(self);
-        Some((speaks(stream).await?, Origin { address, name }))
+        Some((speaks(stream).await?, Origin { address, name }, transport))
     }
 }
 

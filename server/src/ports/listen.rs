@@ -28,7 +28,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tonic::body::Body;
 
 use super::compression::as_expected;
-use super::handshake::{Handshake, Handshakes};
+use super::handshake::{Handshake, Handshakes, Transport};
 use super::http::{self, Surface};
 use super::socket::{Port, Stream};
 use super::tuning::Tuning;
@@ -140,7 +140,7 @@ pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: wa
 }
 
 async fn connection(
-    io: impl Future<Output = Option<(Stream, Origin)>>,
+    io: impl Future<Output = Option<(Stream, Origin, Transport)>>,
     builder: Builder<TokioExecutor>,
     answer: impl Answer,
     stranger: Option<Stranger>,
@@ -151,12 +151,15 @@ async fn connection(
         _ = stop.wait_for(|stop| *stop) => None,
         io = io => io,
     };
-    let Some((io, origin)) = io else { return };
+    let Some((io, origin, transport)) = io else { return };
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         if let Some(stranger) = &stranger {
             request.extensions_mut().insert(stranger.clone());
         }
         request.extensions_mut().insert(origin.clone());
+        if !is_grpc(&request) {
+            request.extensions_mut().insert(transport);
+        }
         let reply = answer.answer(request);
         async move { Ok::<_, Infallible>(reply.await) }
     });

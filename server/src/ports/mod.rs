@@ -8,6 +8,8 @@
 //! Imports `service` and `env`: ports see the member through the services alone.
 
 #[cfg(not(madsim))]
+mod browsers;
+#[cfg(not(madsim))]
 mod client;
 #[cfg(not(madsim))]
 mod compression;

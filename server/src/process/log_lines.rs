@@ -20,10 +20,13 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use super::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
 
 use line::{Fields, Line, now, short};
-use output::Output;
+use output::{Manner, Output};
+use rotation::Rotor;
 
+mod journal;
 mod line;
 mod output;
+mod rotation;
 
 /// The process ends, with whatever is still unwritten, after this.
 pub const END_PATIENCE: Duration = Duration::from_secs(1);
@@ -60,14 +63,17 @@ pub fn start(settings: &LogSettings) -> io::Result<()> {
 }
 
 /// Says why a process cannot go on, in its last line. Works before [`start`], and always goes to standard error too.
+#[track_caller]
 pub fn fatal(settings: &LogSettings, message: &str) {
-    let line = Line { level: "fatal", since_epoch: now(), caller: "main.rs", message, fields: &[] };
+    let at = std::panic::Location::caller();
+    let caller = &format!("{}:{}", short(at.file()), at.line());
+    let line = Line { level: "fatal", since_epoch: now(), caller, message, fields: &[] };
     let text = line.render(settings.format);
     if let Some(log) = LOG.get() {
         log.everywhere().for_each(|output| output.write_last(&text));
         return;
     }
-    let files = settings.outputs.iter().filter(|output| matches!(output, LogOutput::File(_)));
+    let files = settings.outputs.iter().filter(|output| matches!(output, LogOutput::File(..)));
     let outputs = files.filter_map(|output| open(output, settings.format).ok()).collect();
     print_to(outputs, &text);
 }
@@ -104,22 +110,33 @@ fn settle<'a>(outputs: impl Iterator<Item = &'a Output> + Clone, patience: Durat
 // The log is no part of the member: it has no seam, since nothing reads it back.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
-    let file: OwnedFd = match output {
-        LogOutput::Stderr => io::stderr().as_fd().try_clone_to_owned()?,
-        LogOutput::Stdout => io::stdout().as_fd().try_clone_to_owned()?,
-        LogOutput::File(path) => {
+    let why = |place: &str, error: io::Error| {
+        io::Error::new(error.kind(), format!("cannot log to {place}: {error}; check --log-outputs"))
+    };
+    let (file, manner): (OwnedFd, _) = match output {
+        LogOutput::Stderr => (io::stderr().as_fd().try_clone_to_owned()?, Manner::Plain),
+        LogOutput::Stdout => (io::stdout().as_fd().try_clone_to_owned()?, Manner::Plain),
+        LogOutput::Journal => (journal::connect().map_err(|error| why("systemd/journal", error))?, Manner::Journal),
+        LogOutput::File(path, None) => {
             let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
-            let why = |error: io::Error| {
-                io::Error::new(error.kind(), format!("cannot log to {path}: {error}; check --log-outputs"))
-            };
-            file.map_err(why)?.into()
+            (file.map_err(|error| why(path, error))?.into(), Manner::Plain)
+        }
+        LogOutput::File(path, Some(rotation)) => {
+            let (directory, rotor) = Rotor::open(path, *rotation).map_err(|error| why(path, error))?;
+            (directory, Manner::Rotated(rotor))
         }
     };
-    Output::new(file, move |lines| {
+    Output::new(file, manner, move |lines| {
         let message = "dropped log lines: they were not taken in time";
         let fields = [("lines", lines.into())];
-        Line { level: "warn", since_epoch: now(), caller: "process/log_lines.rs", message, fields: &fields }
-            .render(format)
+        Line {
+            level: "warn",
+            since_epoch: now(),
+            caller: concat!("process/log_lines.rs:", line!()),
+            message,
+            fields: &fields,
+        }
+        .render(format)
     })
 }
 

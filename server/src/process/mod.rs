@@ -13,6 +13,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel::config::Config;
 use evenkeel::env::clock::RealClock;
 use evenkeel::env::patient_disk::PatientDisk;
 use evenkeel::env::pulse::Pulse;
@@ -21,16 +22,18 @@ use evenkeel::env::{Env, files};
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
 use evenkeel::{Server, cluster};
-use evenkeel_storage::real::RealDisk;
+use evenkeel_storage::real::{LogDirError, RealDisk};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use flags::{Command, LogSettings, Settings};
 
 use watchdog::Watchdog;
 
+mod discovery;
 mod flags;
 mod judge;
 mod log_lines;
+mod machine;
 mod notify;
 #[cfg(feature = "mutants")]
 mod planted;
@@ -69,7 +72,7 @@ pub fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         Ok(Command::Serve(settings)) => {
-            let end = run(&arguments, &settings);
+            let end = run(&settings);
             if let Err(reason) = &end {
                 log_lines::fatal(&settings.log, reason);
             }
@@ -103,16 +106,20 @@ fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     std::fs::read(path)
 }
 
-fn run(arguments: &[String], settings: &Settings) -> Result<End, String> {
+fn run(settings: &Settings) -> Result<End, String> {
     log_lines::start(&settings.log).map_err(|error| error.to_string())?;
-    tracing::info!(args = ?arguments, "Running: ");
-    for variable in &settings.used_environment {
-        tracing::info!(variable, "recognized and used environment variable");
+    let called = std::env::args_os().next().unwrap_or_default().to_string_lossy().into_owned();
+    tracing::info!(args = ?[&[called], &settings.arguments[..]].concat(), "Running: ");
+    for (variable_name, variable_value) in &settings.used_environment {
+        tracing::info!(variable_name, variable_value, "recognized and used environment variable");
     }
     for warning in &settings.warnings {
         tracing::warn!("{warning}");
     }
     files::raise_limit();
+    if settings.memory_mlock {
+        machine::lock_memory();
+    }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = cores.max(THREADS_MIN);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
@@ -135,12 +142,13 @@ fn unless_removed(reason: String) -> Result<End, String> {
 
 /// Serves until a signal or the member's end.
 async fn serve(settings: &Settings) -> Result<End, String> {
-    let config = settings.config.clone();
+    let mut config = settings.config.clone();
+    machine::advertise_default_host(&mut config, &settings.founders);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let directory = member_directory(&config.data_dir)?;
     let secrets = Arc::new(RealSecrets::open(&config.auth)?);
     let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
-    let disk = Arc::new(RealDisk::open(&directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?);
+    let disk = Arc::new(open_disk(&directory, settings)?);
     let env = Env {
         disk: Arc::new(PatientDisk::new(disk.clone())),
         network: network.clone(),
@@ -149,13 +157,11 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         secrets,
         observer: observer(),
     };
-    tracing::info!(
-        version = EVENKEEL,
-        etcd_version = config.release.server(),
-        pid = std::process::id(),
-        config = ?config,
-        "starting an etcd server"
-    );
+    let starting = async {
+        discovery::complete(&mut config, &settings.founders, &env).await?;
+        announce(&config, settings);
+        evenkeel::serve(config, env).await.map_err(|error| error.to_string())
+    };
     let start = Pulse::steady("start");
     let watchdog = Watchdog::watch(start.clone(), disk, patience());
     let watchdog = watchdog.map_err(|error| format!("cannot start a thread: {error}"))?;
@@ -163,16 +169,16 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         biased;
         // Who looks for its cluster may do so for minutes. What is on disk is whole at any moment.
         signal = signals.next() => {
-            tracing::info!(signal = signal.as_raw_value(), "received signal before the member had started");
+            tracing::info!(signal = name_of(signal), "received signal before the member had started");
             return Ok(End::Told(signal));
         }
-        server = start.follow(evenkeel::serve(config, env)) => server.map_err(|error| error.to_string())?,
+        server = start.follow(starting) => server?,
     };
     watchdog.runs(&server);
     network.show(server.inspector().clone());
     let end = until_the_end(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
     if let End::Told(signal) = &end {
-        tracing::info!(signal = signal.as_raw_value(), "received signal; shutting down");
+        tracing::info!(signal = name_of(*signal), "received signal; shutting down");
     }
     let patience = server.drain_timeout() + STOP_TIMEOUT;
     watchdog.stops(patience + log_lines::END_PATIENCE);
@@ -187,6 +193,48 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         () = tokio::time::sleep(patience) => tracing::warn!("not everything ended in time; stopping all the same"),
     }
     Ok(end)
+}
+
+fn open_disk(directory: &Path, settings: &Settings) -> Result<RealDisk, String> {
+    let mut disk = RealDisk::open(directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?;
+    match disk.place_log(settings.wal_dir.as_deref().map(Path::new)) {
+        // A release has passed over this key, and its members must still start.
+        Err(error @ LogDirError::AddedLater { .. }) if settings.is_from_file => {
+            tracing::warn!("wal-dir in the configuration file has no effect: {error}");
+        }
+        placed => placed.map_err(|error| error.to_string())?,
+    }
+    Ok(disk)
+}
+
+/// With the fields of etcd's line, and then everything.
+fn announce(config: &Config, settings: &Settings) {
+    tracing::info!(
+        version = EVENKEEL,
+        etcd_version = config.release.server(),
+        pid = std::process::id(),
+        name = config.name,
+        data_dir = config.data_dir,
+        wal_dir = settings.wal_dir.as_deref().unwrap_or_default(),
+        force_new_cluster = config.force_new_cluster,
+        heartbeat_interval = ?config.heartbeat_interval,
+        election_timeout = ?config.election_timeout,
+        snapshot_count = config.snapshot_count,
+        initial_advertise_peer_urls = ?config.initial_advertise_peer_urls,
+        listen_peer_urls = ?config.listen_peer_urls,
+        advertise_client_urls = ?config.advertise_client_urls,
+        listen_client_urls = ?config.listen_client_urls,
+        listen_metrics_urls = ?config.listen_metrics_urls,
+        initial_cluster = discovery::written(&config.initial_cluster),
+        initial_cluster_state = format!("{:?}", config.initial_cluster_state).to_lowercase(),
+        initial_cluster_token = config.initial_cluster_token,
+        quota_backend_bytes = config.quota_backend_bytes,
+        max_request_bytes = config.max_request_bytes,
+        pre_vote = config.pre_vote,
+        corrupt_check_time_interval = ?config.checks.every.unwrap_or_default(),
+        config = ?config,
+        "starting an etcd server"
+    );
 }
 
 async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchdog) -> Result<End, String> {
@@ -266,6 +314,11 @@ impl Signals {
             _ = self.interrupt.recv() => SignalKind::interrupt(),
         }
     }
+}
+
+/// As Go calls it.
+fn name_of(signal: SignalKind) -> &'static str {
+    if signal == SignalKind::interrupt() { "interrupt" } else { "terminated" }
 }
 
 fn die_by(signal: SignalKind) -> ExitCode {

@@ -19,13 +19,18 @@ use std::{fmt, io, thread};
 use futures_channel::oneshot;
 
 use crate::disk::{Disk, File, OpenMode, Pending};
+use crate::wal::WAL_DIR;
 
 mod file;
+mod log_dir;
 mod pool;
+
+pub use log_dir::LogDirError;
 
 use file::RealFile;
 use pool::{Job as Waiting, Place, Pool};
 
+const LOCK: &str = "lock";
 /// Jobs that may wait for the I/O thread; more make the caller wait.
 const JOBS_MAX: usize = 1024;
 /// Threads that wait for everything else.
@@ -70,6 +75,8 @@ impl std::error::Error for OpenError {}
 /// A data directory, locked for this process.
 pub struct RealDisk {
     shared: Arc<Shared>,
+    /// The log's directory, where that is one of its own.
+    log: Option<Box<RealDisk>>,
 }
 
 struct Shared {
@@ -92,7 +99,7 @@ impl RealDisk {
             move |source| OpenError::Io { path, source }
         };
         create_root(&root, unsafe_no_fsync).map_err(failed(&root))?;
-        let lock_path = root.join("lock");
+        let lock_path = root.join(LOCK);
         let lock = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&lock_path);
         let lock = lock.map_err(failed(&lock_path))?;
         match lock.try_lock() {
@@ -104,11 +111,15 @@ impl RealDisk {
         let io_thread = thread::Builder::new().name("disk".to_owned()).spawn(move || run(queue));
         io_thread.map_err(failed(&root))?;
         let pool = Pool::start(WAITING_THREADS).map_err(failed(&root))?;
-        Ok(RealDisk { shared: Arc::new(Shared { root, jobs, pool, unsafe_no_fsync, _lock: lock }) })
+        Ok(RealDisk { shared: Arc::new(Shared { root, jobs, pool, unsafe_no_fsync, _lock: lock }), log: None })
     }
 
-    fn path(&self, path: &str) -> PathBuf {
-        self.shared.root.join(path)
+    /// Whose threads work on a path, and where it is.
+    fn find(&self, path: &str) -> (&Arc<Shared>, PathBuf) {
+        match (&self.log, Path::new(path).strip_prefix(WAL_DIR)) {
+            (Some(log), Ok(rest)) => (&log.shared, log.shared.root.join(rest)),
+            _ => (&self.shared, self.shared.root.join(path)),
+        }
     }
 }
 
@@ -197,13 +208,13 @@ impl Shared {
 
 impl Disk for RealDisk {
     fn create_dir_all(&self, dir: &str) -> Pending {
-        let dir = self.path(dir);
-        self.shared.apart(move |_| create_dirs(&dir))
+        let (disk, dir) = self.find(dir);
+        disk.apart(move |_| create_dirs(&dir))
     }
 
     fn list(&self, dir: &str) -> Pending<Vec<String>> {
-        let dir = self.path(dir);
-        self.shared.apart(move |_| {
+        let (disk, dir) = self.find(dir);
+        disk.apart(move |_| {
             let mut names = Vec::new();
             for entry in fs::read_dir(dir)? {
                 let entry = entry?;
@@ -219,8 +230,9 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
-        let (path, shared) = (self.path(path), self.shared.clone());
-        self.shared.apart(move |_| {
+        let (disk, path) = self.find(path);
+        let shared = disk.clone();
+        disk.apart(move |_| {
             let (writable, create) = (mode != OpenMode::Read, mode == OpenMode::Create);
             let file = OpenOptions::new().read(true).write(writable).create(create).mode(0o600).open(path)?;
             Ok(Arc::new(RealFile::new(shared, file)) as Arc<dyn File>)
@@ -228,17 +240,24 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Pending {
-        let (from, to) = (self.path(from), self.path(to));
-        self.shared.apart(move |_| fs::rename(from, to))
+        let ((disk, from), (_, to)) = (self.find(from), self.find(to));
+        disk.apart(move |_| fs::rename(from, to))
     }
 
     fn remove(&self, path: &str) -> Pending {
-        let path = self.path(path);
-        self.shared.apart(move |_| fs::remove_file(path))
+        let (disk, path) = self.find(path);
+        disk.apart(move |_| fs::remove_file(path))
     }
 
     fn sync_dir(&self, dir: &str) -> Pending {
-        let (shared, path) = (self.shared.clone(), self.path(dir));
-        self.shared.submit(move || if shared.unsafe_no_fsync { Ok(()) } else { fs::File::open(path)?.sync_all() })
+        let (disk, path) = self.find(dir);
+        let shared = disk.clone();
+        let synced =
+            disk.submit(move || if shared.unsafe_no_fsync { Ok(()) } else { fs::File::open(path)?.sync_all() });
+        // Who syncs the root may want to know that the disk answers: both must.
+        match self.log.as_ref().filter(|_| dir.is_empty()).map(|log| log.sync_dir("")) {
+            Some(of_log) => Box::pin(async { synced.await.and(of_log.await) }),
+            None => synced,
+        }
     }
 }

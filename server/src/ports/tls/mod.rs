@@ -24,12 +24,13 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::socket::Stream;
-use crate::config::tls::TlsConfig;
+use crate::config::tls::{KeyFiles, TlsConfig};
 
 /// Both ends of TLS for one kind of port.
 #[derive(Clone)]
 pub struct Tls {
-    acceptor: TlsAcceptor,
+    /// None for who only calls.
+    acceptor: Option<TlsAcceptor>,
     connector: TlsConnector,
     checks_address: bool,
 }
@@ -56,16 +57,38 @@ impl Tls {
         let mut client = client.with_client_cert_resolver(as_client);
         (client.alpn_protocols, client.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
         Ok(Tls {
-            acceptor: Arc::new(server).into(),
+            acceptor: Some(Arc::new(server).into()),
             connector: Arc::new(client).into(),
             checks_address: config.checks_address,
         })
     }
 
+    /// For a client of another cluster, which needs no certificate of its own.
+    pub fn for_calls(
+        own: Option<&KeyFiles>,
+        trusted_ca_file: Option<String>,
+        takes_any_server: bool,
+    ) -> Result<Tls, String> {
+        let config =
+            TlsConfig { trusted_ca_file, ..TlsConfig::of(KeyFiles { cert: String::new(), key: String::new() }) };
+        let (provider, versions) = ciphers::choose(&config)?;
+        let mut trust = trust::Trust::follow(&config, provider.signature_verification_algorithms)?;
+        trust.takes_any_server = takes_any_server;
+        let client = ClientConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+        let client = client.map_err(|e| e.to_string())?.dangerous().with_custom_certificate_verifier(Arc::new(trust));
+        let mut client = match own {
+            Some(own) => client.with_client_cert_resolver(identity::follow(own)?),
+            None => client.with_no_client_auth(),
+        };
+        client.alpn_protocols = vec![b"h2".to_vec()];
+        Ok(Tls { acceptor: None, connector: Arc::new(client).into(), checks_address: false })
+    }
+
     /// Shakes hands with who has connected, `from` this address unless through a socket in the file system. Gives the
     /// common name of its certificate too.
     pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<(Stream, Option<Arc<str>>)> {
-        let stream = self.acceptor.accept(stream).await.map_err(trust::readable)?;
+        let acceptor = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let stream = acceptor.accept(stream).await.map_err(trust::readable)?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         if let (true, Some(from), Some(shown)) = (self.checks_address, from, shown) {
             remote::check(shown, from).await.map_err(io::Error::other)?;

@@ -25,7 +25,7 @@ pub struct Trust {
     revoked: Arc<Followed<BTreeSet<Vec<u8>>>>,
     allowed: Allowed,
     asks_clients: bool,
-    takes_any_server: bool,
+    pub(super) takes_any_server: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 

@@ -24,7 +24,8 @@ pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, Refusal> {
         match key.to_lowercase().as_str() {
             "client-transport-security" => transport(&mut values, "", value).map_err(wrong)?,
             "peer-transport-security" => transport(&mut values, "peer-", value).map_err(wrong)?,
-            "discovery-config" => discovery(&mut values, value).map_err(wrong)?,
+            "discovery-config" => section(&mut values, "discovery-", value).map_err(wrong)?,
+            "socket-options" => section(&mut values, "socket-", value).map_err(wrong)?,
             name => match Flag::find(name) {
                 Some(flag) => put(&mut values, flag, value).map_err(wrong)?,
                 None if is_set(value) => {
@@ -59,7 +60,10 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
     if text.is_empty() {
         return Ok(());
     }
-    flag.check(&text).map_err(|why| format!("invalid value {text:?} for {}: {why}", flag.name))?;
+    // In a file etcd does not look at these words.
+    if !matches!(flag.name, "v2-deprecation" | "discovery-fallback") {
+        flag.check(&text).map_err(|why| format!("invalid value {text:?} for {}: {why}", flag.name))?;
+    }
     values.put(flag, text, Source::File);
     Ok(())
 }
@@ -103,6 +107,10 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
             "allowed-cn" | "allowed-cns" => "peer-cert-allowed-cn".to_owned(),
             "allowed-hostname" | "allowed-hostnames" if prefix.is_empty() => "client-cert-allowed-hostname".to_owned(),
             "allowed-hostname" | "allowed-hostnames" => "peer-cert-allowed-hostname".to_owned(),
+            "skip-client-san-verification" if prefix.is_empty() => {
+                values.warnings.push(format!("{key} has no effect for clients: their addresses are never checked"));
+                continue;
+            }
             "crl-file" if prefix.is_empty() => "client-crl-file".to_owned(),
             _ => format!("{prefix}{key}"),
         };
@@ -114,12 +122,29 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
     Ok(())
 }
 
-fn discovery(values: &mut Values, value: &Node) -> Result<(), String> {
-    let Node::Map(entries) = value else { return Ok(()) };
-    for (key, value) in entries.iter().filter(|(_, value)| is_set(value)) {
-        let name = if key.starts_with("discovery-") { key.clone() } else { format!("discovery-{key}") };
-        if let Some(flag) = Flag::find(&name) {
-            put(values, flag, value)?;
+/// A map whose keys are the ends of names of flags. etcd has those of discovery in further maps.
+fn section(values: &mut Values, prefix: &str, value: &Node) -> Result<(), String> {
+    let Node::Map(entries) = value else {
+        return if is_set(value) { Err(format!("the settings of {prefix}…: expected a map")) } else { Ok(()) };
+    };
+    for (key, value) in entries {
+        let key = key.to_lowercase();
+        let end = if key == "username" { "user" } else { key.trim_start_matches(prefix) };
+        match (end, value, Flag::find(&format!("{prefix}{end}"))) {
+            ("auth", Node::Map(entries), _) => {
+                // This token is a login's, not the cluster's.
+                let is_token = |key: &str| key.eq_ignore_ascii_case("token");
+                let apart = |(key, value): &(String, Node)| {
+                    (if is_token(key) { "auth-token".into() } else { key.clone() }, value.clone())
+                };
+                section(values, prefix, &Node::Map(entries.iter().map(apart).collect()))?;
+            }
+            ("client" | "secure", ..) => section(values, prefix, value)?,
+            (.., Some(flag)) => put(values, flag, value)?,
+            _ if is_set(value) => values
+                .warnings
+                .push(format!("{key} in the configuration file has no effect: there is no --{prefix}{end}")),
+            _ => {}
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! What somebody who typed an unknown flag probably meant.
 
-use super::table::{FLAGS, Flag};
+use super::table::Flag;
 
 /// More edits than this is another word.
 const EDITS_MAX: usize = 3;
@@ -8,15 +8,9 @@ const EDITS_MAX: usize = 3;
 /// Advice about the unknown flag `name`.
 pub(super) fn advice(name: &str) -> String {
     if let Some(rest) = name.strip_prefix("experimental-") {
-        return match rest {
-            "initial-corrupt-check" => gate("InitialCorruptCheck"),
-            "compact-hash-check-enabled" => gate("CompactHashCheck"),
-            "enable-lease-checkpoint" => gate("LeaseCheckpoint"),
-            "enable-lease-checkpoint-persist" => gate("LeaseCheckpointPersist"),
-            "txn-mode-write-with-shared-buffer" => gate("TxnModeWriteWithSharedBuffer"),
-            "stop-grpc-service-on-defrag" => gate("StopGRPCServiceOnDefrag"),
-            _ if Flag::find(rest).is_some() => format!("etcd 3.7 has no experimental flags: use --{rest}"),
-            _ => "etcd 3.7 has no experimental flags: remove it".into(),
+        return match Flag::find(rest) {
+            Some(_) => format!("etcd 3.7 has no experimental flags: use --{rest}"),
+            None => "etcd 3.7 has no experimental flags: remove it".into(),
         };
     }
     match name {
@@ -28,12 +22,8 @@ pub(super) fn advice(name: &str) -> String {
     }
 }
 
-fn gate(name: &str) -> String {
-    format!("etcd 3.7 has no experimental flags: use --feature-gates={name}=true")
-}
-
 fn nearest(name: &str) -> Option<&'static str> {
-    let names = FLAGS.iter().flat_map(|(_, flags)| *flags).map(|flag| flag.name);
+    let names = Flag::all().map(|flag| flag.name);
     let (edits, known) = names.map(|known| (edits(name, known), known)).min()?;
     (edits <= EDITS_MAX && edits * 2 < name.len()).then_some(known)
 }

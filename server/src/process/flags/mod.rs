@@ -1,9 +1,8 @@
 //! The command line, the environment and the configuration file: etcd's flags, with etcd's meaning.
 //!
 //! One `table` lists every flag with its kind, default, help text and effect on us. All three sources fill the
-//! same `values::Values` from it, and `settings` turns those into a checked [`Settings`]. A flag that we cannot
-//! honour is an error when ignoring it would weaken safety or surprise its user; it is accepted when it tunes
-//! something that we do not have.
+//! same `values::Values` from it, and `settings` turns those into a checked [`Settings`]. A flag that tunes
+//! something that we do not have is taken, and a line of the log says so. Nothing here looks at the machine.
 //!
 //! The parser is our own: Go's syntax (`-x` equals `--x`, a bool takes its value only behind `=`, numbers may be hex
 //! or octal, durations like `1h30m`) and etcd's exit codes are the interface here, and general parsers offer
@@ -19,11 +18,14 @@ use std::io;
 mod auth;
 mod care;
 mod compaction;
+pub mod discovery;
+mod experimental;
 mod file;
 mod gates;
 pub mod go;
 mod help;
 mod hint;
+pub mod log;
 mod settings;
 pub mod table;
 mod tls;
@@ -31,7 +33,8 @@ pub mod urls;
 mod values;
 mod yaml;
 
-pub use settings::{LogFormat, LogLevel, LogOutput, LogSettings, Settings};
+pub use log::{LogFormat, LogLevel, LogOutput, LogSettings};
+pub use settings::Settings;
 
 /// What the command line asks for.
 #[derive(Debug)]
@@ -94,9 +97,14 @@ pub fn parse<T: Into<Vec<u8>>>(
     } else {
         values.add_environment(environment)?;
     }
-    settings::settings(values).map(|settings| Command::Serve(Box::new(settings)))
+    experimental::translate(&mut values);
+    settings::settings(values, arguments).map(|settings| Command::Serve(Box::new(settings)))
 }
 
+#[cfg(test)]
+mod listed;
+#[cfg(test)]
+mod of_others;
 #[cfg(test)]
 mod released;
 #[cfg(test)]

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL};
+use evenkeel::env::address;
 
+use super::discovery::Founders;
 use super::gates::Gates;
 use super::table::Effect;
-use super::values::{Source, Values};
-use super::{Refusal, care, urls};
+use super::values::{Source, Values, without_secrets};
+use super::{LogSettings, Refusal, care, urls};
 
 /// etcd's longest election timeout.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
@@ -26,66 +28,29 @@ pub struct Settings {
     pub config: Config,
     /// The log's.
     pub log: LogSettings,
+    /// Where a member without data learns who the others are.
+    pub founders: Founders,
+    /// Where the log of entries lies, if not with the rest.
+    pub wal_dir: Option<String>,
+    /// All this is from a configuration file.
+    pub is_from_file: bool,
+    /// Keep the process in memory.
+    pub memory_mlock: bool,
     /// Do not wait for the disk.
     pub unsafe_no_fsync: bool,
     /// To be logged first: what was accepted without effect, and other doubts.
     pub warnings: Vec<String>,
     /// To be logged: environment variables used.
-    pub used_environment: Vec<String>,
+    pub used_environment: Vec<(String, String)>,
+    /// To be logged: the command line.
+    pub arguments: Vec<String>,
 }
 
-/// Where and how to log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LogSettings {
-    /// The least severe level shown.
-    pub level: LogLevel,
-    /// Of a line.
-    pub format: LogFormat,
-    /// All of these.
-    pub outputs: Vec<LogOutput>,
-}
-
-/// zap's levels. Panic and fatal are above error: they silence everything else.
-#[allow(missing_docs)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    Debug,
-    Info,
-    Warn,
-    Error,
-    Fatal,
-}
-
-/// How a line looks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogFormat {
-    /// One JSON object.
-    Json,
-    /// Columns for people.
-    Console,
-}
-
-/// Where lines go.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LogOutput {
-    /// Standard error.
-    Stderr,
-    /// Standard output.
-    Stdout,
-    /// Appended to this file.
-    File(String),
-}
-
-impl Default for LogSettings {
-    fn default() -> Self {
-        LogSettings { level: LogLevel::Info, format: LogFormat::Json, outputs: vec![LogOutput::Stderr] }
-    }
-}
-
-pub(super) fn settings(mut values: Values) -> Result<Settings, Refusal> {
+pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Settings, Refusal> {
     let mut warnings = std::mem::take(&mut values.warnings);
-    unsupported(&values, &mut warnings)?;
-    let log = log(&values)?;
+    warnings.extend(without_effect(&values));
+    let log = super::log::settings(&values, &mut warnings)?;
+    let founders = Founders::read(&values, &mut warnings)?;
     let mut config = config(&values, &mut warnings)?;
     super::tls::configure(&mut config, &values, &mut warnings)?;
     if config.name == "default" {
@@ -99,80 +64,34 @@ pub(super) fn settings(mut values: Values) -> Result<Settings, Refusal> {
     if unsafe_no_fsync {
         warnings.push("--unsafe-no-fsync is set: a power loss will lose acknowledged data".into());
     }
-    Ok(Settings { config, log, unsafe_no_fsync, warnings, used_environment: values.used_environment })
+    let is_from_file = values.iter().any(|(.., source)| source == Source::File);
+    Ok(Settings {
+        config,
+        log,
+        founders,
+        wal_dir: values.set("wal-dir").map(str::to_owned),
+        is_from_file,
+        memory_mlock: values.is_true("memory-mlock"),
+        arguments: without_secrets(arguments),
+        unsafe_no_fsync,
+        warnings,
+        used_environment: values.used_environment,
+    })
 }
 
-/// Refuses what we cannot honour and must not overlook.
-fn unsupported(values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusal> {
-    for (flag, value, source) in values.iter().filter(|(flag, value, _)| flag.differs(value)) {
-        let origin = match source {
-            Source::CommandLine => format!("--{}", flag.name),
-            Source::Environment => flag.variable(),
-            Source::File => format!("{} in the configuration file", flag.name),
+/// A line for each flag that is set in vain.
+fn without_effect(values: &Values) -> impl Iterator<Item = String> {
+    values.iter().filter(|(_, value, _)| !value.is_empty()).filter_map(|(flag, _, source)| {
+        let is_of_registry = flag.name.starts_with("discovery-") && !flag.name.starts_with("discovery-srv");
+        let why = match (flag.effect, flag.name) {
+            (Effect::Idle(why), _) => why,
+            (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") => "--enable-log-rotation is off",
+            (_, "discovery-srv-name") if values.set("discovery-srv").is_none() => "--discovery-srv is not set",
+            _ if is_of_registry && values.set("discovery-endpoints").is_none() => "--discovery-endpoints is not set",
+            _ => return None,
         };
-        match (flag.effect, source) {
-            (Effect::Used | Effect::Own, _) => {}
-            (Effect::Idle(why), _) => warnings.push(format!("{origin} has no effect: {why}")),
-            (Effect::Later, Source::File) => {
-                warnings.push(format!("{origin} is not supported yet and has no effect ({value:?})"));
-            }
-            (Effect::Later | Effect::Unsafe, _) => {
-                let instead = match flag.default {
-                    "" => "remove it",
-                    "0" | "false" => "remove it or turn it off",
-                    _ => "remove it or leave it at its default",
-                };
-                return Err(Refusal::config(format!("{origin} is not supported yet ({value:?}); {instead}")));
-            }
-        }
-    }
-    Ok(())
-}
-
-fn log(values: &Values) -> Result<LogSettings, Refusal> {
-    if values.text("logger") != "zap" {
-        return Err(Refusal::config(format!(
-            "unknown logger option {:?}; --logger must be zap",
-            values.text("logger")
-        )));
-    }
-    let level = match values.text("log-level") {
-        "debug" => LogLevel::Debug,
-        "info" => LogLevel::Info,
-        "warn" => LogLevel::Warn,
-        "error" => LogLevel::Error,
-        "dpanic" | "panic" | "fatal" => LogLevel::Fatal,
-        other => {
-            let levels = "debug, info, warn, error, panic or fatal";
-            return Err(Refusal::config(format!("unrecognized level: {other:?}; --log-level must be {levels}")));
-        }
-    };
-    let format = match values.text("log-format") {
-        "json" => LogFormat::Json,
-        "console" => LogFormat::Console,
-        other => {
-            return Err(Refusal::config(format!(
-                "unknown log format: {other:?}; --log-format must be json or console"
-            )));
-        }
-    };
-    let mut outputs = Vec::new();
-    for output in values.text("log-outputs").split(',').map(str::trim).filter(|output| !output.is_empty()) {
-        outputs.push(match output {
-            "default" | "stderr" => LogOutput::Stderr,
-            "stdout" => LogOutput::Stdout,
-            "systemd/journal" => {
-                return Err(Refusal::config(
-                    "--log-outputs systemd/journal is not supported yet; use stderr, which systemd records as well",
-                ));
-            }
-            path => LogOutput::File(path.to_owned()),
-        });
-    }
-    if outputs.is_empty() {
-        outputs.push(LogOutput::Stderr);
-    }
-    Ok(LogSettings { level, format, outputs })
+        Some(format!("{} has no effect: {why}", source.spell(flag)))
+    })
 }
 
 fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal> {
@@ -185,9 +104,18 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
     };
     let listen_peer_urls = listen("listen-peer-urls")?;
     let listen_client_urls = listen("listen-client-urls")?;
-    let listen_metrics_urls =
-        if values.set("listen-metrics-urls").is_some() { listen("listen-metrics-urls")? } else { Vec::new() };
-    if values.set("listen-client-urls").is_some() && values.set("advertise-client-urls").is_none() {
+    let listen_if_set = |flag| if values.set(flag).is_some() { listen(flag) } else { Ok(Vec::new()) };
+    let listen_metrics_urls = listen_if_set("listen-metrics-urls")?;
+    let mut listen_client_http_urls = listen_if_set("listen-client-http-urls")?;
+    if address::overlap(&listen_client_http_urls, &listen_client_urls) {
+        let why =
+            "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url; choose another port";
+        values.refuse("listen-client-http-urls", why, warnings)?;
+        listen_client_http_urls.clear();
+    }
+    let is_by_flag =
+        values.set("listen-client-urls").is_some() && values.source("listen-client-urls") != Some(Source::File);
+    if is_by_flag && values.source("advertise-client-urls").is_none() {
         return Err(Refusal::config(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly; \
              set it to the URL that clients can reach",
@@ -199,6 +127,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         None => vec![(name.clone(), peer_urls.clone())],
     };
     let (gates, usual) = (Gates::read(values, warnings)?, Config::default());
+    let only = |flag| Some(values.list(flag)).filter(|names| !names.is_empty() && names.iter().all(|name| name != "*"));
     let count = |flag| Some(values.unsigned(flag)).filter(|count| 0 < *count);
     Ok(Config {
         release: values.text("release-level").parse().expect("checked when set"),
@@ -208,6 +137,9 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         listen_client_urls,
         listen_peer_urls,
         listen_metrics_urls,
+        listen_client_http_urls,
+        cors: only("cors"),
+        host_whitelist: only("host-whitelist"),
         advertise_client_urls: urls::list("advertise-client-urls", values.text("advertise-client-urls"))?,
         initial_advertise_peer_urls: peer_urls,
         initial_cluster,

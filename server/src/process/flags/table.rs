@@ -1,6 +1,6 @@
 //! Every flag of etcd 3.7, and what it does here.
 
-use Effect::{Idle, Later, Own, Unsafe, Used};
+use Effect::{Idle, Own, Used};
 use Kind::{Bool, Duration, Ignored, Int, OneOf, Text, Uint};
 
 use super::go;
@@ -27,10 +27,6 @@ pub enum Effect {
     Own,
     /// Nothing, for this reason. Who sets it finds the reason in the log.
     Idle(&'static str),
-    /// Nothing yet. An error on the command line; a warning in a configuration file, where samples set such things.
-    Later,
-    /// Nothing yet, and leaving it out would serve less safely than was asked for. An error everywhere.
-    Unsafe,
 }
 
 /// One row.
@@ -55,13 +51,12 @@ impl Flag {
             Used => self.help.to_owned(),
             Own => format!("{} Not in etcd.", self.help),
             Idle(why) => format!("{} No effect: {why}.", self.help).trim_start().to_owned(),
-            Later | Unsafe => format!("{} (not supported yet)", self.help),
         }
     }
 
-    /// The flag of this name.
+    /// The flag of this name, which may be an old one.
     pub fn find(name: &str) -> Option<&'static Flag> {
-        Flag::all().find(|flag| flag.name == name)
+        Flag::all().chain(super::experimental::flags()).find(|flag| flag.name == name)
     }
 
     /// Its environment variable.
@@ -94,20 +89,15 @@ impl Flag {
         };
         Err(format!("parse error; it must be {example}"))
     }
-
-    /// Whether `text` asks for something else than what happens without the flag.
-    pub fn differs(&self, text: &str) -> bool {
-        match self.kind {
-            Kind::Bool => go::boolean(text) != go::boolean(self.default),
-            Kind::Uint => go::unsigned(text) != go::unsigned(self.default),
-            Kind::Int => go::signed(text) != go::signed(self.default),
-            Kind::Duration => go::duration(text) != go::duration(self.default),
-            _ => !text.is_empty() && text != self.default,
-        }
-    }
 }
 
-const fn flag(name: &'static str, kind: Kind, default: &'static str, effect: Effect, help: &'static str) -> Flag {
+pub(super) const fn flag(
+    name: &'static str,
+    kind: Kind,
+    default: &'static str,
+    effect: Effect,
+    help: &'static str,
+) -> Flag {
     Flag { name, kind, default, effect, help }
 }
 
@@ -136,14 +126,14 @@ pub const FLAGS: &[(&str, &[Flag])] = &[
 const MEMBER: &[Flag] = &[
     flag("name", Text, "default", Used, "Human-readable name of this member."),
     flag("data-dir", Text, "", Used, "Path to the data directory (default ${name}.etcd)."),
-    flag("wal-dir", Text, "", Later, "Path to a directory for the log alone."),
+    flag("wal-dir", Text, "", Used, "Path to a directory for the log, which holds all values (default ${data-dir}/member/wal)."),
     flag("snapshot-count", Uint, "10000", Used, "Applied entries between two checkpoints. More: fewer writes, a larger log, a slower restart."),
     flag("heartbeat-interval", Uint, "100", Used, "Milliseconds between two heartbeats of a leader."),
     flag("election-timeout", Uint, "1000", Used, "Milliseconds without a leader before an election."),
     flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first wait for a leader."),
     flag("listen-peer-urls", Text, "http://localhost:2380", Used, "URLs to listen on for members."),
     flag("listen-client-urls", Text, "http://localhost:2379", Used, "URLs to listen on for clients, gRPC and HTTP."),
-    flag("listen-client-http-urls", Text, "", Later, "URLs to listen on for HTTP alone."),
+    flag("listen-client-http-urls", Text, "", Used, "URLs to listen on for HTTP alone; --listen-client-urls then serve gRPC alone."),
     flag("max-snapshots", Uint, "5", Idle(FILES), "Snapshot files to keep."),
     flag("max-wals", Uint, "5", Idle(FILES), "Log files to keep."),
     flag("quota-backend-bytes", Int, "0", Used, "Store size at which writes stop (0 is 2 GiB, negative is no limit)."),
@@ -160,7 +150,7 @@ const MEMBER: &[Flag] = &[
     flag("socket-reuse-address", Bool, "false", Idle("it is always on"), "Bind to ports in TIME_WAIT."),
     flag("raft-read-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Read timeout between members."),
     flag("raft-write-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Write timeout between members."),
-    flag("memory-mlock", Bool, "false", Later, "Keep the process in memory."),
+    flag("memory-mlock", Bool, "false", Used, "Keep the process in memory."),
 ];
 
 #[rustfmt::skip]
@@ -183,21 +173,21 @@ const CLUSTERING: &[Flag] = &[
 
 #[rustfmt::skip]
 const DISCOVERY: &[Flag] = &[
-    flag("discovery-endpoints", Text, "", Later, "A cluster to find the other members with."),
-    flag("discovery-token", Text, "", Later, "This cluster's name there."),
+    flag("discovery-endpoints", Text, "", Used, "A cluster to find the other members with."),
+    flag("discovery-token", Text, "", Used, "This cluster's name there."),
     flag("discovery-dial-timeout", Duration, "2s", Used, "Timeout of discovery."),
     flag("discovery-request-timeout", Duration, "5s", Used, "Timeout of discovery."),
     flag("discovery-keepalive-time", Duration, "2s", Used, "Pings of discovery."),
     flag("discovery-keepalive-timeout", Duration, "6s", Used, "Pings of discovery."),
     flag("discovery-insecure-transport", Bool, "true", Used, "Discovery without TLS."),
     flag("discovery-insecure-skip-tls-verify", Bool, "false", Used, "Discovery without checking certificates."),
-    flag("discovery-cert", Text, "", Later, "Certificate for discovery."),
-    flag("discovery-key", Text, "", Later, "Key for discovery."),
-    flag("discovery-cacert", Text, "", Later, "CA for discovery."),
-    flag("discovery-user", Text, "", Later, "User for discovery."),
-    flag("discovery-password", Text, "", Later, "Password for discovery."),
-    flag("discovery-srv", Text, "", Later, "Domain whose SRV records list the members."),
-    flag("discovery-srv-name", Text, "", Later, "Suffix of the SRV record's name."),
+    flag("discovery-cert", Text, "", Used, "Certificate for discovery."),
+    flag("discovery-key", Text, "", Used, "Key for discovery."),
+    flag("discovery-cacert", Text, "", Used, "CA for discovery."),
+    flag("discovery-user", Text, "", Used, "User for discovery."),
+    flag("discovery-password", Text, "", Used, "Password for discovery."),
+    flag("discovery-srv", Text, "", Used, "Domain whose SRV records list the members."),
+    flag("discovery-srv-name", Text, "", Used, "Suffix of the SRV record's name."),
     flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Idle("a member whose discovery fails always ends"), "What to do when discovery fails."),
 ];
 
@@ -228,8 +218,8 @@ const SECURITY: &[Flag] = &[
     flag("cipher-suites", Text, "", Used, "Cipher suites of TLS 1.2, by Go's names."),
     flag("tls-min-version", Text, "TLS1.2", Used, "Oldest TLS version: TLS1.2 or TLS1.3."),
     flag("tls-max-version", Text, "", Used, "Newest TLS version."),
-    flag("cors", Text, "*", Used, "Origins allowed to use the JSON gateway."),
-    flag("host-whitelist", Text, "*", Unsafe, "Host names that HTTP clients may use."),
+    flag("cors", Text, "*", Used, "Origins whose pages may read HTTP answers."),
+    flag("host-whitelist", Text, "*", Used, "Host names that HTTP clients may use without TLS."),
 ];
 
 #[rustfmt::skip]
@@ -256,11 +246,11 @@ const MONITORING: &[Flag] = &[
 #[rustfmt::skip]
 const LOGGING: &[Flag] = &[
     flag("logger", Text, "zap", Used, "Kind of log; only zap's shape."),
-    flag("log-outputs", Text, "default", Used, "Where to log: default, stderr, stdout or files."),
+    flag("log-outputs", Text, "default", Used, "Where to log: default, stderr, stdout, systemd/journal or files."),
     flag("log-level", Text, "info", Used, "debug, info, warn, error, panic or fatal."),
     flag("log-format", Text, "json", Used, "json or console."),
-    flag("enable-log-rotation", Bool, "false", Later, "Rotate a log file."),
-    flag("log-rotation-config-json", Text, "", Used, "How to rotate it."),
+    flag("enable-log-rotation", Bool, "false", Used, "Rotate a log file."),
+    flag("log-rotation-config-json", Text, "{}", Used, "How to rotate it: maxsize (MiB, 100), maxage (days), maxbackups, localtime, compress."),
 ];
 
 #[rustfmt::skip]

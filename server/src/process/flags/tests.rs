@@ -7,7 +7,7 @@ use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES};
 
 use super::*;
 
-fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Command, Refusal> {
+pub(super) fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Command, Refusal> {
     let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
     let environment: Vec<_> = environment.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
     parse(&arguments, &environment, |path| match path {
@@ -16,7 +16,7 @@ fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Comm
     })
 }
 
-fn serve(arguments: &str) -> Settings {
+pub(super) fn serve(arguments: &str) -> Settings {
     match run(arguments, &[], "") {
         Ok(Command::Serve(settings)) => *settings,
         other => panic!("{arguments}: {other:?}"),
@@ -77,29 +77,7 @@ fn a_member_of_three_is_described_as_by_etcd() {
     assert_eq!(config.quota_backend_bytes, None);
     assert_eq!(config.watch_progress_notify_interval, Duration::from_secs(5));
     assert_eq!(settings.log.level, LogLevel::Warn);
-    assert_eq!(settings.log.outputs, [LogOutput::Stdout, LogOutput::File("/l".into())]);
-}
-
-#[test]
-fn what_kubeadm_passes_without_tls_is_accepted() {
-    let settings = serve(
-        "--name=node --listen-client-urls=http://127.0.0.1:2379 --advertise-client-urls=http://127.0.0.1:2379 \
-         --listen-peer-urls=http://127.0.0.1:2380 --initial-advertise-peer-urls=http://127.0.0.1:2380 \
-         --data-dir=/var/lib/etcd --snapshot-count=10000 --listen-metrics-urls=http://127.0.0.1:2381 \
-         --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s \
-         --initial-cluster=node=http://127.0.0.1:2380 --client-cert-auth=false --cert-file=",
-    );
-    assert_eq!(settings.warnings, [""; 0]);
-}
-
-#[test]
-fn flags_that_tune_what_we_do_not_have_are_accepted() {
-    serve(
-        "--max-wals 0 --max-snapshots 1 --backend-batch-interval 1s --backend-batch-limit 5 \
-         --backend-bbolt-freelist-type array --raft-read-timeout 9s --enable-pprof=false --metrics extensive --cors x \
-         --compaction-batch-limit 9 --strict-reconfig-check=false --snapshot=7 --v --auth-token simple \
-         --discovery-dial-timeout 9s --auto-compaction-retention 0 --corrupt-check-time 0s",
-    );
+    assert_eq!(settings.log.outputs, [LogOutput::Stdout, LogOutput::File("/l".into(), None)]);
 }
 
 #[test]
@@ -194,16 +172,6 @@ fn wrong_usage_exits_2() {
         ),
         ("--whatever", "flag provided but not defined: -whatever; see --help for the list"),
         ("--discovery x", "flag provided but not defined: -discovery; it belonged to etcd's v2 API: remove it"),
-        (
-            "--experimental-initial-corrupt-check",
-            "flag provided but not defined: -experimental-initial-corrupt-check; \
-             etcd 3.7 has no experimental flags: use --feature-gates=InitialCorruptCheck=true",
-        ),
-        (
-            "--experimental-watch-progress-notify-interval=5s",
-            "flag provided but not defined: -experimental-watch-progress-notify-interval; \
-             etcd 3.7 has no experimental flags: use --watch-progress-notify-interval",
-        ),
         ("--name", "flag needs an argument: -name"),
         ("---name a", "bad flag syntax: ---name"),
         ("--=a", "bad flag syntax: --=a"),
@@ -280,10 +248,10 @@ fn bad_configuration_exits_1() {
         ("--max-waiting-reads 63", "--max-waiting-reads must be at least 64"),
         ("--replace", "--replace needs --initial-cluster-state existing"),
         ("--max-learners=-1", "--max-learners must be 0 or more"),
-        ("--discovery-srv example.org", "--discovery-srv is not supported yet"),
-        ("--wal-dir /w", "--wal-dir is not supported yet"),
-        ("--listen-client-http-urls http://127.0.0.1:1", "--listen-client-http-urls is not supported yet"),
-        ("--host-whitelist a", "--host-whitelist is not supported yet"),
+        ("--discovery-srv a.test --initial-cluster a=http://a:1", "multiple discovery or bootstrap flags"),
+        ("--listen-client-http-urls http://localhost:2379", "cannot bind both"),
+        ("--enable-log-rotation", "--log-outputs requires a single file path"),
+        ("--enable-log-rotation --log-outputs l --log-rotation-config-json {", "improperly formatted"),
         ("--log-level loud", "unrecognized level: \"loud\""),
         ("--log-format xml", "unknown log format: \"xml\""),
         ("--logger capnslog", "unknown logger option \"capnslog\""),
@@ -316,7 +284,7 @@ fn the_environment_counts_unless_a_flag_says_the_same() {
     let Ok(Command::Serve(settings)) = run("--data-dir d", &environment, "") else { panic!() };
     assert_eq!((settings.config.name.as_str(), settings.config.data_dir.as_str()), ("e", "d"));
     assert_eq!(settings.warnings, ["unrecognized environment variable ETCD_WHAT=x"]);
-    assert_eq!(settings.used_environment, ["ETCD_NAME=e"]);
+    assert_eq!(settings.used_environment, [("ETCD_NAME".into(), "e".into())]);
 
     let (exit, message) = refused(run("--name a", &[("ETCD_NAME", "a")], ""));
     assert_eq!(exit, 1);
@@ -324,8 +292,6 @@ fn the_environment_counts_unless_a_flag_says_the_same() {
     let (exit, message) = refused(run("", &[("ETCD_HEARTBEAT_INTERVAL", "x")], ""));
     assert_eq!(exit, 1);
     assert!(message.starts_with("invalid value \"x\" for ETCD_HEARTBEAT_INTERVAL"), "{message}");
-    let (exit, message) = refused(run("", &[("ETCD_WAL_DIR", "/c")], ""));
-    assert_eq!((exit, message.as_str()), (1, "ETCD_WAL_DIR is not supported yet (\"/c\"); remove it"));
 }
 
 fn from_file(file: &str) -> Settings {
@@ -445,7 +411,10 @@ fn text_in_a_file_is_text_as_in_a_flag() {
         }
     }
     assert_eq!(from_file("name: ~\ninitial-cluster-token: null").config.name, "default");
-    assert_eq!(from_file("log-outputs: [stdout, 007]").log.outputs, [LogOutput::Stdout, LogOutput::File("007".into())]);
+    assert_eq!(
+        from_file("log-outputs: [stdout, 007]").log.outputs,
+        [LogOutput::Stdout, LogOutput::File("007".into(), None)]
+    );
 }
 
 #[test]
@@ -506,6 +475,5 @@ fn every_flag_has_one_row_and_a_fitting_default() {
         assert!(!names.contains(&flag.name), "{} twice", flag.name);
         names.push(flag.name);
         assert_eq!(flag.check(flag.default), Ok(()), "{}", flag.name);
-        assert!(!flag.differs(flag.default), "{}", flag.name);
     }
 }

@@ -7,7 +7,7 @@ use evenkeel::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
 use evenkeel::config::url::Url;
 
 use super::Refusal;
-use super::values::Values;
+use super::values::{Source, Values};
 
 /// The year in a certificate has four digits.
 const YEARS_MAX: u64 = 1_000;
@@ -29,6 +29,7 @@ pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec
     for (side, tls, urls, has_data) in [
         (&client, &config.client_tls, &config.listen_client_urls, true),
         (&client, &config.client_tls, &config.listen_metrics_urls, false),
+        (&client, &config.client_tls, &config.listen_client_http_urls, false),
         (&peer, &config.peer_tls, &config.listen_peer_urls, true),
     ] {
         for url in urls {
@@ -133,6 +134,7 @@ impl Side<'_> {
 
     fn years(&self) -> Result<u32, Refusal> {
         match self.values.unsigned("self-signed-cert-validity") {
+            0 if self.values.source("self-signed-cert-validity") == Some(Source::File) => Ok(1),
             0 => Err(Refusal::config("--self-signed-cert-validity must be 1 or more (years)")),
             years => Ok(years.min(YEARS_MAX) as u32),
         }
@@ -162,8 +164,8 @@ impl Side<'_> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::{Command, parse};
     use super::*;
-    use crate::process::flags::{Command, parse};
 
     /// With these keys more in the sections for clients and for members.
     fn of_file(client: &str, peer: &str) -> Result<[TlsConfig; 2], Refusal> {

@@ -25,7 +25,8 @@ fn once(mut urls: Vec<String>) -> Vec<String> {
 /// One URL as Go writes it: the scheme in lower case. A slash at its end is no path.
 fn read(flag: &str, url: &str) -> Result<String, Refusal> {
     let wrong = |why: &str| Err(Refusal::config(format!("--{flag}: {why} (in {url:?})")));
-    let Some((scheme, rest)) = url.split_once("://") else {
+    let socket = || url.split_once(':').filter(|(scheme, _)| matches!(*scheme, "unix" | "unixs"));
+    let Some((scheme, rest)) = url.split_once("://").or_else(socket) else {
         return wrong("a URL must look like http://HOST:PORT");
     };
     let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.strip_suffix('/').unwrap_or(rest));

@@ -15,6 +15,39 @@ pub(super) enum Source {
     File,
 }
 
+impl Source {
+    /// What a flag is called there.
+    pub(super) fn spell(self, flag: &Flag) -> String {
+        match self {
+            Source::CommandLine => format!("--{}", flag.name),
+            Source::Environment => flag.variable(),
+            Source::File => format!("{} in the configuration file", flag.name),
+        }
+    }
+}
+
+/// Charts hand root's password to their scripts in variables, and a user may be written as `name:password`.
+fn is_secret(name: &str) -> bool {
+    let name = name.to_lowercase().replace('_', "-");
+    name.contains("password") || name.ends_with("discovery-user")
+}
+
+const HIDDEN: &str = "(hidden)";
+
+/// The command line as it may be logged.
+pub(super) fn without_secrets(arguments: &[String]) -> Vec<String> {
+    let mut is_next = false;
+    let shown = |argument: &String| match argument.split_once('=') {
+        _ if std::mem::take(&mut is_next) => HIDDEN.to_owned(),
+        Some((name, _)) if is_secret(name) => format!("{name}={HIDDEN}"),
+        parts => {
+            is_next = parts.is_none() && argument.starts_with('-') && is_secret(argument);
+            argument.clone()
+        }
+    };
+    arguments.iter().map(shown).collect()
+}
+
 /// Set values by flag, each of the flag's kind.
 #[derive(Debug, Default)]
 pub(super) struct Values {
@@ -22,7 +55,7 @@ pub(super) struct Values {
     /// To be logged once there is a log: warnings.
     pub(super) warnings: Vec<String>,
     /// Environment variables used.
-    pub(super) used_environment: Vec<String>,
+    pub(super) used_environment: Vec<(String, String)>,
 }
 
 /// What the arguments say.
@@ -94,13 +127,12 @@ impl Values {
     pub(super) fn add_environment(&mut self, environment: &[(String, String)]) -> Result<(), Refusal> {
         let etcd = environment.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
         for (variable, value) in etcd {
+            let shown = if is_secret(variable) { HIDDEN } else { value };
             let name = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
             let flag = Flag::find(&name).filter(|flag| flag.variable() == *variable && name != "version");
             let Some(flag) = flag else {
                 if variable != "ETCD_UNSUPPORTED_ARCH" {
-                    // Charts hand root's password to their scripts in such a variable.
-                    let value = if variable.contains("PASSWORD") { "(hidden)" } else { value };
-                    self.warnings.push(format!("unrecognized environment variable {variable}={value}"));
+                    self.warnings.push(format!("unrecognized environment variable {variable}={shown}"));
                 }
                 continue;
             };
@@ -113,7 +145,7 @@ impl Values {
             flag.check(value)
                 .map_err(|why| Refusal::config(format!("invalid value {value:?} for {variable}: {why}")))?;
             self.put(flag, value.clone(), Source::Environment);
-            self.used_environment.push(format!("{variable}={value}"));
+            self.used_environment.push((variable.clone(), shown.to_owned()));
         }
         Ok(())
     }
@@ -123,6 +155,20 @@ impl Values {
         self.set
             .iter()
             .map(|(name, (value, source))| (Flag::find(name).expect("from the table"), value.as_str(), *source))
+    }
+
+    /// Who has set it, if only to nothing.
+    pub(super) fn source(&self, name: &str) -> Option<Source> {
+        self.set.get(name).map(|(_, source)| *source)
+    }
+
+    /// Refuses `name`, but in a file only warns: a release has passed over it there, and its files must still start a member.
+    pub(super) fn refuse(&self, name: &str, why: &str, warnings: &mut Vec<String>) -> Result<(), Refusal> {
+        if self.source(name) != Some(Source::File) {
+            return Err(Refusal::config(why));
+        }
+        warnings.push(format!("{name} in the configuration file has no effect: {why}"));
+        Ok(())
     }
 
     pub(super) fn config_file(&self) -> Option<&str> {

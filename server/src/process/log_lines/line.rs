@@ -4,8 +4,11 @@
 #![allow(clippy::disallowed_methods, reason = "lines carry the real time")]
 
 use std::fmt::{self, Write};
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::json;
 use tracing::field::{Field, Visit};
 
@@ -13,6 +16,9 @@ use crate::process::flags::LogFormat;
 
 /// Of one value.
 const VALUE_BYTES_MAX: usize = 32 << 10;
+
+/// Read once: who logs does not wait for files.
+pub(super) static ZONE: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
 
 /// The time of a line.
 pub(super) fn now() -> Duration {
@@ -101,7 +107,7 @@ impl Visit for Fields {
         } else {
             // A list of texts or numbers looks the same in Rust and in JSON.
             let list = text.starts_with('[').then(|| serde_json::from_str(&text).ok()).flatten();
-            self.add(field, list.unwrap_or_else(|| text.into()));
+            self.add(field, list.unwrap_or_else(|| go_duration(&text).unwrap_or(text).into()));
         }
     }
 }
@@ -123,15 +129,20 @@ impl Line<'_> {
         }
     }
 
+    /// etcd's names have hyphens, which Rust's cannot.
+    fn fields(&self) -> impl Iterator<Item = (String, &serde_json::Value)> {
+        self.fields.iter().map(|(name, value)| (name.replace('_', "-"), value))
+    }
+
     fn json(&self) -> String {
-        let ts = timestamp(self.since_epoch);
+        let ts = timestamp(self.since_epoch, &ZONE);
         let mut text = format!(
             r#"{{"level":"{}","ts":"{ts}","caller":{},"msg":{}"#,
             self.level,
             json!(self.caller),
             json!(self.message)
         );
-        for (name, value) in self.fields {
+        for (name, value) in self.fields() {
             let _ = write!(text, r#","{name}":{value}"#);
         }
         text.push_str("}\n");
@@ -139,9 +150,9 @@ impl Line<'_> {
     }
 
     fn console(&self) -> String {
-        let ts = timestamp(self.since_epoch);
+        let ts = timestamp(self.since_epoch, &ZONE);
         let mut text = format!("{ts}\t{}\t{}\t{}", self.level, self.caller, self.message);
-        let fields: Vec<String> = self.fields.iter().map(|(name, value)| format!(r#""{name}": {value}"#)).collect();
+        let fields: Vec<String> = self.fields().map(|(name, value)| format!(r#""{name}": {value}"#)).collect();
         if !fields.is_empty() {
             let _ = write!(text, "\t{{{}}}", fields.join(", "));
         }
@@ -150,30 +161,20 @@ impl Line<'_> {
     }
 }
 
-/// Go's `2006-01-02T15:04:05.999999Z0700` in UTC: microseconds, trailing zeros left out.
-pub(super) fn timestamp(since_epoch: Duration) -> String {
-    let seconds = since_epoch.as_secs();
-    let (days, second) = (seconds / 86_400, seconds % 86_400);
-    let (year, month, day) = date(days);
-    let mut text =
-        format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60);
-    let micros = since_epoch.subsec_micros();
-    if micros != 0 {
-        let digits = format!("{micros:06}");
-        let _ = write!(text, ".{}", digits.trim_end_matches('0'));
-    }
-    text.push('Z');
-    text
+/// Go's `2006-01-02T15:04:05.000000Z0700`.
+pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone) -> String {
+    let time = Timestamp::UNIX_EPOCH.checked_add(since_epoch).unwrap_or(Timestamp::MAX).to_zoned(zone.clone());
+    time.strftime(if time.offset().is_zero() { "%FT%T%.6fZ" } else { "%FT%T%.6f%z" }).to_string()
 }
 
-/// The Gregorian date of a day after 1970-01-01 (Hinnant, "chrono-compatible low-level date algorithms").
-fn date(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468; // since 0000-03-01
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153; // 0 is March
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+/// As Go writes a duration, where Rust writes it otherwise: for none, and from a minute on.
+fn go_duration(text: &str) -> Option<String> {
+    if text == "0ns" {
+        return Some("0s".into());
+    }
+    let number = text.strip_suffix('s').filter(|number| number.bytes().all(|c| c.is_ascii_digit() || c == b'.'))?;
+    let (whole, fraction) = number.split_at(number.find('.').unwrap_or(number.len()));
+    let seconds = whole.parse::<u64>().ok().filter(|seconds| 60 <= *seconds)?;
+    let hours = if seconds < 3600 { String::new() } else { format!("{}h", seconds / 3600) };
+    Some(format!("{hours}{}m{}{fraction}s", seconds / 60 % 60, seconds % 60))
 }

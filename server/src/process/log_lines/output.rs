@@ -9,13 +9,16 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::Errno;
 use rustix::net::SendFlags;
+
+use super::journal;
+use super::rotation::Rotor;
 
 /// Bytes of the lines that wait.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -39,7 +42,17 @@ const STACK_BYTES: usize = 128 << 10;
 /// One destination of the log, with the lines that wait for it.
 pub(super) struct Output(Arc<Shared>);
 
+/// What is special about a destination.
+pub(super) enum Manner {
+    Plain,
+    /// Each line begins with its priority.
+    Journal,
+    /// This has the file that is written to.
+    Rotated(Rotor),
+}
+
 struct Shared {
+    is_journal: bool,
     file: OwnedFd,
     at_once: Option<AtOnce>,
     /// A line that says that so many were lost.
@@ -100,9 +113,14 @@ impl Queue {
 }
 
 impl Output {
-    pub(super) fn new(file: OwnedFd, loss: impl Fn(u64) -> String + Send + Sync + 'static) -> io::Result<Output> {
+    pub(super) fn new(
+        file: OwnedFd,
+        manner: Manner,
+        loss: impl Fn(u64) -> String + Send + Sync + 'static,
+    ) -> io::Result<Output> {
         let at_once = AtOnce::find(&file);
         let shared = Arc::new(Shared {
+            is_journal: matches!(manner, Manner::Journal),
             file,
             at_once,
             loss: Box::new(loss),
@@ -112,7 +130,7 @@ impl Output {
         });
         let thread = std::thread::Builder::new().name("log".to_owned()).stack_size(STACK_BYTES);
         let own = Arc::clone(&shared);
-        thread.spawn(move || own.run())?;
+        thread.spawn(move || own.run(manner))?;
         Ok(Output(shared))
     }
 
@@ -128,7 +146,8 @@ impl Output {
 
     fn take(&self, line: &str, is_last: bool) {
         let shared = &*self.0;
-        let line = line.as_bytes();
+        let marked = shared.is_journal.then(|| journal::with_priority(line));
+        let line = marked.as_deref().unwrap_or(line).as_bytes();
         let mut queue = shared.queue();
         if queue.has_last_line {
             return;
@@ -220,7 +239,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self) {
+    fn run(&self, mut manner: Manner) {
         let mut queue = self.queue();
         let mut written = None;
         loop {
@@ -251,7 +270,11 @@ impl Shared {
                 batch.extend((self.loss)(lost).bytes());
             }
             lines.iter().for_each(|line| batch.extend(line));
-            if !self.write_all(&batch) {
+            let file = match &mut manner {
+                Manner::Rotated(rotor) => rotor.file_for(batch.len()),
+                Manner::Plain | Manner::Journal => self.file.as_fd(),
+            };
+            if !self.write_all(file, &batch) {
                 return;
             }
             written = Some(Instant::now());
@@ -276,9 +299,9 @@ impl Shared {
     }
 
     /// False when that is given up.
-    fn write_all(&self, mut bytes: &[u8]) -> bool {
+    fn write_all(&self, file: BorrowedFd<'_>, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
-            let pause = match rustix::io::write(self.file.as_fd(), bytes) {
+            let pause = match rustix::io::write(file, bytes) {
                 Ok(written) if 0 < written => {
                     bytes = &bytes[written..];
                     continue;

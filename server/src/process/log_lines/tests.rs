@@ -1,5 +1,6 @@
 use std::io::Read;
 
+use jiff::tz::{TimeZone, offset};
 use serde_json::json;
 
 use super::line::timestamp;
@@ -8,7 +9,7 @@ use super::*;
 /// What is logged by `events` at `level`, in lines.
 fn logged(format: LogFormat, level: LogLevel, events: impl FnOnce()) -> Vec<String> {
     let (mut reader, writer) = io::pipe().expect("a pipe");
-    let output = Output::new(writer.into(), |_| String::new()).expect("a thread can be started");
+    let output = Output::new(writer.into(), Manner::Plain, |_| String::new()).expect("a thread can be started");
     let layer = layer(format, vec![Arc::new(output)], level);
     tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), events);
     let mut text = String::new();
@@ -28,7 +29,6 @@ fn a_line_is_zaps_json() {
     assert_eq!(value["args"], json!(["--x", "y"]));
     assert!(line.starts_with(r#"{"level":"info","ts":"20"#), "{line}");
     assert!(value["caller"].as_str().expect("text").starts_with("log_lines/tests.rs:"), "{line}");
-    assert!(value["ts"].as_str().expect("text").ends_with('Z'), "{line}");
 }
 
 #[test]
@@ -76,11 +76,25 @@ fn no_value_makes_a_line_endless() {
 #[test]
 fn timestamps_are_gos() {
     for (micros, text) in [
-        (0, "1970-01-01T00:00:00Z"),
-        (951_782_400_000_000, "2000-02-29T00:00:00Z"),
-        (1_700_000_000_123_400, "2023-11-14T22:13:20.1234Z"),
+        (0, "1970-01-01T00:00:00.000000Z"),
+        (951_782_400_000_000, "2000-02-29T00:00:00.000000Z"),
+        (1_700_000_000_123_400, "2023-11-14T22:13:20.123400Z"),
         (4_102_444_799_999_999, "2099-12-31T23:59:59.999999Z"),
     ] {
-        assert_eq!(timestamp(Duration::from_micros(micros)), text);
+        assert_eq!(timestamp(Duration::from_micros(micros), &TimeZone::UTC), text);
+    }
+    assert_eq!(timestamp(Duration::ZERO, &TimeZone::fixed(offset(-5))), "1969-12-31T19:00:00.000000-0500");
+}
+
+#[test]
+fn names_have_hyphens_and_durations_are_gos() {
+    for (millis, text) in [(0, "0s"), (100, "100ms"), (59_500, "59.5s"), (90_250, "1m30.25s"), (7_200_000, "2h0m0s")] {
+        let took = Duration::from_millis(millis);
+        let lines = logged(
+            LogFormat::Json,
+            LogLevel::Info,
+            || tracing::info!(target: "evenkeel", it_took = ?took, key = "90s"),
+        );
+        assert!(lines[0].ends_with(&format!(r#""it-took":"{text}","key":"90s"}}"#)), "{lines:?}");
     }
 }

@@ -42,6 +42,14 @@ enum Command {
     /// Backups of Evenkeel or etcd, as `etcdctl snapshot save` makes them.
     #[command(subcommand)]
     Snapshot(Snapshot),
+    /// Print the hash of a backup's history, as `etcdctl endpoint hashkv` does of a member's. Needs the backup's size in memory.
+    Hashkv {
+        /// The backup.
+        file: PathBuf,
+        /// Up to this revision; 0 is the newest.
+        #[arg(long, default_value_t, value_parser = clap::value_parser!(i64).range(0..))]
+        rev: i64,
+    },
     /// Does nothing, and succeeds: a member gives space back by itself.
     Defrag {
         /// The data directory.
@@ -117,6 +125,7 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
     match command {
         Command::Snapshot(Snapshot::Status { file }) => status::print(&file, format).await,
         Command::Snapshot(Snapshot::Restore(restore)) => restore.run().await,
+        Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();
             if data_dir.join("member/snap/db").exists() || !data_dir.join("member").is_dir() {

@@ -10,6 +10,7 @@ use evenkeel::env::address;
 use evenkeel::restore::{Options, RestoreError, Restored, restore};
 use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;
+use evenkeel_storage::wal::WAL_DIR;
 
 use super::file::BackupFile;
 use super::tell;
@@ -48,9 +49,9 @@ pub struct Restore {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t)]
     #[arg(default_missing_value = "true", value_parser = boolean, value_name = "BOOL")]
     skip_hash_check: bool,
-    /// Refused unless it is empty: the log lies in the data directory.
-    #[arg(long, hide = true, default_value = "")]
-    wal_dir: String,
+    /// Where the log goes, as the member will be told; empty or absent [default: in the data directory]
+    #[arg(long)]
+    wal_dir: Option<String>,
     /// Accepted, no effect.
     #[arg(long, hide = true)]
     initial_memory_map_size: Option<u64>,
@@ -63,10 +64,38 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
 impl Restore {
     /// What is wrong with the flags alone.
     pub fn contradiction(&self) -> Option<&'static str> {
-        if (0 < self.bump_revision) != self.mark_compacted {
-            return Some("--mark-compacted required if --bump-revision > 0, and allowed only then");
+        ((0 < self.bump_revision) != self.mark_compacted)
+            .then_some("--mark-compacted required if --bump-revision > 0, and allowed only then")
+    }
+
+    /// `--wal-dir`, unless the log comes to lie there anyway.
+    fn log_apart(&self, directory: &Path) -> Option<PathBuf> {
+        let usual = std::path::absolute(directory.join("member").join(WAL_DIR)).ok();
+        std::path::absolute(self.wal_dir.as_ref()?).ok().filter(|dir| Some(dir) != usual.as_ref())
+    }
+
+    /// Leaves nothing in `log` when it fails.
+    async fn fill(
+        &self,
+        config: &Config,
+        file: &BackupFile,
+        mut disk: RealDisk,
+        log: Option<&Path>,
+    ) -> Result<Restored, RestoreError> {
+        let existed = log.is_some_and(Path::exists);
+        disk.place_log(log).map_err(|error| RestoreError::Config(error.to_string()))?;
+        let disk: Arc<dyn Disk> = Arc::new(disk);
+        let options = Options { skip_hash_check: self.skip_hash_check, bump_revision: self.bump_revision };
+        let restored = restore(config, &disk, file, options).await;
+        drop(disk);
+        // It had no files before.
+        if let (Err(_), Some(log)) = (&restored, log) {
+            fs::read_dir(log).into_iter().flatten().flatten().for_each(|file| drop(fs::remove_file(file.path())));
+            if !existed {
+                let _ = fs::remove_dir(log);
+            }
         }
-        (!self.wal_dir.is_empty()).then_some("--wal-dir is not supported: the log lies in --data-dir; remove the flag")
+        restored
     }
 
     fn config(&self) -> Result<Config, String> {
@@ -118,10 +147,8 @@ impl Restore {
             Err(error) => return Err(format!("data-dir {shown:?} could not be read: {error}")),
         };
         let unfinished = directory.join(UNFINISHED);
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&unfinished, false).map_err(|error| error.to_string())?);
-        let options = Options { skip_hash_check: self.skip_hash_check, bump_revision: self.bump_revision };
-        let restored = restore(&config, &disk, &file, options).await;
-        drop(disk);
+        let disk = RealDisk::open(&unfinished, false).map_err(|error| error.to_string())?;
+        let restored = self.fill(&config, &file, disk, self.log_apart(directory).as_deref()).await;
         let Restored { ids, revision, keys, warnings } = restored.map_err(|error| {
             let _ =
                 fs::remove_dir_all(&unfinished).and_then(|()| if existed { Ok(()) } else { fs::remove_dir(directory) });

@@ -1,7 +1,6 @@
-//! `snapshot status`. Unlike `etcdutl` it checks the SHA-256 as well: people run it to learn whether a backup is good.
+//! `snapshot status` and `hashkv`. Unlike `etcdutl` the first checks the SHA-256: people run it to learn whether a backup is good.
 
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::Path;
 
 use bytes::Bytes;
@@ -60,7 +59,22 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
             "\"Hash\" : {hash}\n\"Revision\" : {revision}\n\"Keys\" : {keys}\n\"Size\" : {bytes}\n\"Version\" : {version}"
         ),
     };
-    writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
+    super::print(&text)
+}
+
+/// Prints the hash of a backup's history.
+pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<(), String> {
+    let found = evenkeel::restore::hash::of_backup(&BackupFile::open(path, 1)?, revision).await;
+    let (hash, revision, compacted) = found.map_err(|why| format!("{}: {why}", path.display()))?;
+    let cells = [hash.to_string(), revision.to_string(), compacted.to_string()];
+    super::print(&match format {
+        Format::Simple => cells.join(", "),
+        Format::Table => table(["HASH", "HASH REVISION", "COMPACT REVISION"], &cells),
+        Format::Json => format!(r#"{{"hash":{hash},"hashRevision":{revision},"compactRevision":{compacted}}}"#),
+        Format::Fields => {
+            format!("\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\"Compact revision\" : {compacted}")
+        }
+    })
 }
 
 /// Rounded as `etcdutl` rounds it.

@@ -1,0 +1,51 @@
+//! `--host-whitelist` and `--cors`: what keeps a page in somebody's browser from reading a member's HTTP answers. As in etcd,
+//! neither concerns gRPC or the metrics port.
+
+use hyper::Request;
+use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::http::uri::Authority;
+
+use super::handshake::Transport;
+use crate::config::Config;
+
+/// Who may; `None` is all.
+pub struct Browsers {
+    hosts: Option<Vec<String>>,
+    origins: Option<Vec<String>>,
+}
+
+impl Browsers {
+    pub fn of(config: &Config) -> Browsers {
+        Browsers { hosts: config.host_whitelist.clone(), origins: config.cors.clone() }
+    }
+
+    /// The headers that the answer gets, or why there is none.
+    pub fn admit<B>(&self, request: &Request<B>) -> Result<HeaderMap, String> {
+        // Over TLS the browser has checked the name.
+        if let Some(hosts) = self.hosts.as_ref().filter(|_| request.extensions().get() != Some(&Transport::Tls)) {
+            let header = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
+            let called = request.uri().authority().cloned().or_else(header);
+            let host = called.as_ref().map_or("", |called| called.host().trim_matches(['[', ']']));
+            if !hosts.iter().any(|allowed| allowed.eq_ignore_ascii_case(host)) {
+                tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+                return Err(format!(
+                    "the Host header was unrecognized: use TLS, or add {host:?} to --host-whitelist\n"
+                ));
+            }
+        }
+        let origin = match &self.origins {
+            None => Some(HeaderValue::from_static("*")),
+            Some(all) => {
+                request.headers().get(header::ORIGIN).filter(|origin| all.iter().any(|one| one == *origin)).cloned()
+            }
+        };
+        let headers = |origin| {
+            [
+                (header::ACCESS_CONTROL_ALLOW_ORIGIN, origin),
+                (header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE")),
+                (header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("accept, content-type, authorization")),
+            ]
+        };
+        Ok(origin.into_iter().flat_map(headers).collect())
+    }
+}

@@ -1,0 +1,60 @@
+//! `--discovery-srv`: each SRV record is a member.
+//!
+//! Also one whose host has no address yet. etcd leaves that one out, so that members which start early found a smaller cluster.
+
+use std::collections::BTreeSet;
+use std::slice::from_ref;
+
+use evenkeel::config::Config;
+use evenkeel::env::{Env, address};
+
+use super::Members;
+use super::dns::Resolver;
+
+/// The members that `domain` lists, of which this must be one.
+pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &str) -> Result<Members, String> {
+    let services = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
+    let services = services.map(|(scheme, service)| (scheme, format!("_{service}{suffix}._tcp.{domain}")));
+    // Whoever forges a record can get a public certificate for a host of their own.
+    let trusts_public =
+        config.peer_tls.as_ref().is_some_and(|tls| tls.trusted_ca_file.is_none() && tls.self_signed_years.is_none());
+    let within = format!(".{}", domain.trim_end_matches('.').to_lowercase());
+    let (resolver, mut urls) = (Resolver::of_system(), BTreeSet::new());
+    for (scheme, service) in &services {
+        let targets = resolver.targets(service).await;
+        for (host, port) in targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))? {
+            if trusts_public && !format!(".{host}").ends_with(&within) {
+                return Err(format!("{service} names {host}, outside of {domain}; that needs --peer-trusted-ca-file"));
+            }
+            urls.insert(format!("{scheme}://{host}:{port}"));
+        }
+    }
+    let (mut own, mut members) = (Vec::new(), Members::new());
+    for url in &urls {
+        match is_own(config, env, url).await {
+            true => own.push(url.clone()),
+            // Each says its name when it runs.
+            false => members.push((format!("{}-peer-{}", config.name, members.len()), vec![url.clone()])),
+        }
+    }
+    if own.is_empty() {
+        let [(_, secure), (_, plain)] = services;
+        return Err(format!(
+            "cannot find local etcd member {:?} in SRV records: {secure} and {plain} have {urls:?}; one must lead to \
+             --initial-advertise-peer-urls",
+            config.name
+        ));
+    }
+    members.push((config.name.clone(), own));
+    members.sort();
+    Ok(members)
+}
+
+async fn is_own(config: &Config, env: &Env, url: &String) -> bool {
+    for own in &config.initial_advertise_peer_urls {
+        if address::lead_to_the_same(env, from_ref(own), from_ref(url)).await {
+            return true;
+        }
+    }
+    false
+}

@@ -1,0 +1,150 @@
+//! The flags about the log.
+
+use super::Refusal;
+use super::values::Values;
+
+const ROTATED_MEBIBYTES: u64 = 100;
+
+/// Where and how to log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogSettings {
+    /// The least severe level shown.
+    pub level: LogLevel,
+    /// Of a line.
+    pub format: LogFormat,
+    /// All of these.
+    pub outputs: Vec<LogOutput>,
+}
+
+/// zap's levels. Panic and fatal are above error: they silence everything else.
+#[allow(missing_docs)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogLevel {
+    Debug,
+    Info,
+    Warn,
+    Error,
+    Fatal,
+}
+
+/// How a line looks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogFormat {
+    /// One JSON object.
+    Json,
+    /// Columns for people.
+    Console,
+}
+
+/// Where lines go.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogOutput {
+    /// Standard error.
+    Stderr,
+    /// Standard output.
+    Stdout,
+    /// Appended to this file.
+    File(String, Option<Rotation>),
+    /// systemd's journal, with priorities.
+    Journal,
+}
+
+/// When a file of the log makes way for a new one, and what becomes of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rotation {
+    /// A file grows no larger.
+    pub bytes: u64,
+    /// Old files stay for so long,
+    pub days: Option<u64>,
+    /// and so many of them.
+    pub files: Option<u64>,
+    /// Their names have the local time, not UTC.
+    pub is_local: bool,
+    /// With gzip.
+    pub compresses: bool,
+}
+
+impl Default for LogSettings {
+    fn default() -> Self {
+        LogSettings { level: LogLevel::Info, format: LogFormat::Json, outputs: vec![LogOutput::Stderr] }
+    }
+}
+
+pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<LogSettings, Refusal> {
+    if values.text("logger") != "zap" {
+        return Err(Refusal::config(format!(
+            "unknown logger option {:?}; --logger must be zap",
+            values.text("logger")
+        )));
+    }
+    let level = match values.text("log-level").to_lowercase().as_str() {
+        "debug" => LogLevel::Debug,
+        "info" => LogLevel::Info,
+        "warn" | "warning" => LogLevel::Warn,
+        "error" => LogLevel::Error,
+        "dpanic" | "panic" | "fatal" => LogLevel::Fatal,
+        other => {
+            let levels = "debug, info, warn, error, panic or fatal";
+            return Err(Refusal::config(format!("unrecognized level: {other:?}; --log-level must be {levels}")));
+        }
+    };
+    let format = match values.text("log-format") {
+        "json" => LogFormat::Json,
+        "console" => LogFormat::Console,
+        other => {
+            return Err(Refusal::config(format!(
+                "unknown log format: {other:?}; --log-format must be json or console"
+            )));
+        }
+    };
+    let mut outputs = Vec::new();
+    for output in values.list("log-outputs") {
+        let output = match output.as_str() {
+            "default" | "stderr" => LogOutput::Stderr,
+            "stdout" => LogOutput::Stdout,
+            "systemd/journal" => LogOutput::Journal,
+            path => LogOutput::File(path.to_owned(), None),
+        };
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
+    }
+    if outputs.is_empty() {
+        outputs.push(LogOutput::Stderr);
+    }
+    if values.is_true("enable-log-rotation")
+        && let Err(why) = rotate(&mut outputs, values.text("log-rotation-config-json"))
+    {
+        values.refuse("enable-log-rotation", &why, warnings)?;
+    }
+    Ok(LogSettings { level, format, outputs })
+}
+
+fn rotate(outputs: &mut [LogOutput], json: &str) -> Result<(), String> {
+    let mut files = outputs.iter_mut().filter(|output| matches!(output, LogOutput::File(..)));
+    let (Some(LogOutput::File(_, rotation)), None) = (files.next(), files.next()) else {
+        return Err("--log-outputs requires a single file path when --log-rotation-config-json is defined".into());
+    };
+    let keys: serde_json::Map<_, _> = serde_json::from_str(json).map_err(|error| {
+        format!("improperly formatted log rotation config: {error}; check --log-rotation-config-json")
+    })?;
+    // As Go, in any case.
+    let find = |name| keys.iter().find(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null());
+    let wrong =
+        |name, kind| format!("invalid log rotation config: {name} in --log-rotation-config-json must be {kind}");
+    let truth =
+        |name| find(name).map_or(Some(false), |(_, value)| value.as_bool()).ok_or_else(|| wrong(name, "true or false"));
+    let number = |name| {
+        let number =
+            find(name).map_or(Some(0), |(_, value)| value.as_i64()).ok_or_else(|| wrong(name, "a whole number"));
+        number.map(|number| (0 < number).then_some(number.unsigned_abs()))
+    };
+    *rotation = Some(Rotation {
+        bytes: number("maxsize")?.unwrap_or(ROTATED_MEBIBYTES).saturating_mul(1 << 20),
+        days: number("maxage")?,
+        files: number("maxbackups")?,
+        is_local: truth("localtime")?,
+        compresses: truth("compress")?,
+    });
+    Ok(())
+}

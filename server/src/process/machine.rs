@@ -1,0 +1,72 @@
+//! What flags ask of the machine: an address to advertise, and memory that stays.
+
+use std::net::IpAddr;
+
+use evenkeel::config::Config;
+use evenkeel::config::url::Url;
+use rustix::mm::{MlockAllFlags, mlockall};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::flags::discovery::Founders;
+
+/// etcd's rule: who listens on `0.0.0.0`, and would advertise the default, advertises the address of its default route.
+pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
+    let usual = Config::default();
+    if config.advertise_client_urls == usual.advertise_client_urls
+        && let Some(url) = reachable(&config.listen_client_urls)
+    {
+        config.advertise_client_urls = vec![url];
+    }
+    // `--initial-cluster` must not be contradicted.
+    let is_meant = matches!(founders, Founders::Named)
+        && config
+            .initial_cluster
+            .iter()
+            .any(|(_, urls)| urls.iter().any(|url| matches!(Url::of(url).host(), "localhost" | "127.0.0.1")));
+    if config.initial_advertise_peer_urls == usual.initial_advertise_peer_urls
+        && !is_meant
+        && let Some(url) = reachable(&config.listen_peer_urls)
+    {
+        config.initial_advertise_peer_urls = vec![url.clone()];
+        if matches!(founders, Founders::Alone) {
+            config.initial_cluster = vec![(config.name.clone(), vec![url])];
+        }
+    }
+}
+
+fn reachable(listen: &[String]) -> Option<String> {
+    let url = listen.first().filter(|url| !Url::of(url).is_unix && Url::of(url).host() == "0.0.0.0")?;
+    let Some(host) = default_host() else {
+        tracing::info!("failed to detect default host: there is no default route, so localhost is advertised");
+        return None;
+    };
+    tracing::info!(%host, "detected default host for advertise");
+    Some(url.replace("0.0.0.0", &host.to_string()))
+}
+
+/// The first address of the interface with the best default route.
+fn default_host() -> Option<IpAddr> {
+    let table = String::from_utf8(super::read_file("/proc/net/route").ok()?).ok()?;
+    let routes = table.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [interface, "00000000", _, _, _, _, metric, "00000000", ..] => Some((metric.parse::<u32>().ok()?, interface)),
+        _ => None,
+    });
+    let (_, name) = routes.min()?;
+    let interfaces = if_addrs::get_if_addrs().ok()?;
+    let addresses = interfaces.iter().filter(|interface| interface.name == name);
+    addresses.map(if_addrs::Interface::ip).find(|address| address.is_ipv4() && !address.is_loopback())
+}
+
+/// `--memory-mlock`: no page that the process has touched is swapped out.
+pub fn lock_memory() {
+    // Under any limit an allocation would fail some day. With a limit of 0 only who is free of limits gets the lock.
+    let maximum = getrlimit(Resource::Memlock).maximum;
+    let locked = setrlimit(Resource::Memlock, Rlimit { current: maximum.map(|_| 0), maximum })
+        .and_then(|()| mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT));
+    match locked {
+        Ok(()) => tracing::info!("--memory-mlock: the memory of this process is locked"),
+        Err(error) => {
+            tracing::warn!(%error, "--memory-mlock has no effect: it needs LimitMEMLOCK=infinity or CAP_IPC_LOCK")
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! What `HashKV` would answer for a backup. Nothing is written: the values are held in memory.
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Revision, VersionKind, VersionRow};
+use evenkeel_storage::bbolt::Source;
+
+use crate::disk::backup::read::{self, Fault, Versions};
+use crate::error::RequestError;
+use crate::state::hash_kv::hash_kv;
+use crate::state::to_wire::{Fetch, Shown};
+
+/// The hash up to `revision` (0 is the newest), that revision, and the one of the last compaction.
+pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i64), String> {
+    let mut held = Held::default();
+    let contents = read::read(file, &mut held).await.map_err(|fault| fault.to_string())?;
+    let newest = Revision(contents.revision).max(contents.compacted.unwrap_or(Revision(0))).max(Revision::EMPTY_STORE);
+    let store = super::index(&contents, std::mem::take(&mut held.rows), newest, contents.compacted, &mut Vec::new());
+    let found = hash_kv(&store.map_err(|fault| fault.to_string())?, revision, &held).await;
+    found.map(|found| (found.hash, found.revision.0, found.compacted.0)).map_err(|error| error.to_string())
+}
+
+/// Versions whose offsets count values.
+#[derive(Default)]
+struct Held {
+    rows: Vec<VersionRow>,
+    values: Vec<Bytes>,
+}
+
+impl Versions for Held {
+    type Error = Fault;
+
+    async fn take(&mut self, mut row: VersionRow, value: Bytes) -> Result<(), Fault> {
+        if let VersionKind::Put(at) = &mut row.kind
+            && !at.is_empty()
+        {
+            at.offset = self.values.len().try_into().map_err(|_| Fault::Contents("it has too many versions".into()))?;
+            self.values.push(value);
+        }
+        self.rows.push(row);
+        Ok(())
+    }
+}
+
+impl Fetch for Held {
+    async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+        let value = |Shown { at, .. }: &Shown<'_>| {
+            if at.is_empty() { Bytes::new() } else { self.values[at.offset as usize].clone() }
+        };
+        Ok(shown.iter().map(value).collect())
+    }
+}

@@ -1,0 +1,122 @@
+//! `--wal-dir`: the log in a directory of its own, with a lock and threads of its own, so that no checkpoint holds up its syncs.
+//!
+//! The data remember the place: their `wal` is a symbolic link, made before the first byte is written. The flag must agree with it.
+//! Nothing is moved and no link of a member with data is changed here, for an old copy of a log looks like the log. Whose log it
+//! is, its segments say when they are opened.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
+
+use super::{LOCK, OpenError, RealDisk};
+use crate::checkpoint::CHECKPOINT_DIR;
+use crate::wal::WAL_DIR;
+
+/// Why the log is not taken from where the flags say. No data were touched.
+#[derive(Debug)]
+pub enum LogDirError {
+    /// The member has run without the flag. Its log can be used where it is.
+    AddedLater {
+        /// Where the log is.
+        inside: PathBuf,
+        /// What the flag says.
+        wanted: PathBuf,
+    },
+    /// Anything else, with what to do.
+    Refused(String),
+}
+
+impl fmt::Display for LogDirError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            LogDirError::AddedLater { inside, wanted } => write!(
+                f,
+                "this member's log lies in {0}, not in {1}; leave out --wal-dir, or move the log while the member is \
+                 stopped: mv -T {0} {1} && ln -s {1} {0} && sync",
+                inside.display(),
+                wanted.display()
+            ),
+            LogDirError::Refused(why) => f.write_str(why),
+        }
+    }
+}
+
+impl std::error::Error for LogDirError {}
+
+fn unusable(path: &Path) -> impl Fn(io::Error) -> LogDirError {
+    move |error| {
+        LogDirError::Refused(format!("cannot use {}: {error}; check its permissions, and --wal-dir", path.display()))
+    }
+}
+
+impl RealDisk {
+    /// Has the log in `wanted`, or with the rest. To be called before the disk is used.
+    pub fn place_log(&mut self, wanted: Option<&Path>) -> Result<(), LogDirError> {
+        let root = &self.shared.root;
+        let inside = std::path::absolute(root.join(WAL_DIR)).map_err(unusable(root))?;
+        let wanted = wanted.map(|dir| std::path::absolute(dir).map_err(unusable(dir))).transpose()?;
+        let is_new = !has_files(&root.join(CHECKPOINT_DIR))? && !has_files(&inside)?;
+        if !is_new {
+            agree(&inside, wanted.as_deref())?;
+        } else if inside.is_symlink() && inside.join(LOCK).exists() {
+            // Of a start that founded nothing.
+            fs::remove_file(&inside).map_err(unusable(&inside))?;
+        }
+        let Some(wanted) = wanted else { return Ok(()) };
+        if is_new && has_files(&wanted)? {
+            return Err(LogDirError::Refused(format!(
+                "--wal-dir {} is not empty, but {} has no data; mount the disk of --data-dir, or give this member its own \
+                 --wal-dir, or, if it is to begin anew, move the old log aside",
+                wanted.display(),
+                root.display()
+            )));
+        }
+        let log = RealDisk::open(&wanted, self.shared.unsafe_no_fsync).map_err(|error| match error {
+            OpenError::Io { path, source } => unusable(&path)(source),
+            OpenError::Locked { dir } => {
+                LogDirError::Refused(format!("--wal-dir {} is in use; give each member its own", dir.display()))
+            }
+        })?;
+        if is_new && !is_same(&inside, &wanted) {
+            // It is empty, if it is there. What stays is told by the next call.
+            let _ = fs::remove_file(&inside).or_else(|_| fs::remove_dir(&inside));
+            let linked = std::os::unix::fs::symlink(&wanted, &inside);
+            linked.and_then(|()| fs::File::open(root)?.sync_all()).map_err(unusable(&inside))?;
+        }
+        self.log = Some(Box::new(log));
+        Ok(())
+    }
+}
+
+/// Whether the flag says what the data say.
+fn agree(inside: &Path, wanted: Option<&Path>) -> Result<(), LogDirError> {
+    let (link, has_log) = (fs::read_link(inside).ok(), has_files(inside)?);
+    let (place, shown) = (link.as_deref().unwrap_or(inside).display(), inside.display());
+    let if_moved = format!("if you have moved the log, say so: ln -sfT NEW-PLACE {shown}");
+    // A link that somebody made in the place of the flag leads to no lock.
+    let was_by_flag = link.is_some() && inside.join(LOCK).exists();
+    match wanted {
+        None if link.is_none() => Ok(()),
+        _ if !has_log => Err(LogDirError::Refused(format!(
+            "this member's log is missing from {place}; mount the disk of --wal-dir; {if_moved}; if it is lost, move the data \
+             directory aside and start with --replace"
+        ))),
+        Some(wanted) if is_same(inside, wanted) => Ok(()),
+        _ if was_by_flag => Err(LogDirError::Refused(format!(
+            "this member's log lies in {place}: start it with --wal-dir={place}; {if_moved}"
+        ))),
+        Some(wanted) => Err(LogDirError::AddedLater { inside: inside.to_owned(), wanted: wanted.to_owned() }),
+        None => Ok(()),
+    }
+}
+
+fn is_same(one: &Path, other: &Path) -> bool {
+    matches!((one.canonicalize(), other.canonicalize()), (Ok(one), Ok(other)) if one == other)
+}
+
+fn has_files(dir: &Path) -> Result<bool, LogDirError> {
+    let is_nothing = |entry: fs::DirEntry| entry.file_name() == LOCK || entry.file_name() == "lost+found";
+    match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        entries => Ok(!entries.map_err(unusable(dir))?.all(|entry| entry.is_ok_and(is_nothing))),
+    }
+}
