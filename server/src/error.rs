@@ -184,6 +184,12 @@ errors! {
     BadPasswordHash = InvalidArgument, "evenkeel: hashedPassword is not in base64";
     /// A stream began without a name. With this code clients open it anew, and log in for that.
     AuthTurnedOn = Unavailable, "evenkeel: authentication was turned on; log in, and watch again";
+    /// The member has as many as it may.
+    TooManyWatchStreams = ResourceExhausted, "evenkeel: too many watch streams; close some, or raise --max-watch-streams";
+    /// The cluster has as many as this member allows.
+    TooManyLeases = ResourceExhausted, "evenkeel: too many leases; revoke some, or raise --max-leases";
+    /// It keeps its data from clients. With this code they ask another member.
+    MemberDamaged = Unavailable, "evenkeel: the data of this member are damaged; ask another member";
     /// Users and roles have reached their limit.
     AuthTooLarge = ResourceExhausted, "evenkeel: users and roles would take more than 16 MiB; delete some";
     /// The client gave up.

@@ -81,7 +81,12 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     let (consensus, inputs) = Consensus::open(context, &shared);
     let (shared, consensus) = (&shared, &consensus);
     let stored = &Stored::new(context, shared, storage);
-    let hub = &Arc::new(Hub::new(&shared.view(), context.config.watch_limits));
+    let hub = &Arc::new(Hub::new(
+        &shared.view(),
+        context.config.watch_limits,
+        context.config.capacity,
+        context.env.clock.clone(),
+    ));
     let asks = &Arc::new(Asks::seeded(context.env.seed));
     let membership = &Membership::new(context, shared, consensus, asks);
     let versions = &Versions::new(context, shared, consensus, stored, asks);

@@ -103,7 +103,7 @@ impl Store {
 
 impl RangeQuery {
     /// True when the limit can be applied only after all rows are known.
-    fn needs_all(&self) -> bool {
+    pub fn needs_all(&self) -> bool {
         let by_key = match self.order {
             SortOrder::None => true,
             SortOrder::Ascend => self.target == SortTarget::Key,

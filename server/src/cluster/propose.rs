@@ -73,7 +73,14 @@ impl Membership {
             let membership = Arc::clone(self);
             // On its own: whoever asked may give up, or be gone with its connection.
             tokio::spawn(async move {
+                let promotes = matches!(change.change, Some(Change::Promote(_)));
                 let made = membership.propose_checked(change, term.0).await;
+                let metrics = &membership.context.metrics;
+                match &made {
+                    Ok(_) if promotes => metrics.learner_promotions.inc(),
+                    Err(error) if promotes => metrics.learner_refusals.with_label_values(&[error.text()]).inc(),
+                    _ => {}
+                }
                 let _ = tell.send(Some(made));
             });
         }

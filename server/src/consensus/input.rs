@@ -32,6 +32,8 @@ pub enum Input {
     Read {
         /// Gets the index to wait for.
         reply: oneshot::Sender<Result<Index, RequestError>>,
+        /// A lease is to be renewed or ended.
+        for_leases: bool,
     },
     /// Nobody gets the entries of this member.
     Resign(Resignation),

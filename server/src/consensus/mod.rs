@@ -20,6 +20,7 @@ use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
+use crate::env::metrics::RequestKind;
 use crate::env::queue::{Limits, Receiver, Sender, queue};
 use crate::env::random::Drawn;
 use crate::env::{Context, point};
@@ -90,6 +91,7 @@ impl Consensus {
     async fn submit(&self, caller: &Caller, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
         let committed = self.committed.load(Ordering::Relaxed);
         if committed > self.shared.applied_index().0 + self.context.config.limits.apply_backlog as u64 {
+            self.context.metrics.limits.apply_backlog.reached.inc();
             return Err(RequestError::TooManyRequests);
         }
         let id = self.next_request_id();
@@ -104,7 +106,7 @@ impl Consensus {
             return Err(RequestError::RequestTooLarge);
         }
         let awaited = self.await_answer(id);
-        let standing = self.standing();
+        let (standing, began) = (self.standing(), self.context.now());
         point!(self.context, "propose.before");
         self.hand_in(Input::Propose { data: data.into(), only_in_term, id })?;
         let outcome = tokio::select! {
@@ -117,6 +119,8 @@ impl Consensus {
             }
         };
         point!(self.context, "propose.answered");
+        let success = outcome.as_ref().is_ok_and(|reply| reply.result.is_ok());
+        self.context.metrics.request_duration.observe(RequestKind::of(&request), success, self.context.since(began));
         if outcome.is_err() {
             self.context.metrics.proposal_failed();
         }
@@ -125,12 +129,28 @@ impl Consensus {
 
     /// Resolves once this member has applied everything that was acknowledged anywhere before the call.
     pub async fn read_barrier(&self) -> Result<(), RequestError> {
+        self.barrier(false).await
+    }
+
+    /// The same for the clock of leases, which is not turned away however many clients read.
+    pub async fn lease_barrier(&self) -> Result<(), RequestError> {
+        self.barrier(true).await
+    }
+
+    async fn barrier(&self, for_leases: bool) -> Result<(), RequestError> {
         if self.context.config.mutants.on(Mutant::ReadThroughLog) {
             return self.propose(pb::InternalRaftRequest::default()).await.map(|_| ());
         }
         let (reply, index) = oneshot::channel();
         point!(self.context, "read.before_index");
-        self.hand_in(Input::Read { reply })?;
+        match self.inputs.try_send(Input::Read { reply, for_leases }) {
+            Ok(()) => {}
+            Err(TrySendError::Full(read)) if for_leases => {
+                self.inputs.send(read).await.map_err(|_| RequestError::Stopped)?
+            }
+            Err(TrySendError::Full(_)) => return Err(RequestError::TooManyRequests),
+            Err(TrySendError::Closed(_)) => return Err(RequestError::Stopped),
+        }
         let index = tokio::select! {
             biased;
             index = index => index.unwrap_or(Err(RequestError::Stopped))?,

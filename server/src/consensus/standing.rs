@@ -142,7 +142,6 @@ impl Consensus {
         let before = self.committed.swap(committed.0, Ordering::Relaxed);
         self.last_index.store(last_index.0, Ordering::Relaxed);
         if before != committed.0 {
-            self.context.metrics.committed(committed.0);
             self.context.observe(Event::Committed { index: committed });
         }
     }

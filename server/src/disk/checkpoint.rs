@@ -111,7 +111,9 @@ async fn seal(
     assert!(*newest <= Index(index), "the newest checkpoint is replaced by one that is as new");
     let start = stored.shared.values().log().log_start(Index(index), Term(term));
     let disk = &stored.context.env.disk;
+    let began = stored.context.now();
     let sealed = seal_at(disk, stored.context.ids, state, start, level).await;
+    stored.context.metrics.checkpoint_duration.observe(stored.context.since(began).as_secs_f64());
     let lacking = sealed.as_ref().err().filter(|error| lacks_room(error));
     stored.context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {

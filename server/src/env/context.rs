@@ -42,12 +42,18 @@ pub struct Context {
 impl Context {
     /// Of a member that starts.
     pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
-        Arc::new(Context { ids, config, env, metrics: Metrics::new(), life: Life::default(), space: Space::default() })
+        let metrics = Metrics::of(&config);
+        Arc::new(Context { ids, config, env, metrics, life: Life::default(), space: Space::default() })
     }
 
     /// Monotonic time.
     pub fn now(&self) -> Duration {
         self.env.clock.monotonic()
+    }
+
+    /// The time that has passed since `then`.
+    pub fn since(&self, then: Duration) -> Duration {
+        self.now().saturating_sub(then)
     }
 
     /// How long a request may take: 5 s and two election timeouts.

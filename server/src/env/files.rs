@@ -16,12 +16,15 @@
 //! Another process may still use up the system's files: see [`OutOfFiles`].
 
 use std::io;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
+
+use super::metrics::limits::LimitMetrics;
 
 /// Seats for probes and scrapes that clients cannot take.
 const OPERATORS: usize = 16;
@@ -74,6 +77,10 @@ impl Shares {
 #[derive(Debug)]
 pub struct Files {
     limit: usize,
+    /// Seats for clients, taken or not.
+    clients_max: AtomicUsize,
+    /// How often somebody found none.
+    waited: AtomicU64,
     clients: Arc<Semaphore>,
     operators: Arc<Semaphore>,
     members: Arc<Semaphore>,
@@ -134,6 +141,8 @@ impl Files {
         let Shares { clients, operators, members } = Shares::of(limit);
         Files {
             limit,
+            clients_max: clients.into(),
+            waited: 0.into(),
             clients: Arc::new(Semaphore::new(clients)),
             operators: Arc::new(Semaphore::new(operators)),
             members: Arc::new(Semaphore::new(members)),
@@ -141,6 +150,20 @@ impl Files {
             told_full: Told::default(),
             told_refused: Told::default(),
         }
+    }
+
+    /// Takes the seats for clients beyond `most` away. To be called before the first port is served.
+    pub fn allow_clients(&self, most: usize) {
+        let before = self.clients_max.fetch_min(most, Ordering::Relaxed);
+        self.clients.forget_permits(before.saturating_sub(most));
+    }
+
+    /// Brings the figures of clients' seats up to date.
+    pub fn show(&self, counted: &LimitMetrics) {
+        let most = self.clients_max.load(Ordering::Relaxed);
+        counted.set(most);
+        counted.used.set(most.saturating_sub(self.clients.available_permits()) as i64);
+        counted.reached.inc_by(self.waited.load(Ordering::Relaxed).saturating_sub(counted.reached.get()));
     }
 
     fn own(&self, guests: Guests) -> &Arc<Semaphore> {
@@ -175,15 +198,16 @@ impl Files {
 
     /// Somebody has to wait for a seat. Says so, now and then.
     pub fn tell_full(&self, guests: Guests) {
+        self.waited.fetch_add(1, Ordering::Relaxed);
         if self.told_full.is_due(TELL_FULL) {
             let limit = self.limit;
-            let connections = Shares::of(limit).clients;
+            let connections = self.clients_max.load(Ordering::Relaxed);
             tracing::warn!(
                 limit,
                 connections,
                 ?guests,
                 "all connections that the limit of open files leaves room for are taken; others wait until one ends; \
-                 next: raise the limit (ulimit -n, LimitNOFILE=)"
+                 next: raise the limit (ulimit -n, LimitNOFILE=) or --max-client-connections"
             );
         }
     }

@@ -15,6 +15,7 @@ mod event;
 #[cfg(not(madsim))]
 pub mod files;
 pub mod life;
+pub mod lock;
 pub mod metrics;
 mod network;
 pub mod pace;

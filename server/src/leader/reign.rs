@@ -33,7 +33,7 @@ impl Reign {
 
     /// Resolves once a majority has said, after the call, that it goes on.
     pub async fn confirm(&self) -> Result<(), RequestError> {
-        self.consensus.read_barrier().await?;
+        self.consensus.lease_barrier().await?;
         if self.lasts() { Ok(()) } else { Err(RequestError::LeaderChanged) }
     }
 

@@ -25,6 +25,7 @@ use crate::consensus::waiters::{Answer, Reply};
 use crate::disk::checkpointer::Checkpointer;
 use crate::disk::log::{Log, size_bytes};
 use crate::disk::stored::Stored;
+use crate::env::metrics::RequestKind;
 use crate::env::{Context, Event, block_in_place, point};
 use crate::leader::lease::Leases;
 use crate::state::entry::{self, Effect, may_take_long};
@@ -37,6 +38,8 @@ use crate::watch::hub::Hub;
 
 /// Values read before their entries are applied; a single entry may look at more.
 const READ_AHEAD_MAX: usize = 1_024;
+/// To give more leases than this their deadlines takes long enough to keep heartbeats waiting.
+const MANY_LEASES: usize = 16_384;
 
 /// What the apply task can be given.
 pub enum ApplyWork {
@@ -133,6 +136,7 @@ impl Applier {
         self.context.observe(Event::StateReplaced { index, revision, state_hash });
         self.checkpointer.installed(meta.index, start, unused);
         self.shared.published().cluster_changed();
+        self.context.metrics.snapshot_applying.set(0);
         point!(self.context, "apply.installed");
         tracing::info!(index = meta.index.0, revision, "applied snapshot");
     }
@@ -238,7 +242,9 @@ impl Applier {
             state.store.note_applied(index.0, term.0);
             // Each term's first entry is of this kind.
             let use_remaining = level::LEASE_TIME <= state.cluster().level();
-            self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
+            block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
+                self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
+            });
             (state.store.revision().0, state.hash())
         });
         let event =
@@ -308,10 +314,11 @@ impl Applier {
         let event = Event::Applied { index, term, revision, state_hash, request: id, lease_revoked, changes };
         self.context.observe(event);
         let took = self.context.now().saturating_sub(began);
-        self.context.metrics.applied(index.0, took);
+        let kind = RequestKind::of(request);
+        self.context.metrics.apply_duration.observe(kind, succeeded(&answer), took);
         if took > self.context.config.warning_apply_duration {
             self.context.metrics.slow_apply.inc();
-            tracing::warn!(index = index.0, took_ms = took.as_millis() as u64, "apply request took too long");
+            tracing::warn!(index = index.0, ?took, expected_duration = ?self.context.config.warning_apply_duration, request = ?kind, "apply request took too long");
         }
         Ok(answer)
     }
@@ -358,6 +365,9 @@ impl Applier {
         self.leases.deadlines().applied(command, store, self.leases.now());
         if let Ok(response) = &outcome.result {
             self.context.metrics.applied_command(response);
+            if let Command::LeaseGrant { ttl_seconds, .. } = command {
+                self.context.metrics.lease_ttl.observe(*ttl_seconds as f64);
+            }
         }
         let misread = matches!(command, Command::Put(_)) && self.context.config.mutants.on(Mutant::Canary);
         Reply { result: outcome.result, revision: outcome.revision.0 - i64::from(misread), pin }

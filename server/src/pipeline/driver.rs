@@ -83,6 +83,7 @@ pub struct Driver {
     receiver: receive::Receiver,
     retention: Retention,
     last_term: u64,
+    ticked: Duration,
     roster: Roster,
     /// The newest entry handed to the log task.
     handed: Index,
@@ -141,6 +142,7 @@ impl Driver {
             receiver,
             retention: Retention::default(),
             last_term,
+            ticked: context.now(),
             roster: Roster::new(context.config.election_timeout),
         }
     }
@@ -244,7 +246,14 @@ impl Driver {
     fn tick(&mut self) {
         self.raft.step(RaftInput::Tick);
         let now = self.context.now();
-        self.reads.expire(now, self.context.request_timeout());
+        let metrics = &self.context.metrics;
+        // As etcd: a leader was late with its heartbeats by more than their interval.
+        let pause = now.saturating_sub(std::mem::replace(&mut self.ticked, now));
+        if self.raft.standing().role == Role::Leader && 2 * self.context.config.heartbeat_interval < pause {
+            metrics.heartbeat_send_failures.inc_by(self.raft.progress().count() as u64);
+        }
+        metrics.read_indexes_failed.inc_by(self.reads.expire(now, self.context.request_timeout()));
+        metrics.limits.waiting_reads.used.set(self.reads.len() as i64);
         for id in self.parking.expire(now, self.context.request_timeout()) {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
@@ -253,6 +262,7 @@ impl Driver {
         }
         let patience = READ_RETRY.max(self.context.config.election_timeout);
         if let Some(context) = self.reads.retry(now, patience) {
+            self.context.metrics.slow_read_indexes.inc();
             self.raft.step(RaftInput::Read { context });
         }
         self.receiver.tick(now);
@@ -267,9 +277,10 @@ impl Driver {
             Input::Propose { data, only_in_term, id } => self.propose(data, only_in_term, id),
             Input::Transfer { to, began } => self.transfer(to, began),
             Input::Resign(resignation) => self.resign(resignation),
-            Input::Read { reply } => {
-                let now = self.context.now();
-                self.reads.add(reply, now);
+            Input::Read { reply, for_leases } => {
+                if !self.reads.add(reply, for_leases, self.context.now()) {
+                    self.context.metrics.limits.waiting_reads.reached.inc();
+                }
             }
             Input::Change(proposal) => self.change(proposal),
             Input::Health { reply } => {

@@ -38,13 +38,20 @@ impl Reads {
         Reads { last_context: base >> 1, max, ..Reads::default() }
     }
 
-    /// Adds a read. It is asked for with the next batch.
-    pub fn add(&mut self, reply: Reply, now: Duration) {
-        if self.waiting.len() + self.asked.len() >= self.max {
+    /// Adds a read. It is asked for with the next batch. False when it was refused; leases have as much room again, which reads
+    /// cannot take.
+    pub fn add(&mut self, reply: Reply, for_leases: bool, now: Duration) -> bool {
+        if self.max.saturating_mul(1 + usize::from(for_leases)) <= self.len() {
             let _ = reply.send(Err(RequestError::TooManyRequests));
-            return;
+            return false;
         }
         self.waiting.push(Waiting { reply, since: now });
+        true
+    }
+
+    /// Reads that wait.
+    pub fn len(&self) -> usize {
+        self.waiting.len() + self.asked.len()
     }
 
     fn begin(&mut self, now: Duration) -> Option<ReadContext> {
@@ -105,18 +112,34 @@ impl Reads {
         self.begin(now)
     }
 
-    /// Gives up on reads older than `limit`.
-    pub fn expire(&mut self, now: Duration, limit: Duration) {
+    /// Gives up on reads older than `limit`, and says on how many.
+    pub fn expire(&mut self, now: Duration, limit: Duration) -> u64 {
+        let mut expired = 0;
         for queue in [&mut self.asked, &mut self.waiting] {
             if queue.iter().any(|w| w.since + limit <= now) {
                 let (old, young) = std::mem::take(queue).into_iter().partition(|w| w.since + limit <= now);
                 *queue = young;
                 let old: Vec<Waiting> = old;
+                expired += old.len() as u64;
                 for waiting in old {
                     let _ = waiting.reply.send(Err(RequestError::Timeout));
                 }
             }
             queue.retain(|w| !w.reply.is_closed());
         }
+        expired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_at_their_limit_leave_room_for_leases() {
+        let mut reads = Reads::starting_at(0, 2);
+        let taken = [false, false, false, true, true, true]
+            .map(|for_leases| reads.add(oneshot::channel().0, for_leases, Duration::ZERO));
+        assert_eq!(taken, [true, true, false, true, true, false]);
     }
 }

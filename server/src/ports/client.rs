@@ -14,7 +14,6 @@ use futures_core::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Request, Response, StatusCode};
-use prometheus::process_collector::ProcessCollector;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::body::Body;
@@ -69,7 +68,7 @@ pub async fn bind(config: &Config) -> Result<Listeners, BindError> {
 impl Listeners {
     /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
-        inspect.metrics().register(Box::new(ProcessCollector::for_self()));
+        inspect.metrics().show_process();
         let answer = Probes(inspect);
         for listener in std::mem::take(&mut self.metrics) {
             self.serving.spawn(listen::serve(

@@ -87,7 +87,7 @@ where
     let call = server.call(request);
     Box::pin(async move {
         match call.await {
-            Ok(response) => as_expected(response),
+            Ok(response) => super::large::encoded_apart(as_expected(response)),
             Err(never) => match never {},
         }
     })

@@ -20,6 +20,8 @@ mod handshake;
 #[cfg(not(madsim))]
 pub mod http;
 #[cfg(not(madsim))]
+mod large;
+#[cfg(not(madsim))]
 pub mod listen;
 #[cfg(not(madsim))]
 pub mod peers;

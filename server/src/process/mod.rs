@@ -120,6 +120,7 @@ fn run(settings: &Settings) -> Result<End, String> {
     if settings.memory_mlock {
         machine::lock_memory();
     }
+    files::of_this_process().allow_clients(settings.config.capacity.client_connections);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = cores.max(THREADS_MIN);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();

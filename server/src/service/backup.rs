@@ -104,6 +104,7 @@ impl Backups {
         let took = self.context.now().saturating_sub(began);
         tracing::info!(total_bytes, revision, ?took, "successfully sent database snapshot to client");
         self.context.metrics.backups.inc();
+        self.context.metrics.backup_duration.observe(took.as_secs_f64());
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
 
 use super::access::Judged;
+use super::long_reads::{LongReads, Turn, weighed};
 use super::range_stream::RangeStream;
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
@@ -19,6 +20,7 @@ use super::{Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
+use crate::env::metrics::RequestKind;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::release::Release;
@@ -39,6 +41,7 @@ pub struct KvService {
     space_alarm: Arc<SpaceAlarm>,
     gate: Arc<Gate>,
     relay: Arc<Relay>,
+    long_reads: Arc<LongReads>,
 }
 
 impl KvService {
@@ -50,6 +53,7 @@ impl KvService {
             space_alarm: parts.space_alarm.clone(),
             gate: gate.clone(),
             relay: relay.clone(),
+            long_reads: Arc::new(LongReads::new(parts.context, parts.shared)),
         }
     }
 
@@ -58,8 +62,13 @@ impl KvService {
         if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
     }
 
-    async fn ranged(&self, store: Store, query: &RangeQuery) -> Result<pb::RangeResponse, RequestError> {
-        let result = lookup::range(&store, query, self.shared.values()).await;
+    async fn ranged(
+        &self,
+        turn: &Turn<'_>,
+        store: Store,
+        query: &RangeQuery,
+    ) -> Result<pb::RangeResponse, RequestError> {
+        let result = turn.work(lookup::range(&store, query, self.shared.values())).await;
         drop(store);
         let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         Ok(pb::RangeResponse {
@@ -81,14 +90,33 @@ impl KvService {
         if !request.serializable && self.consensus.raft_status().is_learner {
             return Err(RequestError::NotSupportedForLearner.into());
         }
-        self.barrier(request.serializable).await?;
-        self.context.metrics.ranges.inc();
-        let first = self.ranged(self.shared.view_for(&caller, &request)?, &query).await;
-        if !matches!(first, Err(RequestError::Compacted)) {
-            return Ok(first?);
-        }
-        let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-        Ok(self.ranged(store, &query).await?)
+        self.timed(RequestKind::Range, async {
+            self.barrier(request.serializable).await?;
+            let (turn, began, metrics) =
+                (self.long_reads.range(&query).await, self.context.now(), &self.context.metrics);
+            metrics.ranges.inc();
+            let mut answer = self.ranged(&turn, self.shared.view_for(&caller, &request)?, &query).await;
+            if matches!(answer, Err(RequestError::Compacted)) {
+                let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
+                answer = self.ranged(&turn, store, &query).await;
+            }
+            let success = if answer.is_ok() { "true" } else { "false" };
+            metrics.range_duration.with_label_values(&[success]).observe(self.context.since(began).as_secs_f64());
+            answer
+        })
+        .await
+    }
+
+    /// Counts the time of a read. Writes are timed on their way through the log.
+    async fn timed<A>(
+        &self,
+        kind: RequestKind,
+        read: impl Future<Output = Result<A, RequestError>>,
+    ) -> Result<A, Status> {
+        let began = self.context.now();
+        let answer = read.await;
+        self.context.metrics.request_duration.observe(kind, answer.is_ok(), self.context.since(began));
+        Ok(answer?)
     }
 
     async fn open_range(&self, request: pb::RangeRequest, caller: Caller) -> Result<RangeStream, Status> {
@@ -138,13 +166,17 @@ impl KvService {
     ) -> Result<pb::TxnResponse, Status> {
         let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
         if txn.is_read_only() {
-            self.barrier(from_wire::is_serializable(&request)).await?;
-            let first = self.looked_up(&self.shared.view_for(&caller, &request)?, &txn).await;
-            if !matches!(first, Err(RequestError::Compacted)) {
-                return Ok(first?);
-            }
-            let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-            return Ok(self.looked_up(&store, &txn).await?);
+            let read = async {
+                self.barrier(from_wire::is_serializable(&request)).await?;
+                let turn = self.long_reads.txn(&txn).await;
+                let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn).await;
+                if !matches!(first, Err(RequestError::Compacted)) {
+                    return first;
+                }
+                let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
+                self.looked_up(&turn, &store, &txn).await
+            };
+            return self.timed(RequestKind::ReadonlyTxn, read).await;
         }
         self.warm_up(&txn).await;
         drop(txn);
@@ -163,8 +195,8 @@ impl KvService {
     }
 
     /// The present state's answer to a transaction that writes nothing.
-    async fn looked_up(&self, store: &Store, txn: &Txn) -> Result<pb::TxnResponse, RequestError> {
-        let result = lookup::read_only_txn(store, txn, self.shared.values()).await;
+    async fn looked_up(&self, turn: &Turn<'_>, store: &Store, txn: &Txn) -> Result<pb::TxnResponse, RequestError> {
+        let result = turn.work(lookup::read_only_txn(store, txn, self.shared.values())).await;
         let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         self.context.metrics.applied_command(&response);
         self.answered_txn(&response, self.consensus.header(store.revision().0)).await
@@ -204,7 +236,9 @@ impl Kv for KvService {
         }
         let judged = if request.get_ref().serializable { Judged::Locally } else { Judged::Usually };
         let method = Method::unary(SERVICE, "Range").on_learners().judged(judged);
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller))
+            .await
+            .map(weighed)
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
@@ -230,13 +264,17 @@ impl Kv for KvService {
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::delete_range);
         let method = Method::unary(SERVICE, "DeleteRange");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_delete(request, caller)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_delete(request, caller))
+            .await
+            .map(weighed)
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::txn);
         let method = Method::unary(SERVICE, "Txn");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_txn(request, caller)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_txn(request, caller))
+            .await
+            .map(weighed)
     }
 
     async fn compact(

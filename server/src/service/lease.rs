@@ -83,6 +83,10 @@ impl LeaseService {
         if request.ttl > LEASE_TTL_MAX_SECONDS && self.shared.alarms().is_empty() {
             return Err(RequestError::LeaseTtlTooLarge.into());
         }
+        if self.context.config.capacity.leases as u64 <= self.shared.published().leases() {
+            self.context.metrics.limits.leases.reached.inc();
+            return Err(RequestError::TooManyLeases.into());
+        }
         // Chosen before the request enters the log: applying must not depend on a member's configuration.
         let ttl = request.ttl.max(lease_ttl_min_seconds(self.context.config.election_timeout));
         let id = if request.id == 0 { self.next_lease_id() } else { request.id };
@@ -229,7 +233,7 @@ impl Lease for LeaseService {
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
         rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
-            Ok(KeepAlive::new(self.clone(), requests, client, ending))
+            Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
         })
         .await
     }

@@ -7,11 +7,12 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
-use futures_util::{FutureExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
 
@@ -19,6 +20,7 @@ use super::Parts;
 use super::access::{Access, Client, Judged};
 use crate::consensus::Consensus;
 use crate::env::Context;
+use crate::env::metrics::RpcGuard;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::release::Release;
@@ -109,11 +111,9 @@ impl Method {
         {
             return Err(RequestError::Unsupported(unknown));
         }
-        if let Some(version) = metadata.get("client-api-version")
-            && std::str::from_utf8(version.as_bytes()).is_err()
-        {
-            return Err(RequestError::InvalidClientApiVersion);
-        }
+        let version = metadata.get("client-api-version").map(|version| std::str::from_utf8(version.as_bytes()));
+        let version = version.transpose().map_err(|_| RequestError::InvalidClientApiVersion)?;
+        gate.context.metrics.client_request(self.kind == "unary", version);
         if !self.learners && gate.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner);
         }
@@ -150,6 +150,34 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
     metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true")
 }
 
+/// A call under way, which is counted however it ends.
+struct Call {
+    context: Arc<Context>,
+    method: Method,
+    began: Duration,
+    counted: RpcGuard,
+}
+
+impl Call {
+    fn begin(gate: &Gate, method: Method) -> Call {
+        let counted = gate.context.metrics.rpc(method.service, method.name, method.kind);
+        if method.kind != "bidi_stream" {
+            counted.received().inc();
+        }
+        Call { context: gate.context.clone(), method, began: gate.context.now(), counted }
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let (took, Method { service, name, kind, .. }) = (self.context.since(self.began), self.method);
+        self.counted.took(took);
+        if kind == "unary" && self.context.config.warning_unary_request_duration < took {
+            tracing::warn!("time spent" = ?took, "response type" = format!("/{service}/{name}"), "request stats");
+        }
+    }
+}
+
 /// One question, one answer.
 pub(super) fn unary<Q: Needs, R, F>(
     gate: &Gate,
@@ -173,15 +201,15 @@ pub(super) async fn unary_for<Q: Needs, R, F>(
 where
     F: Future<Output = Result<R, Status>>,
 {
-    let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
+    let mut call = Call::begin(gate, method);
     let _in_flight = gate.context.life.request();
     let admitted = method.admit(gate, &request).await;
     let result = match admitted {
         Ok(client) => answer(request.into_inner(), client.caller).await,
         Err(error) => Err(error.into()),
     };
-    guard.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
-    result.map(Response::new)
+    call.counted.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+    result.inspect(|_| call.counted.sent()).map(Response::new)
 }
 
 /// Makes the answers of one stream.
@@ -207,7 +235,7 @@ where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
-    let guard = gate.context.metrics.rpc(method.service, method.name, method.kind);
+    let mut call = Call::begin(gate, method);
     let admitted = method.admit(gate, &request).await;
     let opened = match admitted {
         Ok(client) => {
@@ -219,25 +247,38 @@ where
     let source = match opened {
         Ok(source) => Box::new(source),
         Err(status) => {
-            guard.done(status.code());
+            call.counted.done(status.code());
             return Err(status);
         }
     };
-    let answers = stream::unfold(Some((source, guard)), |state| async {
-        let (mut source, guard) = state?;
+    let answers = stream::unfold(Some((source, call)), |state| async {
+        let (mut source, mut call) = state?;
         match source.next().await {
-            Ok(Some(answer)) => Some((Ok(answer), Some((source, guard)))),
+            Ok(Some(answer)) => {
+                call.counted.sent();
+                Some((Ok(answer), Some((source, call))))
+            }
             Ok(None) => {
-                guard.done(Code::Ok);
+                call.counted.done(Code::Ok);
                 None
             }
             Err(status) => {
-                guard.done(status.code());
+                call.counted.done(status.code());
                 Some((Err(status), None))
             }
         }
     });
     Ok(Response::new(Box::pin(answers)))
+}
+
+/// The requests of a stream, counted as they arrive.
+pub(super) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
+    gate: &Gate,
+    method: Method,
+    requests: R,
+) -> impl Stream<Item = R::Item> + use<R, Q> {
+    let received = gate.context.metrics.received(method.service, method.name, method.kind);
+    requests.inspect(move |request| received.inc_by(u64::from(request.is_ok())))
 }
 
 /// Why a long-lived stream must end although its client wants it to go on.

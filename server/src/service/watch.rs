@@ -10,6 +10,7 @@ use evenkeel_proto::etcdserverpb::watch_server::Watch;
 use futures_core::Stream;
 use futures_util::{FutureExt, StreamExt};
 use pb::watch_request::RequestUnion;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Parts;
@@ -33,6 +34,8 @@ pub struct WatchService {
     consensus: Arc<Consensus>,
     hub: Arc<Hub>,
     gate: Arc<Gate>,
+    /// One for each stream.
+    seats: Arc<Semaphore>,
 }
 
 impl WatchService {
@@ -43,6 +46,7 @@ impl WatchService {
             consensus: parts.consensus.clone(),
             hub: parts.hub.clone(),
             gate: gate.clone(),
+            seats: Arc::new(Semaphore::new(parts.context.config.capacity.watch_streams.min(Semaphore::MAX_PERMITS))),
         }
     }
 
@@ -61,8 +65,12 @@ impl Watch for WatchService {
     ) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::bidi_stream(SERVICE, "Watch");
         rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
-            let requests = Some(Intake::<WatchRequests>::new(requests));
-            Ok(WatchSource { requests, ending, stream: self.stream(), gate: self.gate.clone(), client })
+            let Ok(seat) = self.seats.clone().try_acquire_owned() else {
+                self.context.metrics.limits.watch_streams.reached.inc();
+                return Err(RequestError::TooManyWatchStreams.into());
+            };
+            let requests = Some(Intake::<WatchRequests>::new(rpc::counted(&self.gate, method, requests)));
+            Ok(WatchSource { requests, ending, stream: self.stream(), gate: self.gate.clone(), client, _seat: seat })
         })
         .await
     }
@@ -76,6 +84,7 @@ struct WatchSource<R> {
     stream: WatchStream,
     gate: Arc<Gate>,
     client: Client,
+    _seat: OwnedSemaphorePermit,
 }
 
 /// What a client asks, one after the other.

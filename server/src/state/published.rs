@@ -20,6 +20,7 @@ use crate::release::Version;
 #[derive(Default)]
 pub struct Published {
     used_bytes: AtomicU64,
+    leases: AtomicU64,
     revision: AtomicI64,
     /// Major and minor, 32 bits each; 0 is none, for no version is 0.0.
     version: AtomicU64,
@@ -49,6 +50,7 @@ impl Published {
     pub(super) fn update(&self, state: &State) {
         let packed = |version: Version| u64::from(version.major) << 32 | u64::from(version.minor);
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
+        self.leases.store(state.store.lease_count() as u64, Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
         let mark = state.auth().map_or(0, |auth| auth.revision() << 1 | u64::from(auth.is_enabled()));
@@ -99,6 +101,11 @@ impl Published {
     /// What the store takes of the quota.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Acquire)
+    }
+
+    /// How many leases there are.
+    pub fn leases(&self) -> u64 {
+        self.leases.load(Ordering::Acquire)
     }
 
     /// The store's revision.

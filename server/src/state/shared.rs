@@ -4,7 +4,7 @@
 //! renewed after each entry, would spare them that. But then each entry would have to copy its path through the tree.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, LockResult, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError, TryLockResult};
+use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use evenkeel_auth::Caller;
@@ -20,31 +20,10 @@ use super::auth::sessions::Sessions;
 use super::hash_kv::Remembered;
 use super::published::Published;
 use super::values::ValueReader;
+use crate::env::lock::taken;
 use crate::env::{Clock, Context};
 use crate::error::RequestError;
 use crate::release::Version;
-
-/// Looks at a lock before somebody waits for it: longer than most entries take to apply.
-const SPINS: usize = 1_000;
-/// Then its core is given away so often, for who holds the lock may be without one.
-const YIELDS: usize = 100;
-
-/// Takes the state's lock, which an entry that takes long may hold for seconds. Whoever waits that long must not keep the
-/// driver, which sends heartbeats, from a thread. But a thread of its own is the last resort: threads that come and go leave
-/// memory behind in the allocator.
-fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl Fn() -> LockResult<G>) -> G {
-    for turn in 0..SPINS + YIELDS {
-        match look() {
-            Ok(state) => return state,
-            Err(TryLockError::WouldBlock) if turn < SPINS => std::hint::spin_loop(),
-            Err(TryLockError::WouldBlock) => std::thread::yield_now(),
-            Err(TryLockError::Poisoned(_)) => break,
-        }
-    }
-    let mut state = None;
-    clock.block_in_place(&mut || state = Some(wait().expect("not poisoned")));
-    state.expect("it was waited for")
-}
 
 /// The state, for whoever reads it.
 pub struct Shared {

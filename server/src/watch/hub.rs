@@ -17,17 +17,19 @@ use evenkeel_raft::{Mutant, Mutants};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::config::WatchLimits;
+use crate::config::care::Capacity;
+use crate::env::{Clock, block_in_place, lock};
 
-/// Watchers on one stream.
-pub const STREAM_WATCHERS_MAX: usize = 1 << 17;
-/// Watchers on one member.
-pub const MEMBER_WATCHERS_MAX: usize = 1 << 20;
+/// Work on more watchers than this keeps no other task from its thread.
+const MANY: usize = 16_384;
 
 /// Where the apply task publishes events, and streams pull them.
 pub struct Hub {
     inner: Mutex<Inner>,
     large_slices: Arc<Semaphore>,
     limits: WatchLimits,
+    capacity: Capacity,
+    clock: Arc<dyn Clock>,
 }
 
 struct Inner {
@@ -86,15 +88,22 @@ pub struct Figures {
     pub streams: u64,
     /// Watchers with something to pull, waiting for their stream's turn.
     pub pending: u64,
+    /// Watchers of the stream that has most.
+    pub largest_stream: u64,
 }
 
-/// Too many watchers, on the stream or on the member.
+/// Which limit is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooManyWatchers;
+pub enum TooManyWatchers {
+    /// The stream's.
+    OnStream,
+    /// The member's.
+    OnMember,
+}
 
 impl Hub {
     /// No watchers, on a member with this state.
-    pub fn new(store: &Store, limits: WatchLimits) -> Hub {
+    pub fn new(store: &Store, limits: WatchLimits, capacity: Capacity, clock: Arc<dyn Clock>) -> Hub {
         let inner = Inner {
             watchers: Watchers::new(store.revision(), limits.log_events),
             owners: BTreeMap::new(),
@@ -102,7 +111,7 @@ impl Hub {
             next_stream: 0,
         };
         let large_slices = Arc::new(Semaphore::new(limits.large_slices));
-        Hub { inner: Mutex::new(inner), large_slices, limits }
+        Hub { inner: Mutex::new(inner), large_slices, limits, capacity, clock }
     }
 
     /// How much is kept and looked at.
@@ -116,14 +125,14 @@ impl Hub {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().expect("not poisoned")
+        lock::taken(&*self.clock, || self.inner.try_lock(), || self.inner.lock())
     }
 
     /// A revision was applied.
     pub fn publish(&self, events: &Arc<RevisionEvents>) {
         let mut inner = self.inner();
         let ready = inner.watchers.publish(events);
-        inner.wake(ready);
+        block_in_place(&*self.clock, MANY < ready.len(), || inner.wake(ready));
     }
 
     /// The state was replaced by a snapshot's.
@@ -157,6 +166,7 @@ impl Hub {
             slow: behind,
             streams: inner.streams.len() as u64,
             pending: inner.streams.values().map(|stream| stream.ready.len() as u64).sum(),
+            largest_stream: inner.streams.values().map(|stream| stream.watchers.len() as u64).max().unwrap_or(0),
         }
     }
 
@@ -164,10 +174,12 @@ impl Hub {
     pub fn close(&self, stream: StreamId) {
         let mut inner = self.inner();
         let Some(Stream { watchers, .. }) = inner.streams.remove(&stream) else { return };
-        for watcher in watchers {
-            inner.watchers.cancel(watcher);
-            inner.owners.remove(&watcher);
-        }
+        block_in_place(&*self.clock, MANY < watchers.len(), || {
+            for watcher in watchers {
+                inner.watchers.cancel(watcher);
+                inner.owners.remove(&watcher);
+            }
+        });
     }
 
     /// Adds a watcher to a stream. Tells the revision it was created at.
@@ -175,8 +187,11 @@ impl Hub {
         let mut inner = self.inner();
         let inner = &mut *inner;
         let stream_watchers = inner.streams.get_mut(&stream).expect("the stream is open");
-        if STREAM_WATCHERS_MAX <= stream_watchers.watchers.len() || MEMBER_WATCHERS_MAX <= inner.watchers.len() {
-            return Err(TooManyWatchers);
+        if self.capacity.watchers_per_stream <= stream_watchers.watchers.len() {
+            return Err(TooManyWatchers::OnStream);
+        }
+        if self.capacity.watchers <= inner.watchers.len() {
+            return Err(TooManyWatchers::OnMember);
         }
         let watcher = inner.watchers.create(spec);
         stream_watchers.watchers.insert(watcher);
@@ -305,5 +320,5 @@ impl Inner {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(madsim)))]
 mod tests;

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 
 use super::catch_up::{CatchUp, Turn};
 use super::fragment::fragments;
-use super::hub::{self, Delivery, Hub, Progress, StreamId};
+use super::hub::{Delivery, Hub, Progress, StreamId, TooManyWatchers};
 use super::right::{self, Right};
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::consensus::Consensus;
@@ -186,8 +186,16 @@ impl WatchStream {
             Err(reason) => return self.refuse(reason),
         };
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
-        let Ok((watcher, revision)) = self.hub.create(self.hub_stream, spec) else {
-            return self.refuse(REASON_TOO_MANY);
+        let (watcher, revision) = match self.hub.create(self.hub_stream, spec) {
+            Ok(created) => created,
+            Err(too_many) => {
+                let limits = &self.context.metrics.limits;
+                match too_many {
+                    TooManyWatchers::OnStream => limits.watchers_per_stream.reached.inc(),
+                    TooManyWatchers::OnMember => limits.watchers.reached.inc(),
+                }
+                return self.refuse(REASON_TOO_MANY);
+            }
         };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         self.by_id.insert(id, watcher);
@@ -291,6 +299,7 @@ impl WatchStream {
             }
             composed => composed?,
         };
+        self.context.metrics.events.inc_by(events.len() as u64);
         watching.progress = watching.progress.map(|_| false);
         let (watch_id, fragment) = (watching.id, watching.fragment);
         // Who resumes behind the header's revision must not miss what did not fit into this batch.
@@ -376,8 +385,6 @@ fn watch_spec(request: &pb::WatchCreateRequest) -> Result<WatchSpec, &'static st
         fragment: request.fragment,
     })
 }
-
-const _: () = assert!(hub::STREAM_WATCHERS_MAX <= hub::MEMBER_WATCHERS_MAX);
 
 #[cfg(test)]
 mod tests;

@@ -22,6 +22,12 @@ pub struct Facts {
     pub downgrade_enabled: bool,
     /// Kinds of the active alarms, as in `etcdserverpb.AlarmType`.
     pub alarms: Vec<i32>,
+    /// The same, with whom they name.
+    pub alarmed: Vec<evenkeel_proto::etcdserverpb::AlarmMember>,
+    /// It knows of damage to its own data.
+    pub damaged: bool,
+    pub leases: u64,
+    pub watchers_of_largest_stream: u64,
     pub quota_bytes: Option<u64>,
     /// What lives, as the quota counts it, and a little more: never 0. Clients and monitoring are told this as the database's
     /// size, used and in all: they compare it with the quota, and defragment when much of it is not in use.

@@ -3,25 +3,32 @@
 //! Dashboards and alerts know these names, so they are kept even where they are odd: `proposals_committed_total`
 //! is a gauge. One [`Metrics`] per member, handed around; nothing is global, since many members run in one process
 //! in simulation. Counting is one or two atomic operations. Figures that somebody else already holds (sizes,
-//! revisions, watchers) are not counted here: they are pulled at each scrape, as [`Facts`].
+//! revisions, watchers) are not counted here: they are pulled at each scrape, as [`facts::Facts`].
 
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use evenkeel_mvcc::Response;
 use prometheus::{
     Gauge, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
-    TextEncoder,
 };
 
-use super::space::Room;
-use facts::Facts;
+use crate::config::Config;
 
 pub mod facts;
+pub mod limits;
 mod peers;
+#[cfg(not(madsim))]
+mod process;
+mod requests;
 mod rpc;
+mod scrape;
+mod snapshots;
 
 pub use peers::{PeerIn, PeerMetrics, PeerOut};
+pub use requests::{Durations, RequestKind};
 pub use rpc::RpcGuard;
+pub use snapshots::{SnapshotUnderWay, Snapshots};
 
 /// Registers families; every name appears once, so registering cannot fail.
 struct Maker<'a>(&'a Registry);
@@ -60,6 +67,21 @@ impl Maker<'_> {
     fn histograms(&self, name: &str, help: &str, first: f64, count: usize, labels: &[&str]) -> HistogramVec {
         self.add(HistogramVec::new(HistogramOpts::new(name, help).buckets(doubling(first, count)), labels))
     }
+
+    fn durations(
+        &self,
+        name: &str,
+        help: &str,
+        (first, count): (f64, usize),
+        labels: &[&str],
+        fixed: &'static [&'static str],
+    ) -> Durations {
+        Durations::new(self.histograms(name, help, first, count, labels), fixed)
+    }
+
+    fn snapshots(&self, prefix: &str, help: &str, label: &str) -> Snapshots {
+        Snapshots::new(self, prefix, help, label)
+    }
 }
 
 /// `count` buckets, each twice the one before, as etcd has them.
@@ -74,6 +96,10 @@ macro_rules! families {
         pub struct Metrics {
             registry: Registry,
             rpc: rpc::Methods,
+            scraping: Arc<Mutex<()>>,
+            before_scrape: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+            /// What clients can reach.
+            pub limits: limits::Limits,
             $(#[doc = $help] pub $field: $type,)*
         }
 
@@ -82,9 +108,9 @@ macro_rules! families {
             pub fn new() -> Metrics {
                 let registry = Registry::new();
                 let make = Maker(&registry);
-                let rpc = rpc::Methods::new(&make);
+                let (rpc, limits) = (rpc::Methods::new(&make), limits::Limits::new(&make));
                 $(let $field = make.$make($name, $help $(, $more)*);)*
-                Metrics { registry, rpc, $($field,)* }
+                Metrics { registry, rpc, limits, scraping: Arc::default(), before_scrape: Arc::default(), $($field,)* }
             }
         }
     };
@@ -113,7 +139,23 @@ families! {
     "The total number of failed read indexes seen."
         read_indexes_failed: IntCounter = counter("etcd_server_read_indexes_failed_total");
     "The latency distributions of apply called by backend."
-        apply_duration: Histogram = histogram("etcd_server_apply_duration_seconds", 0.0001, 20);
+        apply_duration: Durations =
+        durations("etcd_server_apply_duration_seconds", (0.0001, 20), &["version", "op", "success"], &["v3"]);
+    "Time from a request to its outcome."
+        request_duration: Durations = durations("etcd_server_request_duration_seconds", (0.001, 14), &["type", "success"], &[]);
+    "Time of a range in the store, without the wait for the leader."
+        range_duration: HistogramVec = histograms("etcd_server_range_duration_seconds", 0.0001, 20, &["success"]);
+    "1 if the feature gate is on." features: IntGaugeVec = gauges("etcd_server_feature_enabled", &["name", "stage"]);
+    "1 while this alarm stands for this member."
+        alarms: IntGaugeVec = gauges("etcd_debugging_server_alarms", &["server_id", "alarm_type"]);
+    "Promotions that this member refused as the leader."
+        learner_refusals: IntCounterVec = counters("etcd_server_learner_promote_failures", &["Reason"]);
+    "1 while this member knows its data to be damaged." damaged: IntGauge = gauge("evenkeel_damaged");
+    "Comparisons with the other members, and what they said of this one."
+        corruption_checks: IntCounterVec = counters("evenkeel_corruption_checks_total", &["check", "result"]);
+    "How often this member has repaired its data from the others." repairs: IntCounter = counter("evenkeel_repairs_total");
+    "Time to write a checkpoint. Nobody waits for it."
+        checkpoint_duration: Histogram = histogram("evenkeel_checkpoint_duration_seconds", 0.001, 18);
     "The total number of successful health checks" health_success: IntCounter = counter("etcd_server_health_success");
     "The total number of failed health checks" health_failures: IntCounter = counter("etcd_server_health_failures");
     "The result of each kind of healthcheck."
@@ -128,8 +170,6 @@ families! {
         cluster_version: IntGaugeVec = gauges("etcd_cluster_version", &["cluster_version"]);
     "Current backend storage quota size in bytes."
         quota_bytes: IntGauge = gauge("etcd_server_quota_backend_bytes");
-    "The total number of client requests per client version."
-        client_requests: IntCounterVec = counters("etcd_server_client_requests_total", &["type", "client_api_version"]);
     "1 if the server is applying the incoming snapshot. 0 if none."
         snapshot_applying: IntGauge = gauge("etcd_server_snapshot_apply_in_progress_total");
     "The total number of successful learner promotions while this member is leader."
@@ -173,8 +213,12 @@ families! {
 
     "The latency distributions of fsync called by WAL."
         wal_fsync: Histogram = histogram("etcd_disk_wal_fsync_duration_seconds", 0.001, 14);
+    "Time of a write to the log, its sync included: the two are one step."
+        wal_write: Histogram = histogram("etcd_disk_wal_write_duration_seconds", 0.001, 14);
+    "Time to send a backup." backup_duration: Histogram = histogram("etcd_disk_backend_snapshot_duration_seconds", 0.01, 17);
+    "Seconds for which leases were granted." lease_ttl: Histogram = histogram("etcd_debugging_lease_ttl_total", 1.0, 24);
     "Total number of bytes written in WAL." wal_bytes: Gauge = float("etcd_disk_wal_write_bytes_total");
-    "The latency distributions of commit called by backend."
+    "Time to make values durable: a write to the log, which holds them, with its sync."
         backend_commit: Histogram = histogram("etcd_disk_backend_commit_duration_seconds", 0.001, 14);
     "Whether or not defrag is active on the member. 1 means active, 0 means not."
         defrag_inflight: IntGauge = gauge("etcd_disk_defrag_inflight");
@@ -183,9 +227,9 @@ families! {
         client_sent_bytes: IntCounter = counter("etcd_network_client_grpc_sent_bytes_total");
     "The total number of bytes received from grpc clients."
         client_received_bytes: IntCounter = counter("etcd_network_client_grpc_received_bytes_total");
-    "Round-Trip-Time histogram between peers"
-        peer_round_trip: HistogramVec =
-        histograms("etcd_network_peer_round_trip_time_seconds", 0.0001, 16, &["To"]);
+    "1 for each member of the cluster." known_peers: IntGaugeVec = gauges("etcd_network_known_peers", &["Local", "Remote"]);
+    "Snapshots sent to members" snapshots_sent: Snapshots = snapshots("etcd_network_snapshot_send", "To");
+    "Snapshots received from members" snapshots_received: Snapshots = snapshots("etcd_network_snapshot_receive", "From");
 }
 
 impl Default for Metrics {
@@ -195,9 +239,37 @@ impl Default for Metrics {
 }
 
 impl Metrics {
+    /// All at zero, but for what the configuration says.
+    pub fn of(config: &Config) -> Metrics {
+        let mut metrics = Metrics::new();
+        metrics.rpc.extensive = config.extensive_metrics;
+        for (name, stage, on) in &config.feature_gates {
+            metrics.features.with_label_values(&[name, stage]).set(i64::from(*on));
+        }
+        let (limits, capacity) = (&metrics.limits, config.capacity);
+        limits.watchers.set(capacity.watchers);
+        limits.watchers_per_stream.set(capacity.watchers_per_stream);
+        limits.watch_streams.set(capacity.watch_streams);
+        limits.leases.set(capacity.leases);
+        limits.long_reads.set(capacity.long_reads);
+        limits.apply_backlog.set(config.limits.apply_backlog);
+        limits.waiting_reads.set(config.limits.waiting_reads);
+        metrics
+    }
+
+    /// A client has called, and said this of its version.
+    pub fn client_request(&self, is_unary: bool, version: Option<&str>) {
+        self.rpc.client_request(is_unary, version);
+    }
+
     /// A call has begun. Drop the guard, or better tell it how the call ended.
     pub fn rpc(&self, service: &'static str, name: &'static str, kind: &'static str) -> RpcGuard {
         self.rpc.begin(service, name, kind)
+    }
+
+    /// Counts the messages of clients in calls of a method.
+    pub fn received(&self, service: &str, name: &str, kind: &str) -> IntCounter {
+        self.rpc.received.with_label_values(&[kind, service, name])
     }
 
     /// Requests waiting for their entry to be applied: one more, or one less.
@@ -219,17 +291,6 @@ impl Metrics {
         }
     }
 
-    /// The commit index moved.
-    pub fn committed(&self, index: u64) {
-        self.proposals_committed.set(as_gauge(index));
-    }
-
-    /// An entry was applied.
-    pub fn applied(&self, index: u64, took: Duration) {
-        self.proposals_applied.set(as_gauge(index));
-        self.apply_duration.observe(took.as_secs_f64());
-    }
-
     /// A command was applied and answered. As in etcd, what a transaction does counts by its kind, and a transaction
     /// counts as one when it does more than one thing.
     pub fn applied_command(&self, response: &Response) {
@@ -249,52 +310,16 @@ impl Metrics {
 
     /// A batch became durable in the log.
     pub fn wal_synced(&self, took: Duration, bytes: u64) {
-        self.wal_fsync.observe(took.as_secs_f64());
+        for histogram in [&self.wal_fsync, &self.wal_write, &self.backend_commit] {
+            histogram.observe(took.as_secs_f64());
+        }
         self.wal_bytes.add(bytes as f64);
-    }
-
-    /// A heartbeat came back from `peer`.
-    pub fn round_trip(&self, peer: u64, took: Duration) {
-        self.peer_round_trip.with_label_values(&[&format!("{peer:x}")]).observe(took.as_secs_f64());
     }
 
     /// Adds a family that is counted elsewhere.
     pub fn register(&self, family: Box<dyn prometheus::core::Collector>) {
         self.registry.register(family).expect("each name is registered once");
     }
-
-    /// Everything, in Prometheus' text format. `facts` fills in what is not counted here.
-    pub fn render(&self, facts: &Facts) -> String {
-        self.is_learner.set(i64::from(facts.is_learner));
-        self.has_leader.set(i64::from(facts.leader != 0));
-        self.quota_bytes.set(facts.quota_bytes.map_or(-1, as_gauge));
-        self.db_total_bytes.set(as_gauge(facts.used_bytes));
-        self.db_in_use_bytes.set(as_gauge(facts.used_bytes));
-        self.log_disk_bytes.set(as_gauge(facts.log_disk_bytes));
-        self.disk_full.set(i64::from(facts.room != Room::Enough));
-        self.log_full.set(i64::from(facts.room == Room::None));
-        self.data_format.set(facts.data_format.into());
-        self.auth_revision.set(as_gauge(facts.auth_revision));
-        self.keys.set(as_gauge(facts.keys));
-        self.current_revision.set(facts.current_revision);
-        self.compact_revision.set(facts.compact_revision);
-        self.pending_events.set(as_gauge(facts.pending_events));
-        self.watchers.set(as_gauge(facts.watchers));
-        self.slow_watchers.set(as_gauge(facts.slow_watchers));
-        self.watch_streams.set(as_gauge(facts.watch_streams));
-        self.server_version.with_label_values(&[facts.release.server()]).set(1);
-        self.server_id.with_label_values(&[&format!("{:x}", facts.member_id)]).set(1);
-        self.cluster_version.reset();
-        if let Some(version) = &facts.cluster_version {
-            self.cluster_version.with_label_values(&[minor(version)]).set(1);
-        }
-        TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
-    }
-}
-
-/// `3.7` of `3.7.0`.
-fn minor(version: &str) -> &str {
-    version.match_indices('.').nth(1).map_or(version, |(at, _)| &version[..at])
 }
 
 fn as_gauge(value: u64) -> i64 {

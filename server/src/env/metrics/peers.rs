@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
+use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Registry};
 
 use super::{Maker, Metrics};
 
@@ -21,6 +21,7 @@ pub struct PeerMetrics {
     sent_failures: IntCounterVec,
     received_bytes: IntCounterVec,
     received_failures: IntCounterVec,
+    round_trip: HistogramVec,
     active: IntGaugeVec,
     disconnected: IntCounterVec,
 }
@@ -32,6 +33,8 @@ pub struct PeerOut {
     pub sent_bytes: IntCounter,
     /// Messages dropped and connections lost.
     pub failures: IntCounter,
+    /// Time there and back.
+    pub round_trip: Histogram,
     /// 1 while it can be reached.
     pub active: IntGauge,
     /// How often that ended.
@@ -75,6 +78,13 @@ impl PeerMetrics {
                 "The total number of receive failures from peers.",
                 &["From"],
             ),
+            round_trip: make.histograms(
+                "etcd_network_peer_round_trip_time_seconds",
+                "Time to a member and back.",
+                0.0001,
+                16,
+                &["To"],
+            ),
             active: make.gauges("etcd_network_active_peers", "The current number of active peer connections.", &ends),
             disconnected: make.counters(
                 "etcd_network_disconnected_peers_total",
@@ -89,16 +99,19 @@ impl PeerMetrics {
         for family in [&self.sent_bytes, &self.sent_failures, &self.received_bytes, &self.received_failures] {
             metrics.register(Box::new(family.clone()));
         }
+        metrics.register(Box::new(self.round_trip.clone()));
         metrics.register(Box::new(self.active.clone()));
         metrics.register(Box::new(self.disconnected.clone()));
     }
 
     /// The counters of the way from `local` to `remote`.
     pub fn out(&self, local: u64, remote: u64) -> PeerOut {
+        self.inbound(remote); // At zero, until it is heard.
         let (local, remote) = (format!("{local:x}"), self.name(remote));
         PeerOut {
             sent_bytes: self.sent_bytes.with_label_values(&[&remote]),
             failures: self.sent_failures.with_label_values(&[&remote]),
+            round_trip: self.round_trip.with_label_values(&[&remote]),
             active: self.active.with_label_values(&[&local, &remote]),
             disconnected: self.disconnected.with_label_values(&[&local, &remote]),
         }

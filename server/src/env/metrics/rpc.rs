@@ -4,8 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, RwLock};
+use std::time::Duration;
 
-use prometheus::{IntCounter, IntCounterVec};
+use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec};
+use prost::Message;
+use prost_types::FileDescriptorSet;
 use tonic::Code;
 
 use super::Maker;
@@ -13,58 +16,126 @@ use super::Maker;
 const METHOD_LABELS: [&str; 3] = ["grpc_type", "grpc_service", "grpc_method"];
 /// gRPC's codes are 0 to 16.
 const CODES: usize = 17;
+/// Versions of clients with series of their own, and their length. Clients say what they like: the rest is `unknown`.
+const VERSIONS_MAX: usize = 32;
+const VERSION_BYTES_MAX: usize = 32;
+const UNKNOWN: &str = "unknown";
 
 type Key = (&'static str, &'static str);
 
 #[derive(Clone)]
 pub(super) struct Methods {
+    /// Calls are timed.
+    pub(super) extensive: bool,
     started: IntCounterVec,
     handled: IntCounterVec,
+    pub(super) received: IntCounterVec,
+    sent: IntCounterVec,
+    handling: HistogramVec,
     known: Arc<RwLock<BTreeMap<Key, Arc<Method>>>>,
+    client_requests: IntCounterVec,
+    /// Streams and unary calls.
+    versions: Arc<RwLock<BTreeMap<String, [IntCounter; 2]>>>,
+    shown: Arc<OnceLock<()>>,
 }
 
 struct Method {
-    labels: [&'static str; 3],
+    labels: [String; 3],
     started: IntCounter,
+    received: IntCounter,
+    sent: IntCounter,
+    handling: Option<Histogram>,
     handled: [OnceLock<IntCounter>; CODES],
     family: IntCounterVec,
+}
+
+impl Method {
+    fn handled(&self, code: Code) -> &IntCounter {
+        self.handled[code as usize].get_or_init(|| {
+            let [kind, service, name] = &self.labels;
+            self.family.with_label_values(&[kind, service, name, code_name(code)])
+        })
+    }
 }
 
 impl Methods {
     pub(super) fn new(make: &Maker<'_>) -> Methods {
         let [kind, service, method] = METHOD_LABELS;
+        let handling = HistogramOpts::new("grpc_server_handling_seconds", "Time from the start of a call to its end.");
         Methods {
-            started: make.counters(
-                "grpc_server_started_total",
-                "Total number of RPCs started on the server.",
-                &METHOD_LABELS,
-            ),
-            handled: make.counters(
-                "grpc_server_handled_total",
-                "Total number of RPCs completed on the server, regardless of success or failure.",
-                &[kind, service, method, "grpc_code"],
-            ),
+            extensive: false,
+            started: make.counters("grpc_server_started_total", "Calls begun.", &METHOD_LABELS),
+            handled: make.counters("grpc_server_handled_total", "Calls ended.", &[kind, service, method, "grpc_code"]),
+            received: make.counters("grpc_server_msg_received_total", "Messages of clients.", &METHOD_LABELS),
+            sent: make.counters("grpc_server_msg_sent_total", "Messages to clients.", &METHOD_LABELS),
+            handling: make.add(HistogramVec::new(handling, &METHOD_LABELS)),
             known: Arc::default(),
+            client_requests: make.counters(
+                "etcd_server_client_requests_total",
+                "Calls, by the version that clients say.",
+                &["type", "client_api_version"],
+            ),
+            versions: Arc::default(),
+            shown: Arc::default(),
         }
     }
 
     pub(super) fn begin(&self, service: &'static str, name: &'static str, kind: &'static str) -> RpcGuard {
         let known = self.known.read().expect("not poisoned").get(&(service, name)).cloned();
-        let method = known.unwrap_or_else(|| self.add(service, name, kind));
+        let method = known.unwrap_or_else(|| {
+            let mut known = self.known.write().expect("not poisoned");
+            known.entry((service, name)).or_insert_with(|| Arc::new(self.method([kind, service, name]))).clone()
+        });
         method.started.inc();
         RpcGuard { method, code: Code::Cancelled }
     }
 
-    fn add(&self, service: &'static str, name: &'static str, kind: &'static str) -> Arc<Method> {
-        let labels = [kind, service, name];
-        let method = Arc::new(Method {
-            labels,
+    fn method(&self, labels: [&str; 3]) -> Method {
+        Method {
+            labels: labels.map(str::to_owned),
             started: self.started.with_label_values(&labels),
+            received: self.received.with_label_values(&labels),
+            sent: self.sent.with_label_values(&labels),
+            handling: self.extensive.then(|| self.handling.with_label_values(&labels)),
             handled: [const { OnceLock::new() }; CODES],
             family: self.handled.clone(),
+        }
+    }
+
+    pub(super) fn client_request(&self, is_unary: bool, version: Option<&str>) {
+        let version = version.filter(|version| version.len() <= VERSION_BYTES_MAX).unwrap_or(UNKNOWN);
+        if let Some(counters) = self.versions.read().expect("not poisoned").get(version) {
+            return counters[usize::from(is_unary)].inc();
+        }
+        let mut versions = self.versions.write().expect("not poisoned");
+        let version = if versions.len() < VERSIONS_MAX { version } else { UNKNOWN };
+        versions.entry(version.to_owned()).or_insert_with(|| self.of_version(version))[usize::from(is_unary)].inc();
+    }
+
+    fn of_version(&self, version: &str) -> [IntCounter; 2] {
+        ["stream", "unary"].map(|kind| self.client_requests.with_label_values(&[kind, version]))
+    }
+
+    /// Shows every method with every code, before its first call.
+    pub(super) fn show_all(&self) {
+        self.shown.get_or_init(|| {
+            self.of_version(UNKNOWN);
+            let files = FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS).expect("the build has made them").file;
+            for file in files.iter().filter(|file| ["etcdserverpb", "grpc.health.v1"].contains(&file.package())) {
+                for service in &file.service {
+                    let name = format!("{}.{}", file.package(), service.name());
+                    for method in &service.method {
+                        let kind = match (method.client_streaming(), method.server_streaming()) {
+                            (true, _) => "bidi_stream",
+                            (false, true) => "server_stream",
+                            (false, false) => "unary",
+                        };
+                        let method = self.method([kind, &name, method.name()]);
+                        (0..CODES as i32).for_each(|code| _ = method.handled(code.into()));
+                    }
+                }
+            }
         });
-        let mut known = self.known.write().expect("not poisoned");
-        Arc::clone(known.entry((service, name)).or_insert(method))
     }
 }
 
@@ -75,20 +146,30 @@ pub struct RpcGuard {
 }
 
 impl RpcGuard {
-    /// The call has ended with this code.
-    pub fn done(mut self, code: Code) {
+    /// Counts the client's messages.
+    pub fn received(&self) -> &IntCounter {
+        &self.method.received
+    }
+
+    /// A message goes to the client.
+    pub fn sent(&self) {
+        self.method.sent.inc();
+    }
+
+    /// The call took so long.
+    pub fn took(&self, time: Duration) {
+        self.method.handling.iter().for_each(|handling| handling.observe(time.as_secs_f64()));
+    }
+
+    /// The call ends with this code.
+    pub fn done(&mut self, code: Code) {
         self.code = code;
     }
 }
 
 impl Drop for RpcGuard {
     fn drop(&mut self) {
-        let method = &self.method;
-        let counter = method.handled[self.code as usize].get_or_init(|| {
-            let [kind, service, name] = method.labels;
-            method.family.with_label_values(&[kind, service, name, code_name(self.code)])
-        });
-        counter.inc();
+        self.method.handled(self.code).inc();
     }
 }
 

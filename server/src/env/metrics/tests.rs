@@ -2,6 +2,7 @@ use std::time::Duration;
 
 use tonic::Code;
 
+use super::facts::Facts;
 use super::*;
 
 fn text(metrics: &Metrics) -> String {
@@ -71,4 +72,16 @@ fn what_a_transaction_does_counts_by_its_kind() {
     // As Kubernetes writes, and one with two operations.
     [txn(vec![put()]), txn(vec![put(), put()]), put().0].iter().for_each(|response| metrics.applied_command(response));
     assert_eq!((metrics.puts.get(), metrics.txns.get(), metrics.deletes.get()), (4, 1, 0));
+}
+
+#[test]
+fn clients_cannot_make_series_without_end() {
+    let metrics = Metrics::new();
+    (0..1_000).for_each(|number| metrics.client_request(true, Some(&format!("3.{number}"))));
+    let text = text(&metrics);
+    let series =
+        text.lines().filter_map(|line| line.strip_prefix("etcd_server_client_requests_total{")?.split_once("} "));
+    let counts: Vec<u64> = series.map(|(_, count)| count.parse().unwrap()).collect();
+    assert!(counts.len() < 100, "{}", counts.len());
+    assert_eq!(counts.iter().sum::<u64>(), 1_000);
 }

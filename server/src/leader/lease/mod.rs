@@ -93,7 +93,7 @@ impl Leases {
 
     async fn confirm_renewal(&self, id: LeaseId, reign: &Reign, renewing: &Renewing<'_>) -> Result<i64, RequestError> {
         // Shared by everybody who waits for one: many renewals cost one round.
-        self.consensus.read_barrier().await?;
+        self.consensus.lease_barrier().await?;
         point!(self.context, "lease.renewal_confirmed");
         let give_up = self.context.now() + self.context.request_timeout();
         let mut applied = self.shared.applied();

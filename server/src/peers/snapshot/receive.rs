@@ -183,6 +183,7 @@ struct Task {
 
 impl Task {
     async fn run(mut self, mut queue: mpsc::Receiver<pb::SnapshotChunk>) {
+        let mut counted = Some(self.context.metrics.snapshots_received.begin(self.from.0, self.context.now()));
         while let Some(first) = queue.recv().await {
             let (meta, mut term) = (first.meta.clone().unwrap_or_default(), first.term);
             self.arrived(first);
@@ -192,6 +193,9 @@ impl Task {
             }
             point!(self.context, "snapshot.piece_arrived");
             let error = self.take_in(&meta, term).await.err().unwrap_or_default();
+            if let Some(counted) = counted.take_if(|_| self.done) {
+                counted.whole(self.context.now());
+            }
             let failed = !error.is_empty();
             if failed && self.context.life.outcome().is_none() {
                 self.context.observe(Event::Distrusted { reason: &error });

@@ -170,7 +170,8 @@ impl Sender {
         let (to, index) = (self.to, self.meta.index);
         point!(self.context, "snapshot.before_send");
         let hold = (!self.context.config.mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
-        let outcome = self.send(&state).await;
+        let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());
+        let outcome = self.send(&state).await.map(|()| counted.whole(self.context.now()));
         drop((state, hold));
         if !self.pause.is_zero() {
             let Ok(()) = self.context.sleep(self.pause).await else { return };

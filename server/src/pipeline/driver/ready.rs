@@ -115,6 +115,7 @@ impl Driver {
             return Err(Stopped);
         };
         self.receiver.installs();
+        self.context.metrics.snapshot_applying.set(1);
         let revision = received.state.store.revision().0;
         self.context.observe(Event::SnapshotInstalled { index: meta.index, term: meta.term, revision });
         Ok(received)

@@ -8,17 +8,20 @@
 //! told so ([`Inbound::Reset`]). An attempt that succeeds, or stays without an answer, says nothing of the kind.
 #![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_proto::health::HealthCheckRequest;
+use evenkeel_proto::health::health_client::HealthClient;
 use evenkeel_proto::peer::Frame;
 use evenkeel_proto::peer::peer_client::PeerClient;
 use tokio::task::JoinHandle;
 use tonic::Code;
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 
 use super::lane::{Push, Queue};
 use crate::env::metrics::PeerOut;
@@ -33,6 +36,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A silent connection is asked whether it lives, and given up when it does not answer.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
 const WINDOW_BYTES: u32 = 16 << 20;
 
 const URGENT: Limits = Limits { items: 4_096, bytes: 4 << 20 };
@@ -189,8 +193,13 @@ impl Lane {
         };
         let connected = Instant::now();
         let _open = Open::new(self);
-        let mut client = PeerClient::new(channel).max_encoding_message_size(usize::MAX);
-        let (mistaken, reason) = match client.stream(self.queue.drain()).await {
+        let mut client = PeerClient::new(channel.clone()).max_encoding_message_size(usize::MAX);
+        let ended = tokio::select! {
+            biased;
+            ended = client.stream(self.queue.drain()) => ended,
+            never = self.measure(channel), if self.name == "urgent" => match never {},
+        };
+        let (mistaken, reason) = match ended {
             Ok(_) => (false, "the peer ended the stream".to_owned()),
             // With the first message it learns that this is not for it.
             Err(status) => {
@@ -198,6 +207,22 @@ impl Lane {
             }
         };
         Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
+    }
+
+    /// Measures round trips. The port of every build refuses a client's call at once, and troubles its member no further.
+    async fn measure(&self, channel: Channel) -> Infallible {
+        let mut client = HealthClient::new(channel);
+        loop {
+            tokio::time::sleep(ROUND_TRIP_INTERVAL).await;
+            let began = Instant::now();
+            if client
+                .check(HealthCheckRequest::default())
+                .await
+                .is_err_and(|status| status.code() == Code::Unimplemented)
+            {
+                self.counters.round_trip.observe(began.elapsed().as_secs_f64());
+            }
+        }
     }
 }
 

@@ -25,6 +25,7 @@ impl Client {
             source: WatchSource {
                 requests: Some(requests),
                 ending,
+                _seat: rig.services.watch.seats.clone().try_acquire_owned().unwrap(),
                 stream,
                 gate: rig.services.watch.gate.clone(),
                 client: Default::default(),

@@ -21,7 +21,7 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let store = Store::new();
-        let hub = Hub::new(&store, WatchLimits::USUAL);
+        let hub = Hub::new(&store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new()));
         Rig { store, hub }
     }
 
@@ -48,7 +48,8 @@ impl Rig {
 
     /// As after a restart: what happened is in the history only.
     fn restart_ring(&mut self) {
-        self.hub = Hub::new(&self.store, WatchLimits::USUAL);
+        self.hub =
+            Hub::new(&self.store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new()));
     }
 
     fn watch(&self, stream: StreamId, key: &str, start_revision: i64) -> WatcherId {
@@ -180,7 +181,10 @@ fn a_snapshot_is_caught_up_with_from_history() {
     while rig.pull(stream).is_some() {}
     woken(&wake);
 
-    let mut ahead = Rig { store: rig.store.clone(), hub: Hub::new(&rig.store, WatchLimits::USUAL) };
+    let mut ahead = Rig {
+        store: rig.store.clone(),
+        hub: Hub::new(&rig.store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new())),
+    };
     ahead.put("a");
     ahead.put("b");
     ahead.put("a");

@@ -1,0 +1,46 @@
+//! What the system knows of this process, and its connections with clients.
+
+use prometheus::IntGauge;
+use prometheus::core::{Collector, Desc};
+use prometheus::process_collector::ProcessCollector;
+use prometheus::proto::MetricFamily;
+
+use super::Metrics;
+use crate::env::files;
+
+/// The usual `process_…`, and the descriptors once more under the names that etcd gives them.
+struct Process {
+    usual: ProcessCollector,
+    again: [(&'static str, IntGauge); 2],
+}
+
+impl Metrics {
+    /// Adds the figures of this process.
+    pub fn show_process(&self) {
+        let gauge = |name, help| IntGauge::new(name, help).expect("the names are constants");
+        let again = [
+            ("process_open_fds", gauge("os_fd_used", "Open file descriptors.")),
+            ("process_max_fds", gauge("os_fd_limit", "Their limit.")),
+        ];
+        self.register(Box::new(Process { usual: ProcessCollector::for_self(), again }));
+        let counted = self.limits.client_connections.clone();
+        let _ = self.before_scrape.set(Box::new(move || files::of_this_process().show(&counted)));
+    }
+}
+
+impl Collector for Process {
+    fn desc(&self) -> Vec<&Desc> {
+        self.again.iter().flat_map(|(_, gauge)| gauge.desc()).chain(self.usual.desc()).collect()
+    }
+
+    fn collect(&self) -> Vec<MetricFamily> {
+        let mut families = self.usual.collect();
+        for (usual, gauge) in &self.again {
+            let found =
+                families.iter().find(|family| family.name() == *usual).and_then(|family| family.get_metric().first());
+            gauge.set(found.map_or(0, |metric| metric.get_gauge().get_value() as i64));
+            families.extend(gauge.collect());
+        }
+        families
+    }
+}

@@ -1,0 +1,96 @@
+//! What is filled in when somebody scrapes: figures that others hold, and series that nothing has counted in yet.
+//!
+//! A rate needs a sample from before the first event, so series begin at zero wherever their labels can be known.
+
+use std::sync::PoisonError;
+
+use prometheus::TextEncoder;
+
+use super::facts::Facts;
+use super::{Metrics, RequestKind, as_gauge};
+use crate::env::space::Room;
+
+impl Metrics {
+    /// Everything, in Prometheus' text format. `facts` fills in what is not counted here.
+    pub fn render(&self, facts: &Facts) -> String {
+        // Some families are emptied and filled again.
+        let _alone = self.scraping.lock().unwrap_or_else(PoisonError::into_inner);
+        self.before_scrape.get().into_iter().for_each(|look| look());
+        self.show_zeros();
+        self.show_cluster(facts);
+        self.damaged.set(i64::from(facts.damaged));
+        self.limits.watchers.used.set(as_gauge(facts.watchers));
+        self.limits.watchers_per_stream.used.set(as_gauge(facts.watchers_of_largest_stream));
+        self.limits.watch_streams.used.set(as_gauge(facts.watch_streams));
+        self.limits.leases.used.set(as_gauge(facts.leases));
+        self.limits.apply_backlog.used.set(as_gauge(facts.committed.saturating_sub(facts.applied)));
+        self.proposals_committed.set(as_gauge(facts.committed));
+        self.proposals_applied.set(as_gauge(facts.applied));
+        self.is_learner.set(i64::from(facts.is_learner));
+        self.has_leader.set(i64::from(facts.leader != 0));
+        self.quota_bytes.set(facts.quota_bytes.map_or(-1, as_gauge));
+        self.db_total_bytes.set(as_gauge(facts.used_bytes));
+        self.db_in_use_bytes.set(as_gauge(facts.used_bytes));
+        self.log_disk_bytes.set(as_gauge(facts.log_disk_bytes));
+        self.disk_full.set(i64::from(facts.room != Room::Enough));
+        self.log_full.set(i64::from(facts.room == Room::None));
+        self.data_format.set(facts.data_format.into());
+        self.auth_revision.set(as_gauge(facts.auth_revision));
+        self.keys.set(as_gauge(facts.keys));
+        self.current_revision.set(facts.current_revision);
+        self.compact_revision.set(facts.compact_revision);
+        self.pending_events.set(as_gauge(facts.pending_events));
+        self.watchers.set(as_gauge(facts.watchers));
+        self.slow_watchers.set(as_gauge(facts.slow_watchers));
+        self.watch_streams.set(as_gauge(facts.watch_streams));
+        self.server_version.with_label_values(&[facts.release.server()]).set(1);
+        self.server_id.with_label_values(&[&format!("{:x}", facts.member_id)]).set(1);
+        self.cluster_version.reset();
+        if let Some(version) = &facts.cluster_version {
+            self.cluster_version.with_label_values(&[minor(version)]).set(1);
+        }
+        TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
+    }
+
+    fn show_zeros(&self) {
+        use RequestKind::*;
+        const WRITES: &[RequestKind] = &[Put, DeleteRange, Txn, Compaction, LeaseGrant, LeaseRevoke];
+        self.rpc.show_all();
+        self.apply_duration.show(WRITES);
+        self.request_duration.show(WRITES);
+        self.request_duration.show(&[Range, ReadonlyTxn]);
+        for success in ["true", "false"] {
+            self.range_duration.with_label_values(&[success]);
+        }
+        for check in ["start", "periodic", "compaction"] {
+            for result in ["agreed", "damaged", "undecided"] {
+                self.corruption_checks.with_label_values(&[check, result]);
+            }
+        }
+    }
+
+    fn show_cluster(&self, facts: &Facts) {
+        let local = format!("{:x}", facts.member_id);
+        self.known_peers.reset();
+        for member in &facts.members {
+            let remote = format!("{:x}", member.id);
+            self.known_peers.with_label_values(&[&local, &remote]).set(1);
+            if remote != local {
+                self.snapshots_sent.show(&remote);
+                self.snapshots_received.show(&remote);
+            }
+        }
+        self.alarms.reset();
+        for kind in ["NOSPACE", "CORRUPT"] {
+            self.alarms.with_label_values(&[&local, kind]);
+        }
+        for alarm in &facts.alarmed {
+            self.alarms.with_label_values(&[&format!("{:x}", alarm.member_id), alarm.alarm().as_str_name()]).set(1);
+        }
+    }
+}
+
+/// `3.7` of `3.7.0`.
+fn minor(version: &str) -> &str {
+    version.match_indices('.').nth(1).map_or(version, |(at, _)| &version[..at])
+}

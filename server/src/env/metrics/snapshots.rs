@@ -1,0 +1,73 @@
+//! Snapshots between members, in one direction.
+
+use std::time::Duration;
+
+use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
+
+use super::Maker;
+
+/// The families, by the other member.
+#[derive(Clone)]
+pub struct Snapshots {
+    whole: IntCounterVec,
+    failed: IntCounterVec,
+    under_way: IntGaugeVec,
+    duration: HistogramVec,
+}
+
+impl Snapshots {
+    pub(super) fn new(make: &Maker<'_>, prefix: &str, what: &str, label: &str) -> Snapshots {
+        let (name, help) = (|end| format!("{prefix}_{end}"), |end| format!("{what}: {end}."));
+        Snapshots {
+            whole: make.counters(&name("success"), &help("whole ones"), &[label]),
+            failed: make.counters(&name("failures"), &help("those that were given up"), &[label]),
+            under_way: make.gauges(&name("inflights_total"), &help("those under way"), &[label]),
+            duration: make.histograms(
+                &name("total_duration_seconds"),
+                &help("the time of whole ones"),
+                0.1,
+                10,
+                &[label],
+            ),
+        }
+    }
+
+    /// Shows a member before its first snapshot.
+    pub(super) fn show(&self, peer: &str) {
+        self.whole.with_label_values(&[peer]);
+        self.failed.with_label_values(&[peer]);
+        self.under_way.with_label_values(&[peer]);
+    }
+
+    /// One has begun.
+    pub fn begin(&self, peer: u64, now: Duration) -> SnapshotUnderWay {
+        let peer = format!("{peer:x}");
+        self.under_way.with_label_values(&[&peer]).inc();
+        SnapshotUnderWay { families: self.clone(), peer, began: now, ended: None }
+    }
+}
+
+/// Dropped before it is [whole](SnapshotUnderWay::whole), it has failed.
+pub struct SnapshotUnderWay {
+    families: Snapshots,
+    peer: String,
+    began: Duration,
+    ended: Option<Duration>,
+}
+
+impl SnapshotUnderWay {
+    /// Its last piece has arrived.
+    pub fn whole(mut self, now: Duration) {
+        self.ended = Some(now);
+    }
+}
+
+impl Drop for SnapshotUnderWay {
+    fn drop(&mut self) {
+        let (Snapshots { whole, failed, under_way, duration }, peer) = (&self.families, &[&self.peer]);
+        under_way.with_label_values(peer).dec();
+        let Some(ended) = self.ended else { return failed.with_label_values(peer).inc() };
+        whole.with_label_values(peer).inc();
+        duration.with_label_values(peer).observe(ended.saturating_sub(self.began).as_secs_f64());
+    }
+}
