@@ -11,7 +11,7 @@ use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{HardState, Index, Raft, Restored, Term};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
 use evenkeel_storage::wal::{Identity, Options};
-use evenkeel_storage::{LogStart, Place, Wal};
+use evenkeel_storage::{LogStart, Place, Wal, WalError};
 
 use crate::cluster::join::{self, Others};
 use crate::cluster::{self, force_new, founding};
@@ -19,6 +19,7 @@ use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
 use crate::env::{Env, Event, Ids, point};
 use crate::error::ServeError;
+use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
@@ -36,6 +37,8 @@ pub struct Booted {
     pub storage: Release,
     /// Where the payloads of the log's entries lie.
     pub places: Vec<(Index, Place)>,
+    /// It has just taken the place of a damaged member.
+    pub has_rejoined: bool,
 }
 
 /// A founding member's id, as etcd's.
@@ -45,12 +48,50 @@ pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
 
 /// Founds a cluster, joins one, or comes back from the data directory.
 pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
+    if config.checks.rejoin
+        && let Some(plan) = Plan::unfinished(&*env.disk).await.map_err(|e| bad_data(config, e))?
+    {
+        match stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))? {
+            Some(stored) if stored.member_id != plan.predecessor() => {
+                plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?
+            }
+            stored => return rejoin(config, env, plan, stored.is_some()).await,
+        }
+    }
     let (ids, cluster) = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    match checkpoint::newest(&*env.disk, identity, config.mutants).await.map_err(|e| bad_data(config, e))? {
-        Some(found) => come_back(config, env, ids, found).await,
-        None => initialise(config, env, ids, cluster).await,
+    let (booted, peer_urls) = match checkpoint::newest(&*env.disk, identity, config.mutants).await {
+        Ok(None) => return initialise(config, env, ids, cluster).await,
+        Ok(Some(found)) => {
+            let urls = found.state.cluster().members.values().flat_map(|info| info.peer_urls.clone()).collect();
+            (come_back(config, env, ids, found).await, urls)
+        }
+        Err(error) if config.checks.rejoin && checkpoint::all_damaged(&*env.disk, identity).await => {
+            (Err(damaged(config, error)), Vec::new())
+        }
+        Err(error) => return Err(bad_data(config, error)),
+    };
+    let Err(ServeError::Damaged(reason)) = booted else { return booted };
+    let Some(plan) = Plan::make(config, env, ids, peer_urls).await else { return Err(ServeError::Damaged(reason)) };
+    let id = format!("{:x}", ids.member);
+    tracing::error!(
+        local_member_id = id,
+        reason,
+        "this member cannot start from its data; it comes back by itself, as a new one"
+    );
+    rejoin(config, env, plan, true).await
+}
+
+/// Takes the place of the damaged member whose directory this is.
+async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> Result<Booted, ServeError> {
+    let (ids, cluster) = plan.join(config, env).await?;
+    if has_its_files {
+        plan.set_aside(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     }
+    let booted = initialise(config, env, ids, cluster).await?;
+    plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?;
+    tracing::warn!("the damaged files are kept; next: check the disk, then remove the files *{ASIDE} of this member");
+    Ok(Booted { has_rejoined: true, ..booted })
 }
 
 /// Who this member is, and, unless its data say that, the cluster that it begins with.
@@ -101,7 +142,11 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
         .map_err(|e| bad_data(config, e))?;
     point!(env, "boot.before_log");
     let (mut wal, mut recovered) =
-        Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|e| bad_data(config, e))?;
+        Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|error| match error {
+            WalError::Damaged { .. } => damaged(config, error),
+            // A file that is missing may be on a disk that is not mounted.
+            error => bad_data(config, error),
+        })?;
     point!(env, "boot.log_read");
     if let Some(repair) = recovered.repaired.take() {
         tracing::warn!(
@@ -133,7 +178,7 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
         applied: found.start.index,
     };
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
-    Ok(Booted { ids, raft, wal, state: found.state, storage, places })
+    Ok(Booted { ids, raft, wal, state: found.state, storage, places, has_rejoined: false })
 }
 
 /// Writes the first log and the first checkpoint.
@@ -153,12 +198,16 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
         applied: Index(0),
     };
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
-    Ok(Booted { ids, raft, wal, state, storage, places: Vec::new() })
+    Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
 }
 
 /// Says in which directory.
 pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError {
     ServeError::Data(format!("data directory {}: {error}", config.data_dir))
+}
+
+fn damaged(config: &Config, error: impl fmt::Display) -> ServeError {
+    ServeError::Damaged(bad_data(config, error).to_string())
 }
 
 pub(crate) fn options(config: &Config, ids: Ids) -> Options {

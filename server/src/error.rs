@@ -272,6 +272,8 @@ pub enum ServeError {
     Config(String),
     /// The data cannot be read or trusted.
     Data(String),
+    /// Bytes of the log or of the checkpoint are not those that were written.
+    Damaged(String),
     /// The cluster does not take this member as it is, or too few are there to say whether it may start.
     Refused(String),
     /// An address cannot be listened on.
@@ -280,8 +282,11 @@ pub enum ServeError {
 
 impl fmt::Display for ServeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (ServeError::Config(text) | ServeError::Data(text) | ServeError::Refused(text) | ServeError::Listen(text)) =
-            self;
+        let (ServeError::Config(text)
+        | ServeError::Data(text)
+        | ServeError::Damaged(text)
+        | ServeError::Refused(text)
+        | ServeError::Listen(text)) = self;
         f.write_str(text)
     }
 }

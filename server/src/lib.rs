@@ -4,7 +4,7 @@
 //! world ([`env::Env`]) and reaches nothing else. It makes the parts of a member, joins them and starts the tasks; no other
 //! file knows them all.
 //!
-//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`], [`cluster`], [`peers`], [`watch`] beside [`disk`],
+//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`] beside [`integrity`], [`cluster`], [`peers`], [`watch`] beside [`disk`],
 //! [`consensus`], [`state`], [`mod@env`]. All may name [`config`], [`error`] and [`release`].
 
 pub mod boot;
@@ -14,6 +14,7 @@ pub mod consensus;
 pub mod disk;
 pub mod env;
 pub mod error;
+pub mod integrity;
 pub mod leader;
 pub mod peers;
 pub mod pipeline;
@@ -35,10 +36,12 @@ use crate::cluster::change::Membership;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::version::Versions;
 use crate::config::Config;
+use crate::config::care::Checks;
 use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::pulse::Pulse;
 use crate::env::{Context, Env, Event};
+use crate::integrity::Integrity;
 use crate::leader::Duties;
 use crate::leader::lease::Leases;
 use crate::leader::transfer::LeaderTransfer;
@@ -76,7 +79,8 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
 
 /// Makes the parts from the bottom up, each of those before it, and starts the tasks.
 fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
-    let Booted { raft, wal, state, storage, places, .. } = booted;
+    let Booted { raft, wal, state, storage, places, has_rejoined, .. } = booted;
+    context.metrics.repairs.inc_by(has_rejoined.into());
     let (shared, writer) = Shared::open(context, state, wal.values())?;
     let (consensus, inputs) = Consensus::open(context, &shared);
     let (shared, consensus) = (&shared, &consensus);
@@ -93,6 +97,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     let space_alarm = &SpaceAlarm::new(context, shared, consensus);
     let leases = &Leases::new(context, shared, consensus);
     let transfer = &LeaderTransfer::new(context, shared, consensus);
+    let integrity = &Integrity::new(context, shared, consensus, stored, asks);
     let duties = &Duties::new(context, shared, consensus, leases, membership, versions);
 
     let services = Services::new(&service::Parts {
@@ -107,6 +112,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
         space_alarm,
         leases,
         transfer,
+        integrity,
     });
     let peers = services.peers.clone();
     let answer = Box::new(move |from, question| peers.answer(from, question));
@@ -115,15 +121,25 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
         Owned { raft, wal, places, writer, inputs, answer },
     );
     listeners.serve_metrics(services.inspector.clone());
-    let serving = serve_clients(context.clone(), shared.clone(), consensus.clone(), listeners, services.clone());
+    let serving = serve_clients(
+        context.clone(),
+        shared.clone(),
+        consensus.clone(),
+        integrity.clone(),
+        listeners,
+        services.clone(),
+    );
 
     let mut tasks = Vec::from(tasks);
-    tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log))));
+    tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log.clone()))));
     tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
     tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
         let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);
         tasks.push(("compaction", Box::pin(compacting)));
+    }
+    if context.config.checks != Checks::NONE {
+        tasks.push(("integrity", Box::pin(integrity.clone().run(log))));
     }
     let tasks = tasks.into_iter().map(|(name, task)| tokio::spawn(watched(context.clone(), name, task))).collect();
     Ok(Server { context: context.clone(), transfer: transfer.clone(), services, tasks, pulses })
@@ -134,14 +150,19 @@ async fn serve_clients(
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
+    integrity: Arc<Integrity>,
     listeners: Listeners,
     services: Services,
 ) {
     let served = async {
+        let prepared = async {
+            cluster::attributes::publish(&context, &shared, &consensus).await;
+            integrity.check_at_start().await;
+        };
         tokio::select! {
             biased;
             () = context.life.draining() => return,
-            () = cluster::attributes::publish(&context, &shared, &consensus) => {}
+            () = prepared => {}
         }
         if context.life.outcome().is_some() {
             return;

@@ -276,7 +276,7 @@ const FLOORS: &[&[&str]] = &[
     &["boot"],
     &["ports"],
     &["service", "pipeline"],
-    &["leader"],
+    &["leader", "integrity"],
     &["cluster"],
     &["peers"],
     &["watch", "disk"],

@@ -70,6 +70,7 @@ impl Versions {
             downgrade_target: text(self.shared.downgrade()),
             last_index: self.consensus.raft_status().last_index,
             data_format: if data_format { format::NEWEST } else { 0 },
+            condition: None,
         }
     }
 

@@ -9,16 +9,26 @@ pub struct Checks {
     pub at_start: bool,
     /// Compare with the others, and read every value back, this often (`--corrupt-check-time`).
     pub every: Option<Duration>,
-    /// Look this often whether there was a compaction, and compare then (gate `CompactHashCheck`, `--compact-hash-check-time`).
+    /// Compare this often, so also after each compaction (gate `CompactHashCheck`, `--compact-hash-check-time`).
     pub after_compaction: Option<Duration>,
     /// A damaged member gets the data of the others (`--auto-repair`).
     pub repair: bool,
+    /// With `repair`: one that is too damaged to start comes back as a new member.
+    pub rejoin: bool,
 }
 
 impl Checks {
     /// Of a server as it ships. Comparing costs a message, for the hash of the state is always at hand.
-    pub const USUAL: Checks =
-        Checks { at_start: true, every: None, after_compaction: Some(Duration::from_secs(60)), repair: true };
+    pub const USUAL: Checks = Checks {
+        at_start: true,
+        every: None,
+        after_compaction: Some(Duration::from_secs(60)),
+        repair: true,
+        rejoin: true,
+    };
+    /// Nothing is checked but the checksums of what is read.
+    pub const NONE: Checks =
+        Checks { at_start: false, every: None, after_compaction: None, repair: false, rejoin: false };
 }
 
 /// How much clients may have of one member. Each is at least 1.

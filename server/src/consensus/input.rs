@@ -51,6 +51,12 @@ pub enum Input {
     },
     /// A snapshot has arrived completely and waits to replace the state.
     SnapshotArrived(Box<ReceivedSnapshot>),
+    /// The state is damaged: nothing more is applied until a snapshot has come. The reply names the last entry that is.
+    BeginRepair(oneshot::Sender<Index>),
+    /// None will come.
+    GiveUpRepair,
+    /// The state of this follower is damaged: it gets a snapshot.
+    SendState(NodeId),
 }
 
 impl Weigh for Input {
@@ -58,6 +64,7 @@ impl Weigh for Input {
         match self {
             Input::Propose { data, .. } | Input::Change(Proposal { data, .. }) => data.len(),
             Input::Transfer { .. } | Input::Resign(_) | Input::Read { .. } | Input::Health { .. } => 0,
+            Input::BeginRepair(_) | Input::GiveUpRepair | Input::SendState(_) => 0,
             // Its values are on disk, and few can wait (see `RECEIVED_MAX`).
             Input::SnapshotDone { .. } | Input::SnapshotArrived(_) => 0,
         }

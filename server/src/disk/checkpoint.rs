@@ -9,6 +9,7 @@ use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_fil
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
+use super::log::WeakLog;
 use super::records::{self, Rebuild};
 use super::stored::Stored;
 use crate::env::space::{self, lacks_room};
@@ -60,6 +61,11 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
     Ok(Some(Found { state, start, storage }))
 }
 
+/// There are checkpoints, and none has the bytes that were written.
+pub async fn all_damaged(disk: &dyn Disk, identity: Identity) -> bool {
+    newest_file(disk, identity).await.is_ok_and(|found| found.reader.is_none() && !found.rejected.is_empty())
+}
+
 /// Writes the checkpoint of a new cluster's first state: from then on the directory counts as initialised.
 pub async fn found(disk: &Arc<dyn Disk>, ids: Ids, state: &State, start: LogStart) -> Result<(), CheckpointError> {
     let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
@@ -98,6 +104,22 @@ pub(crate) async fn migrate(stored: &Stored, newest: &mut Index, state: &State) 
     sealed.publish().await.map_err(space::in_doubt)?;
     point!(stored.context, "storage.migrate.after_commit");
     published(stored, newest, start, level).await
+}
+
+/// Writes a checkpoint of the present state, also in the place of one of the same entry, and lets go of what only that needed.
+pub(crate) async fn renew(stored: &Stored, log: &WeakLog) -> Result<(), CheckpointError> {
+    let mut newest = stored.newest.lock().await;
+    let (state, unused) = stored.shared.checkpoint_state();
+    if Index(state.store.applied().0) < *newest {
+        return Ok(()); // A snapshot is about to replace everything, and has its own.
+    }
+    let level = stored.storage().level().max(state.cluster().level());
+    let (sealed, start) = seal(stored, &newest, &state, level).await?;
+    sealed.publish().await.map_err(space::in_doubt)?;
+    published(stored, &mut newest, start, level).await?;
+    drop(newest); // The log task may wait for it.
+    log.release(start, unused).await;
+    Ok(())
 }
 
 /// Writes a checkpoint that does not exist yet.

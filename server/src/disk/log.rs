@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use evenkeel_raft::Entry;
 use evenkeel_raft::ready::Write;
+use evenkeel_raft::{Entry, Index};
 use evenkeel_storage::{LogStart, Place};
 use tokio::sync::{mpsc, oneshot};
 
@@ -39,6 +39,8 @@ pub enum LogWork {
     },
     /// A checkpoint does not fit on the disk: it may have some of what is held for later segments, for it frees more.
     GiveRoom,
+    /// Go on in a new segment. The reply names the last entry before it; there is none without room.
+    LeaveSegment(oneshot::Sender<Index>),
 }
 
 /// The payloads of these.
@@ -88,6 +90,13 @@ impl WeakLog {
     /// Lets segments go: see [`LogWork::Release`].
     pub async fn release(&self, start: LogStart, unused: BTreeSet<u32>) {
         self.send(LogWork::Release { start, unused }).await;
+    }
+
+    /// See [`LogWork::LeaveSegment`].
+    pub async fn leave_segment(&self) -> Option<Index> {
+        let (reply, last) = oneshot::channel();
+        self.send(LogWork::LeaveSegment(reply)).await;
+        last.await.ok()
     }
 
     /// Asks for room: see [`LogWork::GiveRoom`].

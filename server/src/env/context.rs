@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_core::future::BoxFuture;
 
+use super::damage::Damage;
 use super::life::{Life, Stopped};
 use super::metrics::Metrics;
 use super::space::Space;
@@ -37,13 +38,23 @@ pub struct Context {
     pub life: Life,
     /// Room on its disk.
     pub space: Space,
+    /// Damage to its data.
+    pub damage: Damage,
 }
 
 impl Context {
     /// Of a member that starts.
     pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
         let metrics = Metrics::of(&config);
-        Arc::new(Context { ids, config, env, metrics, life: Life::default(), space: Space::default() })
+        Arc::new(Context {
+            ids,
+            config,
+            env,
+            metrics,
+            life: Life::default(),
+            space: Space::default(),
+            damage: Damage::default(),
+        })
     }
 
     /// Monotonic time.

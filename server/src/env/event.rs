@@ -139,6 +139,17 @@ pub enum Event<'a> {
         /// The state hash.
         state_hash: u128,
     },
+    /// The leader's state took the place of a damaged one, after the same entry. The log stays.
+    StateRepaired {
+        /// The entry.
+        index: Index,
+        /// The store's revision.
+        revision: i64,
+        /// The hash of the state.
+        state_hash: u128,
+    },
+    /// A repair has come to its end, and is durable.
+    Repaired,
     /// An entry about users or roles was applied, and not refused.
     UsersChanged {
         /// The entry.

@@ -11,6 +11,7 @@ pub mod address;
 #[cfg(not(madsim))]
 pub mod clock;
 mod context;
+pub mod damage;
 mod event;
 #[cfg(not(madsim))]
 pub mod files;

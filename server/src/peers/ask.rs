@@ -46,7 +46,8 @@ impl Asks {
         Asks { next: AtomicU64::new(Drawn::Asks.number(seed)), open: Mutex::default() }
     }
 
-    async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
+    /// Asks anything. [`RequestError::LeaderChanged`] when no answer comes.
+    pub async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
         {
@@ -91,7 +92,7 @@ impl Asks {
         of: NodeId,
         data_format: bool,
     ) -> Result<pb::VersionsTold, RequestError> {
-        match self.ask(context, of, Question::Versions(pb::Versions { data_format })).await? {
+        match self.ask(context, of, Question::Versions(pb::Versions { data_format, compare: None })).await? {
             Said::VersionsTold(told) => Ok(told),
             _ => Err(RequestError::LeaderChanged),
         }

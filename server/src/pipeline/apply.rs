@@ -32,9 +32,10 @@ use crate::state::entry::{self, Effect, may_take_long};
 use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
-use crate::state::values::Pin;
 use crate::state::{State, auth, format, from_wire, level};
 use crate::watch::hub::Hub;
+
+mod replace;
 
 /// Values read before their entries are applied; a single entry may look at more.
 const READ_AHEAD_MAX: usize = 1_024;
@@ -52,6 +53,15 @@ pub enum ApplyWork {
         /// Where a restart from that checkpoint reads the log from; none when an earlier one serves as well.
         start: Option<LogStart>,
     },
+    /// A snapshot replaces a damaged state of the same entry.
+    Repair(Box<ReceivedSnapshot>),
+}
+
+impl ApplyWork {
+    /// The payloads in it.
+    pub fn size_bytes(&self) -> usize {
+        if let ApplyWork::Entries(entries) = self { size_bytes(entries) } else { 0 }
+    }
 }
 
 /// The apply task's state.
@@ -116,29 +126,10 @@ impl Applier {
                     }
                 }
                 ApplyWork::Install { received, start } => self.install(*received, start).await,
+                ApplyWork::Repair(received) => self.repair(*received),
             }
         }
         self.checkpointer.stop().await;
-    }
-
-    async fn install(&mut self, received: ReceivedSnapshot, start: Option<LogStart>) {
-        point!(self.context, "apply.before_install");
-        let ReceivedSnapshot { meta, state, pins, .. } = received;
-        let (index, revision, state_hash) = (meta.index, state.store.revision().0, state.hash());
-        pins.into_iter().for_each(Pin::keep);
-        self.places.forget_upto(meta.index);
-        let unused = self.writer.replace(state, |store| {
-            self.hub.reset(store, self.context.config.mutants);
-            self.leases.deadlines().replaced(store, self.leases.now());
-        });
-        self.members_changed();
-        self.writer.publish_applied(index);
-        self.context.observe(Event::StateReplaced { index, revision, state_hash });
-        self.checkpointer.installed(meta.index, start, unused);
-        self.shared.published().cluster_changed();
-        self.context.metrics.snapshot_applying.set(0);
-        point!(self.context, "apply.installed");
-        tracing::info!(index = meta.index.0, revision, "applied snapshot");
     }
 
     async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
@@ -177,7 +168,11 @@ impl Applier {
                         self.tell(&mut answers, entry.index.prev());
                         let rest = (!std::mem::replace(&mut lacked, true)).then_some(entries.as_slice());
                         let read = self.read_for(&mut arrived, absent, rest, &mut memory).await;
-                        read.map_err(|e| format!("entry {} needs a value that cannot be read: {e}", entry.index))?;
+                        if let Err(error) = read
+                            && !self.waited_for_repair(arrived.began).await
+                        {
+                            return Err(format!("entry {} needs a value that cannot be read: {error}", entry.index));
+                        }
                     };
                     if self.consensus.awaits(arrived.id) {
                         answers.push((arrived.id, answer));

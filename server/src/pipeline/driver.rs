@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
-use evenkeel_raft::{ChangeError, Data, Entry, Index, Raft, Term};
+use evenkeel_raft::{ChangeError, Data, Index, Raft, Term};
 use tokio::sync::{mpsc, watch};
 
 use super::apply::ApplyWork;
@@ -26,7 +26,7 @@ use crate::cluster::removal;
 use crate::cluster::roster::Roster;
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
-use crate::disk::log::{Log, size_bytes};
+use crate::disk::log::Log;
 use crate::env::queue::{Limits, Receiver};
 use crate::env::random::Drawn;
 use crate::env::{Context, Event, Inbound};
@@ -42,6 +42,7 @@ mod following;
 mod inbound;
 mod leadership;
 mod ready;
+mod repair;
 mod space;
 
 /// A read index not confirmed within this is asked for again, under a new context.
@@ -94,8 +95,11 @@ pub struct Driver {
     writing: WriteSeq,
     silent_since: Option<Duration>,
     /// Committed entries that the apply task has no room for yet; they are in the core's log as well.
-    unapplied: VecDeque<Vec<Entry>>,
+    unapplied: VecDeque<ApplyWork>,
     unapplied_bytes: usize,
+    /// The newest entry on its way to the apply task, or there.
+    released: Index,
+    repair: repair::Repair,
     /// The term of the newest applied entry.
     applied_term: Term,
     scarcity: space::Scarcity,
@@ -120,6 +124,8 @@ impl Driver {
             silent_since: None,
             unapplied: VecDeque::new(),
             unapplied_bytes: 0,
+            released: shared.applied_index(),
+            repair: repair::Repair::None,
             applied_term: Term(0),
             scarcity: space::Scarcity::default(),
             following: following::Following::default(),
@@ -180,9 +186,9 @@ impl Driver {
                 }
                 permit = apply.reserve(), if !self.unapplied.is_empty() => match permit {
                     Ok(permit) => {
-                        let entries = self.unapplied.pop_front().expect("not empty");
-                        self.unapplied_bytes -= size_bytes(&entries);
-                        permit.send(ApplyWork::Entries(entries));
+                        let work = self.unapplied.pop_front().expect("not empty");
+                        self.unapplied_bytes -= work.size_bytes();
+                        permit.send(work);
                     }
                     Err(_) => return,
                 },
@@ -298,7 +304,14 @@ impl Driver {
                 // The core may want an earlier one still, whose write is not handed out yet.
                 self.received.push(received);
                 self.raft.step(RaftInput::Message { from, message });
+                self.offer_for_repair();
             }
+            Input::BeginRepair(reply) => _ = reply.send(self.begin_repair()),
+            Input::GiveUpRepair => self.set_repair(repair::Repair::None),
+            Input::SendState(peer) if self.raft.progress().any(|(follower, _)| follower == peer) => {
+                self.send_snapshot(peer)
+            }
+            Input::SendState(_) => {}
         }
     }
 

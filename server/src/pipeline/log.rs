@@ -141,6 +141,14 @@ impl LogTask {
                 released?;
                 Ok(())
             }
+            LogWork::LeaveSegment(reply) => match self.wal.leave_segment().await {
+                Ok(()) => {
+                    let _ = reply.send(self.wal.last().0);
+                    Ok(())
+                }
+                Err(WalError::NoRoom { .. }) => Ok(()),
+                Err(error) => Err(error.into()),
+            },
             LogWork::GiveRoom => {
                 self.held.look_at(self.context.now() + room::GIVEN_FOR);
                 self.wal.give_room().await?;

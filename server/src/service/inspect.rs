@@ -67,7 +67,7 @@ impl Inspect for Inspector {
         let state = self.shared.state();
         let status = self.consensus.raft_status();
         let watching = self.hub.figures();
-        let cluster = state.cluster();
+        let (cluster, alarmed) = (state.cluster(), self.shared.alarms());
         Facts {
             member_id: self.context.ids.member,
             leader: status.leader,
@@ -79,9 +79,9 @@ impl Inspect for Inspector {
             cluster_version: cluster.version.map(|version| version.to_string()),
             storage_version: self.stored.storage().version(),
             downgrade_enabled: cluster.downgrade.is_some(),
-            alarms: cluster.alarms.iter().map(|(_, kind)| *kind).collect(),
-            alarmed: self.shared.alarms(),
-            damaged: false,
+            alarms: alarmed.iter().map(|alarm| alarm.alarm).collect(),
+            alarmed,
+            damaged: self.context.damage.exists(),
             leases: state.store.lease_count() as u64,
             watchers_of_largest_stream: watching.largest_stream,
             quota_bytes: self.context.config.quota_backend_bytes,

@@ -42,6 +42,7 @@ use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::Context;
+use crate::integrity::Integrity;
 use crate::leader::lease::Leases;
 use crate::leader::transfer::LeaderTransfer;
 use crate::peers::ask::Asks;
@@ -86,6 +87,8 @@ pub struct Parts<'a> {
     pub leases: &'a Arc<Leases>,
     /// Gives leadership away.
     pub transfer: &'a Arc<LeaderTransfer>,
+    /// Checks and repairs.
+    pub integrity: &'a Arc<Integrity>,
 }
 
 /// All services of one member. Election and Lock are not offered yet.

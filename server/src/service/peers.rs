@@ -12,6 +12,7 @@ use crate::cluster::change::Membership;
 use crate::cluster::version::Versions;
 use crate::env::Context;
 use crate::error::RequestError;
+use crate::integrity::Integrity;
 use crate::leader::lease::Leases;
 use crate::peers::ask::{self, LeaseTtl};
 
@@ -21,6 +22,7 @@ pub struct PeerService {
     leases: Arc<Leases>,
     membership: Arc<Membership>,
     versions: Arc<Versions>,
+    integrity: Arc<Integrity>,
 }
 
 impl PeerService {
@@ -30,6 +32,7 @@ impl PeerService {
             leases: parts.leases.clone(),
             membership: parts.membership.clone(),
             versions: parts.versions.clone(),
+            integrity: parts.integrity.clone(),
         }
     }
 
@@ -39,11 +42,11 @@ impl PeerService {
         tokio::spawn(async move {
             // One of a later build, which this one does not know, gets no answer.
             let Some(question) = asked.question else { return };
-            ask::reply(&service.context, from, asked.id, service.say(question).await);
+            ask::reply(&service.context, from, asked.id, service.say(from, question).await);
         });
     }
 
-    async fn say(&self, question: Question) -> Result<Said, RequestError> {
+    async fn say(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
         Ok(match question {
             Question::LeaseRenew(lease) => {
                 Said::LeaseRenewed(pb::LeaseRenewed { ttl: self.leases.renew(lease.id).await? })
@@ -52,7 +55,15 @@ impl PeerService {
                 let LeaseTtl { ttl, granted_ttl, keys } = self.leases.time_to_live(lease.id, lease.keys).await?;
                 Said::LeaseTtl(pb::LeaseTtl { ttl, granted_ttl, keys })
             }
-            Question::Versions(asked) => Said::VersionsTold(self.versions.own(asked.data_format)),
+            Question::Versions(asked) => {
+                let mut told = self.versions.own(asked.data_format);
+                if let Some(theirs) = asked.compare {
+                    told.condition = Some(self.integrity.condition(theirs).await);
+                }
+                Said::VersionsTold(told)
+            }
+            Question::ValuesWanted(wanted) => Said::ValuesGiven(self.integrity.give_values(wanted).await),
+            Question::StateWanted(wanted) => Said::StateComes(self.integrity.give_state(from, wanted).await?),
             Question::ChangeMembership(pb::ChangeMembership { change, term }) => {
                 Said::MembershipChanged(self.membership.change_as_leader(change.unwrap_or_default(), Term(term)).await?)
             }

@@ -1,4 +1,4 @@
-//! Calls that this member would not get done, handed to the leader: its own disk is full.
+//! Calls that this member would not get done, handed to the leader: its own disk is full, or its data are damaged.
 //!
 //! What a member cannot store it cannot apply, so it would never learn what came of a write, and fall behind with reads. The
 //! cluster goes on, and this member's clients can, too: their calls go to the leader as a client's would, at the address that
@@ -72,10 +72,11 @@ pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Opt
     let space = &relay.context.space;
     // Refused here may mean not yet taken again here.
     let has_room = space.room() == Room::Enough && !space.refuses_writes();
-    if has_room && !space.is_behind() || metadata.contains_key(HANDED_ON) {
+    let withholds = relay.context.damage.withholds();
+    if has_room && !space.is_behind() && !withholds || metadata.contains_key(HANDED_ON) {
         return None;
     }
-    if has_room && !relay.asks.swap(true, Ordering::Relaxed) {
+    if has_room && space.is_behind() && !relay.asks.swap(true, Ordering::Relaxed) {
         let relay = relay.clone();
         tokio::spawn(async move {
             if relay.consensus.read_barrier().await.is_ok() {

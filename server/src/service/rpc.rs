@@ -105,6 +105,11 @@ impl Method {
         }
     }
 
+    /// What operators need to look at a damaged member, and to remove it, does not.
+    fn shows_data(self) -> bool {
+        self.kind != "unary" || !matches!(self.service, "etcdserverpb.Maintenance" | "etcdserverpb.Cluster")
+    }
+
     async fn is_served(self, gate: &Gate, metadata: &MetadataMap) -> Result<(), RequestError> {
         if let Some((release, unknown)) = self.since
             && gate.context.config.release < release
@@ -114,6 +119,9 @@ impl Method {
         let version = metadata.get("client-api-version").map(|version| std::str::from_utf8(version.as_bytes()));
         let version = version.transpose().map_err(|_| RequestError::InvalidClientApiVersion)?;
         gate.context.metrics.client_request(self.kind == "unary", version);
+        if gate.context.damage.withholds() && self.shows_data() {
+            return Err(RequestError::MemberDamaged);
+        }
         if !self.learners && gate.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner);
         }
@@ -172,6 +180,11 @@ impl Drop for Call {
     fn drop(&mut self) {
         let (took, Method { service, name, kind, .. }) = (self.context.since(self.began), self.method);
         self.counted.took(took);
+        match name {
+            "Hash" => self.context.metrics.hash_duration.observe(took.as_secs_f64()),
+            "HashKV" => self.context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
+            _ => {}
+        }
         if kind == "unary" && self.context.config.warning_unary_request_duration < took {
             tracing::warn!("time spent" = ?took, "response type" = format!("/{service}/{name}"), "request stats");
         }
@@ -236,6 +249,7 @@ where
     F: Future<Output = Result<S, Status>>,
 {
     let mut call = Call::begin(gate, method);
+    let damages = gate.context.damage.times();
     let admitted = method.admit(gate, &request).await;
     let opened = match admitted {
         Ok(client) => {
@@ -251,9 +265,10 @@ where
             return Err(status);
         }
     };
-    let answers = stream::unfold(Some((source, call)), |state| async {
+    let answers = stream::unfold(Some((source, call)), move |state| async move {
         let (mut source, mut call) = state?;
-        match source.next().await {
+        let next = source.next().await;
+        match if damages == call.context.damage.times() { next } else { Err(RequestError::MemberDamaged.into()) } {
             Ok(Some(answer)) => {
                 call.counted.sent();
                 Some((Ok(answer), Some((source, call))))
@@ -283,15 +298,23 @@ pub(super) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
 
 /// Why a long-lived stream must end although its client wants it to go on.
 pub(super) struct Ending {
-    draining: BoxFuture<'static, ()>,
+    leaving: BoxFuture<'static, RequestError>,
     leader_lost: Option<BoxFuture<'static, ()>>,
 }
 
 impl Ending {
     pub(super) fn new(gate: &Gate, wants_leader: bool) -> Ending {
         let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
+        let damages = context.damage.times();
+        let leaving = async move {
+            tokio::select! {
+                biased;
+                () = context.life.draining() => RequestError::Stopped,
+                () = context.damage.found_since(damages) => RequestError::MemberDamaged,
+            }
+        };
         Ending {
-            draining: async move { context.life.draining().await }.boxed(),
+            leaving: leaving.boxed(),
             leader_lost: wants_leader.then(|| async move { consensus.leader_lost().await }.boxed()),
         }
     }
@@ -301,13 +324,10 @@ impl Ending {
         match &mut self.leader_lost {
             Some(leader_lost) => tokio::select! {
                 biased;
-                () = &mut self.draining => RequestError::Stopped,
+                why = &mut self.leaving => why,
                 () = leader_lost => RequestError::NoLeader,
             },
-            None => {
-                (&mut self.draining).await;
-                RequestError::Stopped
-            }
+            None => (&mut self.leaving).await,
         }
     }
 }

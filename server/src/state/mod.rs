@@ -18,6 +18,7 @@ pub mod lookup;
 pub mod published;
 pub mod quota;
 pub mod received;
+pub mod recent_hashes;
 pub mod shared;
 pub mod to_wire;
 pub mod values;
@@ -89,6 +90,12 @@ impl State {
     pub fn authorise(&self, caller: &Caller, request: &impl Needs) -> Result<(), RequestError> {
         let Some(auth) = &self.auth else { return Ok(()) };
         Ok(auth.authorise(caller, &request.needs(), self)?)
+    }
+
+    /// What members compare: keys, leases, users and roles. Not the list of members, which each founder spells as its flags do.
+    pub fn data_hash(&self) -> u64 {
+        let hash = self.store.state_hash() ^ self.auth_hash;
+        (hash >> 64) as u64 ^ hash as u64
     }
 
     /// Equal on all members at an equal applied index.

@@ -19,6 +19,7 @@ use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
 use super::hash_kv::Remembered;
 use super::published::Published;
+use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
 use crate::env::lock::taken;
 use crate::env::{Clock, Context};
@@ -35,6 +36,7 @@ pub struct Shared {
     sessions: Sessions,
     /// What `HashKV` says of the last compactions.
     pub(crate) hashes: Remembered,
+    recent: RecentHashes,
 }
 
 /// The right to change the state. There is one, and the apply task has it.
@@ -51,7 +53,10 @@ pub struct Move {
 impl Shared {
     /// Shares `state`, whose values are in `log`.
     pub fn open(context: &Arc<Context>, state: State, log: Arc<ValueLog>) -> Result<(Arc<Shared>, Writer), ValueError> {
+        let recent = RecentHashes::default();
+        recent.begin(&state);
         let shared = Arc::new(Shared {
+            recent,
             context: context.clone(),
             values: ValueReader::new(log, &state.store)?,
             applied: watch::Sender::new(Index(state.store.applied().0)),
@@ -66,6 +71,11 @@ impl Shared {
     /// What is known of the state without waiting for it.
     pub fn published(&self) -> &Published {
         &self.published
+    }
+
+    /// The hashes of its data after the newest entries.
+    pub fn recent_hashes(&self) -> &RecentHashes {
+        &self.recent
     }
 
     /// The tokens that this member knows.
@@ -168,10 +178,13 @@ impl Shared {
         self.read().cluster().for_clients()
     }
 
-    /// Active alarms.
+    /// Active alarms. While this member withholds its data it shows one of its own, which is in no log and stops nobody else.
     pub fn alarms(&self) -> Vec<pb::AlarmMember> {
-        let state = self.read();
-        state.cluster().alarms.iter().map(|(id, kind)| pb::AlarmMember { member_id: *id, alarm: *kind }).collect()
+        let mut alarms = self.read().cluster().alarms.clone();
+        alarms.extend(
+            self.context.damage.withholds().then_some((self.context.ids.member, pb::AlarmType::Corrupt as i32)),
+        );
+        alarms.iter().map(|(id, kind)| pb::AlarmMember { member_id: *id, alarm: *kind }).collect()
     }
 
     /// Whether this member has raised an alarm of this kind that is still active.
@@ -218,6 +231,7 @@ impl Writer {
         let mut state = self.0.write();
         let outcome = change(&mut state);
         self.0.published.update(&state);
+        self.0.recent.note(&state);
         outcome
     }
 
@@ -230,6 +244,9 @@ impl Writer {
         self.0.hashes.forget();
         let before = self.0.published.auth();
         self.0.published.update(&current);
+        // Those of a damaged state may have had the same revision.
+        self.0.published.set_auth(current.auth().cloned());
+        self.0.recent.begin(&current);
         if self.0.context.config.mutants.bites(Mutant::AuthCacheStale, || before.as_ref() != current.auth()) {
             self.0.published.set_auth(before);
         }

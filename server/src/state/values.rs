@@ -1,22 +1,25 @@
 //! Values, read from where the log put them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Response, Store, ValueRef, VersionKind, VersionRow};
 use evenkeel_storage::{Hold, Place, Purpose, ValueError, ValueLog, Wanted};
+use tokio::sync::watch;
 
 /// Reads values and keeps count of how many bytes of each segment still live.
 #[derive(Clone)]
 pub struct ValueReader {
     log: Arc<ValueLog>,
+    /// Segments in which a read has failed.
+    suspects: watch::Sender<BTreeSet<u32>>,
 }
 
 impl ValueReader {
     /// A reader of `log`, whose counts become those of `store`.
     pub fn new(log: Arc<ValueLog>, store: &Store) -> Result<ValueReader, ValueError> {
-        let reader = ValueReader { log };
+        let reader = ValueReader { log, suspects: Default::default() };
         for (_, at) in values_of(store) {
             reader.log.add_live(at.segment, u64::from(at.len))?;
         }
@@ -37,7 +40,21 @@ impl ValueReader {
     /// cannot be trusted, or that the value is used no more.
     pub async fn read(&self, all: &[ValueRef], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
         let wanted: Vec<Wanted> = all.iter().map(|at| Wanted { place: place(at), crc: at.crc }).collect();
-        self.log.read(&wanted, purpose).await
+        let found = self.log.read(&wanted, purpose).await;
+        for (at, _) in all.iter().zip(&found).filter(|(_, found)| is_damage(found)) {
+            self.suspects.send_if_modified(|suspects| suspects.insert(at.segment));
+        }
+        found
+    }
+
+    /// Resolves when a read has failed since [`ValueReader::take_suspects`].
+    pub async fn suspected(&self) {
+        let _ = self.suspects.subscribe().wait_for(|suspects| !suspects.is_empty()).await;
+    }
+
+    /// The segments in which reads have failed since the last call.
+    pub fn take_suspects(&self) -> BTreeSet<u32> {
+        self.suspects.send_replace(BTreeSet::new())
     }
 
     /// Keeps all values that are in the log now.
@@ -121,6 +138,11 @@ impl std::fmt::Debug for ValueReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ValueReader")
     }
+}
+
+/// The disk is to blame, and no compaction.
+pub fn is_damage(found: &Result<Bytes, ValueError>) -> bool {
+    matches!(found, Err(ValueError::Damaged { .. } | ValueError::Io { .. }))
 }
 
 fn place(at: &ValueRef) -> Place {

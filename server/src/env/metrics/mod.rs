@@ -193,6 +193,8 @@ families! {
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
     "Logins with a wrong name or password." logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");
     "Backups that were sent whole." backups: IntCounter = counter("evenkeel_backups_sent_total");
+    "Time of a Hash." hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
+    "Time of a HashKV." hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
     "Total number of keys." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
     "The current revision of store." current_revision: IntGauge = gauge("etcd_debugging_mvcc_current_revision");
     "The revision of the last compaction in store."

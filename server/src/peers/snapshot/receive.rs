@@ -104,7 +104,7 @@ impl Receiver {
     fn begin(&mut self, from: NodeId, chunk: &pb::SnapshotChunk) -> bool {
         let index = chunk.meta.as_ref().map_or(0, |meta| meta.index);
         // (A member that joins may get the empty state its cluster was founded with; the core knows whether it needs it.)
-        if 0 < index && index <= self.shared.applied_index().0 {
+        if 0 < index && index <= self.shared.applied_index().0 && !self.context.damage.awaits_state() {
             self.refuse(from, chunk.transfer, "this member is past that entry");
             return false;
         }

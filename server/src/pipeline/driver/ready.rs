@@ -2,11 +2,11 @@
 
 use evenkeel_raft::ready::{Input as RaftInput, Ready, Role, Write, WriteSeq};
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{Configuration, Entry, Mutant, NodeId};
+use evenkeel_raft::{Configuration, Mutant, NodeId};
 use tokio::sync::mpsc::error::TrySendError;
 
 use super::Driver;
-use crate::disk::log::size_bytes;
+use super::repair::Repair;
 use crate::env::life::Stopped;
 use crate::env::{Event, point};
 use crate::peers::message;
@@ -44,7 +44,7 @@ impl Driver {
         }
         if !committed.is_empty() {
             point!(self.context, "node.committed");
-            self.hand_to_apply(committed);
+            self.release(committed);
         }
         reads.into_iter().for_each(|state| self.reads.resolve(state));
         snapshots_wanted.into_iter().for_each(|peer| self.send_snapshot(peer));
@@ -107,6 +107,8 @@ impl Driver {
     fn take_snapshot(&mut self, meta: &SnapshotMeta) -> Result<Box<ReceivedSnapshot>, Stopped> {
         self.handed = meta.index;
         // The snapshot stands for them; after it they would come too late.
+        (self.repair, self.released) = (Repair::None, meta.index);
+        self.context.damage.set_awaits_state(false);
         self.unapplied.clear();
         self.unapplied_bytes = 0;
         self.consensus.waiters().in_doubt_until(meta.term);
@@ -128,23 +130,27 @@ impl Driver {
     }
 
     /// In order, and without waiting.
-    fn hand_to_apply(&mut self, entries: Vec<Entry>) {
+    pub(super) fn hand_to_apply(&mut self, work: ApplyWork) {
         let left = if self.unapplied.is_empty() {
-            match self.apply.try_send(ApplyWork::Entries(entries)) {
-                Err(TrySendError::Full(ApplyWork::Entries(entries))) => entries,
+            match self.apply.try_send(work) {
+                Err(TrySendError::Full(work)) => work,
                 _ => return, // A closed queue means that the member goes down.
             }
         } else {
-            entries
+            work
         };
-        self.unapplied_bytes += size_bytes(&left);
+        self.unapplied_bytes += left.size_bytes();
         self.unapplied.push_back(left);
     }
 
-    fn send_snapshot(&mut self, peer: NodeId) {
+    pub(super) fn send_snapshot(&mut self, peer: NodeId) {
         let mutants = self.context.config.mutants;
         if mutants.on(Mutant::NoSnapshots) {
             return;
+        }
+        if self.context.damage.differs() {
+            // It would spread. The next leader sends its own.
+            return self.raft.step(RaftInput::SnapshotDone { peer });
         }
         let index = self.transfers.begin(peer, self.raft.first_index());
         if !mutants.on(Mutant::SnapshotNoRetention) {

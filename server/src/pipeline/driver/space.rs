@@ -3,6 +3,7 @@
 //! **Its own.** A leader whose disk is full hands leadership over while its log still has room, and does not seek it again
 //! (`evenkeel_raft::Candidacy`). It cannot ask who has room. But who led lately, lives, and does not lead any more may have
 //! had the same reason: it comes last. When all have given it away, the last one keeps it for a while.
+//! A leader whose data are damaged goes the same way.
 //!
 //! **A majority's.** Nobody says that its disk is full; it shows. Entries wait, the members answer, and nothing is
 //! committed, for none of those whose copies are missing stores anything. When that has lasted longer than any request
@@ -72,15 +73,20 @@ impl Driver {
     }
 
     pub(super) fn watch_space(&mut self, now: Duration) {
-        let room = self.context.space.room();
+        let (room, withholds) = (self.context.space.room(), self.context.damage.withholds());
         let alone = self.raft.configuration().voters.len() == 1;
         self.raft.set_candidacy(match room {
             Room::Short | Room::Low if !alone => Candidacy::Reluctant,
             Room::None if !alone => Candidacy::Unable,
+            _ if withholds && !alone => Candidacy::Reluctant,
             _ => Candidacy::Willing,
         });
         let leads = self.raft.standing().role == Role::Leader;
-        if room != Room::Enough && leads && self.raft.transferring().is_none() && self.scarcity.transfer_at <= now {
+        if (room != Room::Enough || withholds)
+            && leads
+            && self.raft.transferring().is_none()
+            && self.scarcity.transfer_at <= now
+        {
             self.transfer_for_room(room, now);
         }
         self.watch_commits(room, now);
@@ -96,9 +102,11 @@ impl Driver {
         let anybody = transfer::successor(&self.raft, contacts, now, |_| false);
         let fresh = transfer::successor(&self.raft, contacts, now, gave_it_away);
         // The others go on without this one: whoever it is leads better.
-        let hinders = room == Room::None && self.raft.persisted() < self.raft.committed();
+        let damaged = self.context.damage.withholds();
+        let hinders = damaged || room == Room::None && self.raft.persisted() < self.raft.committed();
         if let Some(to) = if hinders { fresh.or(anybody) } else { fresh } {
-            tracing::warn!(%to, "the disk is full: another member is asked to lead");
+            let why = if damaged { "the data are damaged" } else { "the disk is full" };
+            tracing::warn!(%to, "{why}: another member is asked to lead");
             self.scarcity.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
             self.scarcity.transfer_at = now + TRANSFER_INTERVAL;
             self.transfer(Some(to), oneshot::channel().0);

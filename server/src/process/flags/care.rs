@@ -18,6 +18,7 @@ pub(super) fn checks(values: &Values, gates: &Gates) -> Result<Checks, Refusal> 
         every: values.interval("corrupt-check-time"),
         after_compaction: gates.is_on("CompactHashCheck").then_some(look),
         repair: values.is_true("auto-repair"),
+        rejoin: true,
     })
 }
 

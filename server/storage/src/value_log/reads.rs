@@ -40,6 +40,8 @@ pub enum Purpose {
     PassOn,
     /// To apply an entry: nobody's write is answered before.
     Apply,
+    /// To see whether the disk still has them: the cache is neither asked nor filled.
+    Verify,
 }
 
 /// Neighbours, read together.
@@ -101,7 +103,9 @@ impl ValueLog {
 
     /// Reads values and verifies them. The outcomes are in the order of `wanted`.
     pub async fn read(&self, wanted: &[Wanted], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
-        let mut found: Found = {
+        let mut found: Found = if purpose == Purpose::Verify {
+            wanted.iter().map(|value| (value.place.len == 0).then(|| Ok(Bytes::new()))).collect()
+        } else {
             let mut cache = lock(&self.cache);
             wanted.iter().map(|value| cached(&mut cache, value.place).map(Ok)).collect()
         };
@@ -125,7 +129,7 @@ impl ValueLog {
             }
             open = again;
         }
-        if purpose != Purpose::PassOn {
+        if matches!(purpose, Purpose::Serve | Purpose::Apply) {
             let mut cache = lock(&self.cache);
             for &number in &missing {
                 if let Some(Ok(value)) = &found[number] {

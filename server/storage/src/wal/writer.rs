@@ -53,6 +53,17 @@ impl Wal {
         self.end(committed)
     }
 
+    /// Goes on in a new segment, unless nothing is in the present one. A restart from a checkpoint of [`Wal::last`] or a later
+    /// entry then reads nothing that was written before.
+    pub async fn leave_segment(&mut self) -> Result<(), WalError> {
+        if self.current.end == SECTOR {
+            return Ok(());
+        }
+        self.begin()?;
+        let left = self.next_segment(0).await;
+        self.end(left)
+    }
+
     /// The disk has no room for the next segment. Commits go on as long as the present one has some.
     pub fn is_short(&self) -> bool {
         self.spares.is_short()

@@ -1,0 +1,199 @@
+//! A member compares its state with those of the others.
+//!
+//! The hash is kept up to date by every entry, and covers all versions with the checksums of their values. So a comparison costs
+//! one message for each member, whatever the store holds, and need not wait for a compaction as etcd's does. It rides on a
+//! question that every build answers: one that cannot compare abstains.
+
+use std::pin::pin;
+
+use evenkeel_proto::peer::answer::Answer as Said;
+use evenkeel_proto::peer::ask::Question;
+use evenkeel_proto::{etcdserverpb as pb, peer};
+use evenkeel_raft::{Index, NodeId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::Integrity;
+use super::verdict::{Poll, Verdict};
+use crate::disk::log::WeakLog;
+use crate::env::Event;
+
+/// After a comparison that another member has caused, the next such one waits for so many election timeouts.
+const DOUBT_PAUSE_ELECTIONS: u32 = 10;
+
+impl Integrity {
+    /// Before the first client is served. A member that comes back with data that nobody confirms, and somebody disputes, waits
+    /// for a majority.
+    pub async fn check_at_start(&self) {
+        if !self.context.config.checks.at_start {
+            return;
+        }
+        let poll = self.poll(|poll| poll.verdict() == Verdict::Agreed).await;
+        match self.judge("start", &poll).await {
+            Verdict::Agreed => tracing::info!("initial corruption checking passed; no corruption"),
+            Verdict::Undecided => tracing::info!("too few members can compare their data now; this one serves"),
+            Verdict::Outvoted | Verdict::Split | Verdict::Disputed => self.differs(&poll),
+        }
+    }
+
+    pub(super) async fn keep_comparing(&self, log: &WeakLog) {
+        let config = &self.context.config;
+        self.context.life.ready().await;
+        let mut periodic = pin!(self.after(config.checks.every));
+        let mut compaction = pin!(self.after(config.checks.after_compaction));
+        let (mut listens_at, mut compacted) = (self.context.now(), self.shared.view().compacted());
+        loop {
+            self.until_agreed(log).await;
+            let doubted = async {
+                self.context.timer(listens_at.saturating_sub(self.context.now())).await;
+                self.doubted.notified().await;
+            };
+            let check = tokio::select! {
+                biased;
+                () = &mut periodic => {
+                    periodic.set(self.after(config.checks.every));
+                    "periodic"
+                }
+                () = &mut compaction => {
+                    compaction.set(self.after(config.checks.after_compaction));
+                    "compaction"
+                }
+                () = doubted => {
+                    listens_at = self.context.now() + DOUBT_PAUSE_ELECTIONS * config.election_timeout;
+                    "periodic"
+                }
+            };
+            let newest = self.shared.view().compacted();
+            let verdict = self.judge(check, &self.poll(|_| false).await).await;
+            if verdict == Verdict::Agreed && std::mem::replace(&mut compacted, newest) != newest {
+                tracing::info!(compact_revision = newest.0, "finished compaction hash check");
+            }
+        }
+    }
+
+    /// While the state differs: repairs it, if it may, and serves again when a majority confirms it.
+    async fn until_agreed(&self, log: &WeakLog) {
+        let states = self.shared.recent_hashes().states();
+        while self.context.damage.differs() {
+            let poll = self.poll(|_| false).await;
+            match poll.verdict() {
+                Verdict::Outvoted if self.replace_state(&poll).await => continue,
+                Verdict::Agreed if states == self.shared.recent_hashes().states() => {
+                    tracing::info!("a majority confirms the data of this member; it serves again");
+                    return self.context.damage.set_differs(false);
+                }
+                Verdict::Agreed if self.make_durable(log).await => {
+                    self.context.damage.set_differs(false);
+                    return self.repaired();
+                }
+                _ => self.context.timer(self.context.config.election_timeout).await,
+            }
+        }
+    }
+
+    /// Asks all others, until what they have said is `enough`.
+    pub(super) async fn poll(&self, enough: impl Fn(&Poll) -> bool) -> Poll {
+        let (own, state) = (self.context.ids.member, self.shared.state());
+        let (index, hash) = (state.store.applied().0, state.data_hash());
+        let question = peer::Versions { data_format: false, compare: Some(peer::DataHash { index, hash }) };
+        let others = state.cluster().members.keys().copied().filter(|id| *id != own);
+        let ask =
+            |id| async move { (id, self.asks.ask(&self.context, NodeId(id), Question::Versions(question)).await) };
+        let mut answers: FuturesUnordered<_> = others.map(ask).collect();
+        let voters = state.cluster().voters().map(|(id, _)| id).collect();
+        drop(state);
+        let mut poll = Poll { own, index, voters, hashes: [(own, hash)].into(), damaged: Default::default() };
+        while !enough(&poll)
+            && let Some((id, said)) = answers.next().await
+        {
+            if let Ok(Said::VersionsTold(peer::VersionsTold { condition: Some(condition), .. })) = said {
+                poll.damaged.insert(id, condition.damaged);
+                poll.hashes.extend(condition.data.map(|data| (id, data.hash)));
+            }
+        }
+        poll
+    }
+
+    /// Answers a member that compares.
+    pub async fn condition(&self, theirs: peer::DataHash) -> peer::Condition {
+        let _ = self
+            .shared
+            .wait_applied(Index(theirs.index), self.context.now() + self.context.config.election_timeout)
+            .await;
+        let data = self.shared.recent_hashes().after(theirs.index).map(|hash| peer::DataHash { hash, ..theirs });
+        if data.is_some_and(|ours| ours != theirs) {
+            self.doubted.notify_one();
+        }
+        peer::Condition { data, damaged: self.context.damage.exists() }
+    }
+
+    /// Counts and tells a verdict, and acts on it.
+    async fn judge(&self, check: &str, poll: &Poll) -> Verdict {
+        let verdict = poll.verdict();
+        let result = match verdict {
+            Verdict::Agreed => "agreed",
+            Verdict::Outvoted => "damaged",
+            Verdict::Split | Verdict::Disputed | Verdict::Undecided => "undecided",
+        };
+        self.context.metrics.corruption_checks.with_label_values(&[check, result]).inc();
+        match verdict {
+            Verdict::Agreed => self.name_the_damaged(poll),
+            Verdict::Outvoted => self.differs(poll),
+            Verdict::Split => self.raise_alarm(poll).await,
+            Verdict::Disputed => tracing::error!(
+                hashes = hashes(poll),
+                "members differ, and too few answer to say who is right; next: start the others"
+            ),
+            Verdict::Undecided => {}
+        }
+        verdict
+    }
+
+    fn name_the_damaged(&self, poll: &Poll) {
+        let members = self.shared.members();
+        for id in poll.hashes.keys().filter(|id| **id != poll.own && !poll.is_sound(**id)) {
+            let name = members.iter().find(|member| member.id == *id).map(|member| member.name.as_str());
+            tracing::error!(
+                remote_peer_id = format!("{id:x}"),
+                name,
+                "the data of another member are damaged; next: see its log"
+            );
+        }
+    }
+
+    fn differs(&self, poll: &Poll) {
+        const REASON: &str = "found data inconsistency with peers";
+        if !self.context.damage.differs() {
+            self.context.damage.set_differs(true);
+            self.context.observe(Event::Distrusted { reason: REASON });
+            let (id, name) = (format!("{:x}", poll.own), &self.context.config.name);
+            tracing::error!(
+                local_member_id = id,
+                name,
+                index = poll.index,
+                hashes = hashes(poll),
+                "{REASON}: this member serves no data until a majority confirms them"
+            );
+        }
+    }
+
+    /// As etcd when it cannot name anybody: an alarm for member 0 stops all writes.
+    async fn raise_alarm(&self, poll: &Poll) {
+        const REASON: &str = "members differ, and no majority has the same data";
+        self.context.observe(Event::Distrusted { reason: REASON });
+        tracing::error!(
+            hashes = hashes(poll),
+            "{REASON}: writes stop; next: choose the member to keep, and replace the others"
+        );
+        if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) {
+            let action = pb::alarm_request::AlarmAction::Activate.into();
+            let alarm = Some(pb::AlarmRequest { action, member_id: 0, alarm: pb::AlarmType::Corrupt.into() });
+            // Who fails tries again with the next comparison.
+            let _ = self.consensus.propose(pb::InternalRaftRequest { alarm, ..Default::default() }).await;
+        }
+    }
+}
+
+fn hashes(poll: &Poll) -> String {
+    poll.hashes.iter().map(|(id, hash)| format!("{id:x}={hash:016x}")).collect::<Vec<_>>().join(",")
+}

@@ -1,0 +1,118 @@
+//! A member whose log or checkpoint cannot be read comes back as a new one, as with `--replace`: it no longer knows what it has promised.
+//!
+//! Only if the cluster has a leader without it. Nothing is deleted: its files stay where they are, under names that end in
+//! [`ASIDE`]. While such files exist this is not done again, for a disk that keeps failing needs an operator.
+//!
+//! Steps: the cluster adds the successor; a note says so; the log is set aside, then the checkpoints; the directory is initialised; the
+//! note goes. A start that finds the note takes up the work. (Asked again, the cluster names the same successor.)
+
+use std::io;
+use std::time::Duration;
+
+use evenkeel_proto::peer::query::Question;
+use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
+use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
+use evenkeel_storage::wal::WAL_DIR;
+use evenkeel_storage::{Disk, OpenMode, ReadFor};
+use prost::Message;
+
+use crate::cluster::{join, query};
+use crate::config::Config;
+use crate::env::{Env, Ids, address};
+use crate::error::ServeError;
+use crate::state::Cluster;
+
+/// Ends the names of files that were set aside.
+pub const ASIDE: &str = ".damaged";
+const NOTE: &str = "rejoining";
+/// The others may be electing a leader, for this member was theirs.
+const ROUNDS: u32 = 3;
+
+/// The cluster as the others have told it, and in `from` who this member was.
+pub struct Plan(QueryAnswer);
+
+impl Plan {
+    /// Asks the members at these URLs, and those of the flags. None when the member is not to come back by itself.
+    pub async fn make(config: &Config, env: &Env, ids: Ids, mut urls: Vec<String>) -> Option<Plan> {
+        let allowed = config.checks.repair && config.checks.rejoin && !config.force_new_cluster;
+        if !allowed {
+            return None;
+        }
+        if env.disk.list(CHECKPOINT_DIR).await.ok()?.iter().any(|name| name.ends_with(ASIDE)) {
+            tracing::error!("this member was damaged before, and is not repaired again while its *{ASIDE} files exist");
+            return None;
+        }
+        let own = &config.initial_advertise_peer_urls;
+        urls.extend(config.initial_cluster.iter().flat_map(|(_, urls)| urls.clone()));
+        urls.retain(|url| !own.contains(url));
+        urls.sort_unstable();
+        urls.dedup();
+        let question =
+            Query { cluster_id: ids.cluster, from: ids.member, question: Some(Question::WhoIsThere(WhoIsThere {})) };
+        let mut pause = Duration::ZERO;
+        for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
+            env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
+            for url in &urls {
+                if let Ok(answer) = query::ask(&*env.network, url, &question).await
+                    && answer.confirmed
+                {
+                    // A copy that was started somewhere else replaces nobody.
+                    let is_here = answer
+                        .members
+                        .iter()
+                        .any(|member| member.id == ids.member && address::same(own, &member.peer_urls));
+                    return is_here.then_some(Plan(QueryAnswer { from: ids.member, ..answer }));
+                }
+            }
+        }
+        None
+    }
+
+    /// The one that an earlier start has not brought to its end.
+    pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Plan>> {
+        let file = match disk.open(NOTE, OpenMode::Read).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let all = 0..file.len().await?;
+        let bytes = file.read(vec![all], ReadFor::One).await.pop().expect("an outcome for each range")?;
+        Ok(Some(Plan(QueryAnswer::decode(bytes)?)))
+    }
+
+    /// The id of the damaged member.
+    pub fn predecessor(&self) -> u64 {
+        self.0.from
+    }
+
+    /// Has the cluster add the successor, and says who that is.
+    pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
+        let name = |id| if id == self.predecessor() { config.name.clone() } else { format!("{id:x}") };
+        let members =
+            self.0.members.iter().filter(|member| self.0.members.iter().all(|other| other.id != member.replaces));
+        let initial_cluster = members.map(|member| (name(member.id), member.peer_urls.clone())).collect();
+        join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env).await
+    }
+
+    /// Leaves a directory that counts as empty.
+    pub async fn set_aside(&self, disk: &dyn Disk) -> io::Result<()> {
+        let draft = format!("{NOTE}.tmp");
+        let file = disk.open(&draft, OpenMode::Create).await?;
+        file.set_len(0).await?;
+        file.write_at_and_sync(0, self.0.encode_to_vec().into()).await?;
+        disk.rename(&draft, NOTE).await?;
+        disk.sync_dir("").await?;
+        for (folder, ending) in [(WAL_DIR, ".seg"), (CHECKPOINT_DIR, ".ckpt")] {
+            for name in disk.list(folder).await?.iter().filter(|name| name.ends_with(ending)) {
+                disk.rename(&format!("{folder}/{name}"), &format!("{folder}/{name}{ASIDE}")).await?;
+            }
+            disk.sync_dir(folder).await?;
+        }
+        Ok(())
+    }
+
+    /// The directory is the successor's.
+    pub async fn finish(self, disk: &dyn Disk) -> io::Result<()> {
+        disk.remove(NOTE).await?;
+        disk.sync_dir("").await
+    }
+}

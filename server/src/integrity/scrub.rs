@@ -1,0 +1,82 @@
+//! Reads everything back, so that damage is found while the others still have whole copies.
+//!
+//! It works on a pinned index and holds no segment: what is freed meanwhile needs no check. A read that fails makes its segment
+//! a suspect, as a client's would, and `values` takes it from there.
+
+use std::collections::BTreeSet;
+
+use evenkeel_mvcc::{ValueRef, state_hash_of};
+use evenkeel_storage::{Purpose, ValueError};
+
+use super::Integrity;
+use crate::env::block_in_place;
+use crate::env::pace::Pace;
+use crate::state::shared::Move;
+use crate::state::values::{is_damage, values_of};
+
+/// Versions looked at between two turns for others, and bytes read together.
+const BATCH_VERSIONS: usize = 1_024;
+const BATCH_BYTES: usize = 1 << 20;
+/// How fast everything is read. A value counts as a page at least: that is what it costs the disk.
+const BYTES_PER_SECOND: u64 = 32 << 20;
+const PAGE_BYTES: usize = 4_096;
+
+impl Integrity {
+    pub(super) async fn keep_scrubbing(&self) {
+        let checks = self.context.config.checks;
+        self.context.life.ready().await;
+        if checks.at_start {
+            self.unreadable(None, 0).await;
+        }
+        loop {
+            self.after(checks.every).await;
+            let store = self.shared.view();
+            if block_in_place(&*self.context.env.clock, true, move || state_hash_of(&store) != store.state_hash()) {
+                // Before a checkpoint makes it last.
+                return self.context.fail(
+                    "the index in memory has changed by itself; check this machine's memory, then restart the member"
+                        .into(),
+                );
+            }
+            self.unreadable(None, 0).await;
+        }
+    }
+
+    /// The first `most` values that cannot be read, with the reason: of these segments at once, or of all at leisure.
+    pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, String)> {
+        let (store, pace, mut found) = (self.shared.view(), Pace::default(), Vec::new());
+        let mut values = values_of(&store).peekable();
+        while values.peek().is_some() {
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            for (row, from) in values.by_ref().take(BATCH_VERSIONS) {
+                if segments.is_none_or(|segments| segments.contains(&from.segment)) {
+                    bytes += PAGE_BYTES.max(from.len as usize);
+                    batch.push(Move { row, from });
+                }
+                if BATCH_BYTES <= bytes {
+                    break;
+                }
+            }
+            let now = self.context.now();
+            match segments {
+                Some(_) => tokio::task::yield_now().await,
+                None => self.context.timer(pace.book(bytes, BYTES_PER_SECOND, now) - now).await,
+            }
+            let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
+            for (one, read) in batch.into_iter().zip(self.shared.values().read(&places, Purpose::Verify).await) {
+                if is_damage(&read) && found.len() < most {
+                    found.extend(read.err().map(|error| (one, finding(&error))));
+                }
+            }
+        }
+        found
+    }
+}
+
+/// Without the advice to an operator, who may have nothing to do.
+fn finding(error: &ValueError) -> String {
+    match error {
+        ValueError::Damaged { file, offset, len } => format!("{file}: {len} bytes at offset {offset}"),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,100 @@
+//! A member's state is not that of the others, although every checksum holds: as after a bug, or a flip in memory.
+
+use std::sync::Arc;
+
+use evenkeel::disk::checkpoint;
+use evenkeel::env::Ids;
+use evenkeel::state::from_wire;
+use evenkeel::state::lookup::NoValues;
+use evenkeel_mvcc::Command;
+use evenkeel_proto::etcdserverpb::DeleteRangeRequest;
+use evenkeel_raft::Mutants;
+use evenkeel_storage::Disk;
+use evenkeel_storage::checkpoint::stored_identity;
+use evenkeel_storage::real::RealDisk;
+
+use super::*;
+
+const DIFFERS: &str = "found data inconsistency with peers";
+
+/// Stops the member, and deletes a key in its checkpoint.
+async fn diverge(node: &mut Node, key: &'static str) {
+    let index = |path: &PathBuf| u64::from_str_radix(path.file_stem().unwrap().to_str().unwrap(), 16).unwrap() as f64;
+    let applied = metric(node, "etcd_server_proposals_applied_total");
+    until("a checkpoint has the key", async || {
+        rpc(node).ok("KV/Put", "key: 'more'").await;
+        files(node, "checkpoint", ".ckpt").iter().any(|path| applied <= index(path))
+    })
+    .await;
+    node.terminate();
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&node.data().join("member"), false).unwrap());
+    let identity = stored_identity(&*disk).await.unwrap().unwrap();
+    let mut found = checkpoint::newest(&*disk, identity, Mutants::NONE).await.unwrap().unwrap();
+    let (index, term) = found.state.store.applied();
+    let delete = from_wire::delete_range(&DeleteRangeRequest { key: key.into(), ..Default::default() });
+    let Ok(outcome) = found.state.store.apply(index + 1, term, &Command::DeleteRange(delete), &NoValues);
+    assert!(outcome.events.is_some());
+    found.state.store.misname(index, term);
+    let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
+    checkpoint::found(&disk, ids, &found.state, found.start).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn found_at_the_start_it_is_never_served_and_is_replaced_under_load() {
+    let mut cluster = filled(3, "--snapshot-count=5").await;
+    diverge(&mut cluster.nodes[2], "a").await;
+    let (writer, (stop, mut stopped)) = (rpc(&cluster.nodes[0]), tokio::sync::oneshot::channel());
+    let load = tokio::spawn(async move {
+        while stopped.try_recv().is_err() {
+            writer.ok("KV/Put", "key: 'load' value: 'v'").await;
+        }
+    });
+    let node = &mut cluster.nodes[2];
+    node.start();
+    node.logged(DIFFERS);
+    until("it serves", async || {
+        has(node, "a").await.inspect(|has| assert!(has, "it served its damaged state")).is_ok()
+    })
+    .await;
+    node.logged(REPAIRED);
+    stop.send(()).unwrap();
+    load.await.unwrap();
+    node.add("--auto-repair=false");
+    restart(node);
+    assert_eq!(has(node, "a").await, Ok(true));
+    assert_eq!(rpc(node).ok("Maintenance/HashKV", "").await, rpc(&cluster.nodes[0]).ok("Maintenance/HashKV", "").await);
+}
+
+#[tokio::test]
+async fn a_leader_that_checks_nothing_is_found_by_a_follower_and_repaired() {
+    let mut cluster =
+        filled(3, "--snapshot-count=5 --feature-gates=InitialCorruptCheck=false,CompactHashCheck=false").await;
+    diverge(&mut cluster.nodes[2], "a").await;
+    start(&mut cluster.nodes[2]);
+    assert_eq!(has(&cluster.nodes[2], "a").await, Ok(false));
+    let id = evenkeel::boot::member_id(&[cluster.nodes[2].peer.clone()], "etcd-cluster");
+    rpc(&cluster.nodes[leader(&cluster)]).ok("Maintenance/MoveLeader", &format!("targetID: {id}")).await;
+    cluster.nodes[0].add("--feature-gates=InitialCorruptCheck=false,CompactHashCheck=true");
+    cluster.nodes[0].add("--compact-hash-check-time=300ms");
+    restart(&mut cluster.nodes[0]);
+    assert!(cluster.nodes[0].logged("the data of another member are damaged").contains(&format!("{id:x}")));
+    cluster.nodes[2].logged(REPAIRED);
+    for node in &cluster.nodes {
+        assert_eq!(has(node, "a").await, Ok(true), "{}", node.name);
+    }
+    let mut watch = rpc(&cluster.nodes[2]).open("Watch/Watch", "create_request { key: 'next' }").await.unwrap();
+    watch.text().await.unwrap();
+    rpc(&cluster.nodes[2]).ok("KV/Put", "key: 'next'").await;
+    assert!(watch.text().await.unwrap().contains("next"), "its revision went back, and watches follow");
+}
+
+#[tokio::test]
+async fn two_that_differ_stop_all_writes_and_neither_is_overwritten() {
+    let mut cluster = filled(2, "--snapshot-count=5").await;
+    diverge(&mut cluster.nodes[1], "a").await;
+    start(&mut cluster.nodes[1]);
+    let refused = rpc(&cluster.nodes[0]).call("KV/Put", "key: 'k'").await;
+    assert_eq!(refused, Err("DataLoss: etcdserver: corrupt cluster".into()));
+    assert_eq!(has(&cluster.nodes[1], "a").await, Err(WITHHELD.into()));
+    assert!(cluster.nodes.iter_mut().all(|node| !node.killed().contains("asking the leader for its data")));
+}

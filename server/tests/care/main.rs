@@ -1,0 +1,111 @@
+//! A member looks after itself and shows how it is, with real processes and files.
+#![cfg(not(madsim))]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "damages real files")]
+
+mod damaged_values;
+mod differing_state;
+mod limits;
+mod metrics;
+mod rejoin;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::io::{Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use support::rpc::Rpc;
+use support::{Cluster, Node, PATIENCE, READY};
+
+const REPAIRED: &str = "repaired the data of this member";
+const WITHHELD: &str = "Unavailable: evenkeel: the data of this member are damaged; ask another member";
+
+/// A cluster with these flags, in which `a`, `b` and `c` have [`value`]s on every member.
+async fn filled(size: usize, flags: &str) -> Cluster {
+    let mut cluster = Cluster::new(size);
+    for node in &mut cluster.nodes {
+        flags.split_whitespace().for_each(|flag| node.add(flag));
+    }
+    cluster.start();
+    for key in ["a", "b", "c", "last"] {
+        rpc(&cluster.nodes[0]).ok("KV/Put", &format!("key: '{key}' value: '{}'", value(key))).await;
+    }
+    for node in &cluster.nodes {
+        rpc(node).ok("KV/Range", "key: 'last'").await;
+    }
+    cluster
+}
+
+fn value(key: &str) -> String {
+    format!("the-value-of-{key}")
+}
+
+fn rpc(node: &Node) -> Rpc {
+    Rpc::to(&node.endpoint)
+}
+
+/// Whether the member itself has the key's value.
+async fn has(node: &Node, key: &str) -> Result<bool, String> {
+    let answer = rpc(node).call("KV/Range", &format!("key: '{key}' serializable: true")).await?;
+    Ok(answer.contains(&value(key)))
+}
+
+fn restart(node: &mut Node) {
+    node.kill();
+    start(node);
+}
+
+fn start(node: &mut Node) {
+    node.start();
+    node.logged(READY);
+}
+
+/// The files in a folder of the member whose names end so, in order.
+fn files(node: &Node, folder: &str, ending: &str) -> Vec<PathBuf> {
+    let all = std::fs::read_dir(node.data().join("member").join(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let mut files: Vec<PathBuf> = all.filter(|path| path.to_str().unwrap().ends_with(ending)).collect();
+    files.sort_unstable();
+    files
+}
+
+/// Changes a byte of the key's value in the member's first log segment.
+fn spoil(node: &Node, key: &str) {
+    let file = std::fs::File::options().read(true).write(true).open(&files(node, "wal", ".seg")[0]).unwrap();
+    let (mut start, value) = (vec![0; 1 << 20], value(key));
+    file.read_exact_at(&mut start, 0).unwrap();
+    let at = start.windows(value.len()).position(|bytes| bytes == value.as_bytes()).expect("the value is there");
+    file.write_all_at(b"X", at as u64).unwrap();
+}
+
+fn http(node: &Node, path: &str) -> String {
+    let mut stream = std::net::TcpStream::connect(node.endpoint.trim_start_matches("http://")).unwrap();
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+/// The sum of the series of a name that have all the labels after it. None when there is none.
+fn sum(scrape: &str, wanted: &str) -> Option<f64> {
+    let (name, labels) = wanted.split_once(' ').unwrap_or((wanted, ""));
+    let named = scrape.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+    let found = named.filter(|line| labels.split(' ').all(|label| line.replace('"', "").contains(label)));
+    found.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).reduce(|sum: f64, more| sum + more)
+}
+
+fn metric(node: &Node, wanted: &str) -> f64 {
+    sum(&http(node, "/metrics"), wanted).expect(wanted)
+}
+
+fn leader(cluster: &Cluster) -> usize {
+    cluster.nodes.iter().position(|node| metric(node, "etcd_server_is_leader") == 1.0).expect("one leads")
+}
+
+async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let began = Instant::now();
+    while !holds().await {
+        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}

@@ -1,0 +1,75 @@
+//! A member is too damaged to start.
+
+use super::*;
+
+async fn is_whole_and_votes(cluster: &Cluster, at: usize) {
+    let old = evenkeel::boot::member_id(&[cluster.nodes[at].peer.clone()], "etcd-cluster").to_string();
+    until("the successor has the vote", async || {
+        let members = rpc(&cluster.nodes[at]).call("Cluster/MemberList", "").await;
+        members.is_ok_and(|members| !members.contains(&old) && !members.contains("isLearner"))
+    })
+    .await;
+    assert_eq!(has(&cluster.nodes[at], "a").await, Ok(true));
+}
+
+fn spoil_checkpoint(node: &Node) {
+    for path in files(node, "checkpoint", ".ckpt") {
+        let mut bytes = std::fs::read(&path).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        std::fs::write(path, bytes).unwrap();
+    }
+}
+
+fn is_refused(node: &mut Node) -> String {
+    node.start();
+    let (status, log) = node.ends();
+    assert!(status.code() == Some(1) && log.contains("cannot trust its data"), "{log}");
+    log
+}
+
+#[tokio::test]
+async fn with_a_damaged_log_it_comes_back_by_itself_once_and_keeps_its_old_files() {
+    let mut cluster = filled(3, "").await;
+    let node = &mut cluster.nodes[2];
+    node.terminate();
+    spoil(node, "a");
+    // As kubeadm's first member, whose flags name no other.
+    node.add(&format!("--initial-cluster=n3={}", node.peer));
+    node.add("--auto-repair=false");
+    is_refused(node);
+    node.add("--auto-repair=true");
+    start(node);
+    assert_eq!(files(node, "wal", ".seg.damaged").len(), 1);
+    is_whole_and_votes(&cluster, 2).await;
+    let node = &mut cluster.nodes[2];
+    restart(node);
+    node.terminate();
+    spoil_checkpoint(node);
+    assert!(is_refused(node).contains("was damaged before"));
+}
+
+#[tokio::test]
+async fn with_a_damaged_checkpoint_too_and_a_start_that_breaks_off_is_taken_up() {
+    let mut cluster = filled(3, "").await;
+    let node = &mut cluster.nodes[2];
+    node.terminate();
+    spoil_checkpoint(node);
+    // No file can be renamed to the name of a folder.
+    let obstacle = files(node, "wal", ".seg")[0].with_extension("seg.damaged");
+    std::fs::create_dir(&obstacle).unwrap();
+    node.start();
+    assert!(node.ends().1.contains("comes back by itself"));
+    std::fs::remove_dir(obstacle).unwrap();
+    start(node);
+    is_whole_and_votes(&cluster, 2).await;
+}
+
+#[tokio::test]
+async fn without_a_majority_of_others_nothing_is_touched() {
+    let mut cluster = filled(2, "").await;
+    let node = &mut cluster.nodes[1];
+    node.kill();
+    spoil(node, "a");
+    is_refused(node);
+    assert!(files(node, "wal", ".damaged").is_empty());
+}
