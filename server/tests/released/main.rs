@@ -64,23 +64,29 @@ async fn opens_from(case: &Case, kept: &Path) {
     let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
     assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
 
-    // This build writes on, in the newest data format, checkpoints too, and opens what both have written.
+    writes_on(case, &mut cluster, kept).await;
+    // A role raises the data format.
+    support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleAdd", "name: 'later'").await;
+    writes_on(case, &mut cluster, kept).await;
+    for node in &cluster.nodes[..case.voters] {
+        support::rpc::Rpc::to(&node.endpoint).ok("Auth/RoleGet", "role: 'later'").await;
+    }
+}
+
+/// This build writes on, checkpoints too, and opens what both have written.
+async fn writes_on(case: &Case, cluster: &mut Cluster, kept: &Path) {
     let mut client = Client::connect([&cluster.nodes[0].endpoint], None).await.unwrap();
-    client.role_add("later").await.unwrap();
     for number in 0..2 * SNAPSHOT_COUNT {
         client.put("later", number.to_string(), None).await.unwrap();
     }
-    let later = contents::of(&cluster, case.voters).await;
+    let later = contents::of(cluster, case.voters).await;
     drop(client);
     for node in &mut cluster.nodes {
         let log = node.killed();
         assert!(!log.contains("applied snapshot"), "{} has its data from another member:\n{log}", node.name);
     }
     cluster.start();
-    assert_same(&contents::of(&cluster, case.voters).await, &later, kept);
-    for node in &cluster.nodes[..case.voters] {
-        support::rpc::Rpc::to(&node.endpoint).ok("Auth/RoleGet", "role: 'later'").await;
-    }
+    assert_same(&contents::of(cluster, case.voters).await, &later, kept);
 }
 
 fn assert_same(found: &str, expected: &str, kept: &Path) {
