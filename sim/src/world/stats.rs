@@ -84,8 +84,9 @@ pub struct Group {
     older_errors_until: Option<Duration>,
     /// What it can be counted on to ask for.
     asks: Vec<Asked>,
-    /// When it was last denied something. For a user who may do nothing that is all the service there is.
-    denied: Option<Duration>,
+    /// The last write and the last read that it was denied by a majority. For a user who may do nothing that is all the service
+    /// there is.
+    denied: [Option<Ack>; 2],
     /// Since when it asks for nothing any more.
     stopped: Option<Duration>,
     /// When it asks for the last time, if that is known from the beginning.
@@ -97,16 +98,17 @@ pub struct Group {
 impl Group {
     /// What has not been answered in this time, of what the group can be counted on to ask for.
     pub fn owed(&self, from: Duration, to: Duration) -> Option<Asked> {
-        let acks = self.acks(from, to);
-        self.asks.iter().copied().find(|asked| !acks.iter().any(|ack| ack.is(*asked)))
+        self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
+    }
+
+    fn answers(&self, from: Duration, to: Duration) -> impl Iterator<Item = &Ack> {
+        self.acks(from, to).iter().chain(self.denied.iter().flatten().filter(move |ack| (from..=to).contains(&ack.at)))
     }
 
     /// Whether all of that, or at least something, was answered; or nothing was asked any more.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended
-            || self.denied.is_some_and(|at| (from..=to).contains(&at))
-            || !self.acks(from, to).is_empty() && self.owed(from, to).is_none()
+        ended || self.answers(from, to).next().is_some() && self.owed(from, to).is_none()
     }
 
     fn forget(&mut self, count: usize) {
@@ -245,7 +247,9 @@ impl Stats {
                 }
             }
             Outcome::Unknown(doubt) => figures.failed(now, doubt_as_told(*doubt)),
-            Outcome::DefinitelyNot(Refusal::Denied) => figures.denied = Some(now),
+            Outcome::DefinitelyNot(Refusal::Denied) if called.is(Asked::Put) || called.is(Asked::Read) => {
+                figures.denied[usize::from(called.read)] = Some(Ack { at: now, ..called });
+            }
             Outcome::DefinitelyNot(refusal) => {
                 if let Some(kind) = refusal_as_told(refusal) {
                     figures.failed(now, kind);
@@ -292,6 +296,21 @@ mod tests {
         }
         let changed: Vec<bool> = stats.group(0).acks(second(0), second(9)).iter().map(|ack| ack.changed).collect();
         assert_eq!(changed, [true, false, false, true, false]);
+    }
+
+    #[test]
+    fn a_denial_serves_only_what_was_asked_and_only_if_it_took_a_majority() {
+        let (second, mut stats) = (Duration::from_secs, Stats::new(1));
+        stats.groups[0].asks = vec![Asked::Read, Asked::Put];
+        let read = |serializable| Request::Range(Range { serializable, ..Range::default() });
+        let steps =
+            [(read(true), Some(Asked::Read)), (read(false), Some(Asked::Put)), (Request::Put(Put::default()), None)];
+        for (op, (request, owed)) in (1..).zip(steps) {
+            stats.called(0, OpId(op), second(op), &request);
+            stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Refusal::Denied));
+            let (group, from, to) = (stats.group(0), second(0), second(9));
+            assert_eq!((group.owed(from, to), group.is_served(from, to)), (owed, owed.is_none()));
+        }
     }
 
     #[test]
