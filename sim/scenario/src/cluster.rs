@@ -125,6 +125,8 @@ section! {
         auto_compaction_revisions: u64 = Some(0),
         /// Between two checkpoints of how long a lease has left; 0s is none.
         lease_checkpoint: Nanos = Some(Nanos::from_secs(300)),
+        /// Members compare their data at their start and this often, read all values back, and repair themselves; 0s is never.
+        corrupt_check: Nanos = Some(Nanos::ZERO),
         /// Between two bookmarks of a quiet watch that wants them.
         watch_progress: Nanos = Some(Nanos::from_secs(5)),
         /// Bytes of a watch response beyond which it is split, for watches that want that.

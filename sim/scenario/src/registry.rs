@@ -279,6 +279,8 @@ pub const EVENTS: &[EventDoc] = &[
     event("login", true, "a user logged in"),
     event("denied", false, "a user was denied an operation"),
     event("lease_expired", false, "a lease expired"),
+    event("repaired", true, "a member has repaired its damaged data from the others, durably"),
+    event("state_repaired", true, "the leader's whole state takes the place of a damaged one"),
     event("auto_compaction", true, "a leader compacts history by itself"),
     event("watch_resumed", false, "a watch was opened again where it had broken off"),
     event("watch_compacted", false, "a watch was told that compaction has passed it"),

@@ -183,6 +183,9 @@ pub(super) fn shrunk(table: &mut Table, choices: &mut Choices) {
         };
         table.set(key, value);
     }
+    if choices.chance("small/corrupt_check", 0.3) {
+        table.set("corrupt_check", super::choice::ms(choices.log("corrupt_check", 500.0, 5_000.0)));
+    }
     if choices.chance("small/watch_progress", 0.6) {
         table.set("watch_progress", super::choice::ms(choices.log("watch_progress", 200.0, 1_000.0)));
     }

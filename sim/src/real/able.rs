@@ -216,6 +216,7 @@ fn settings(cluster: &Cluster) -> Vec<Skipped> {
         ("snapshot_piece", "a server as it ships decides it by itself"),
         ("raft_log_bytes", "a server as it ships decides it by itself"),
         ("lease_checkpoint", "a server as it ships decides it by itself"),
+        ("corrupt_check", "a server as it ships decides it by itself"),
         ("auto_compaction", "nobody outside sees when it happens, and could judge watches"),
         ("auto_compaction_revisions", "nobody outside sees when it happens, and could judge watches"),
         ("watch_fragment", "a server as it ships decides it by itself"),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use evenkeel::boot::member_id;
 use evenkeel::cluster::REMOVED;
 use evenkeel::config::auth::{AuthConfig, Tokens};
+use evenkeel::config::care::Checks;
 use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
@@ -567,11 +568,18 @@ fn config(number: u64, settings: &Settings, doors: u16) -> Config {
         watch_limits: watch_limits(settings),
         auto_compaction: auto_compaction(settings),
         lease_checkpoint_interval: Some(settings.lease_checkpoint.to_std()).filter(|interval| !interval.is_zero()),
+        checks: checks(settings),
         mutants: mutants::of(settings, number),
         ..Config::default()
     };
     limits::set(&settings.limits, &mut config);
     config
+}
+
+/// Who is too damaged to start stays down: the oracles learn of a new member only from the step that makes one.
+fn checks(settings: &Settings) -> Checks {
+    let every = settings.corrupt_check.to_std();
+    if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::USUAL } }
 }
 
 /// No run lasts as long as a server waits between two compactions by revisions.

@@ -208,6 +208,7 @@ impl Shrinker<'_> {
                 raft_log_bytes = plain.raft_log_bytes;
                 quota = plain.quota;
                 lease_checkpoint = plain.lease_checkpoint;
+                corrupt_check = plain.corrupt_check;
                 auto_compaction = plain.auto_compaction;
                 auto_compaction_revisions = plain.auto_compaction_revisions;
                 watch_progress = plain.watch_progress;

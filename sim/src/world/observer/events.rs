@@ -191,6 +191,15 @@ impl Observer for MemberObserver {
                 self.run_log.observe(Observation::StateReplaced { member, index: Index(index.0) });
                 self.found(index.0, revision, state_hash);
             }
+            Event::StateRepaired { index, revision, state_hash } => {
+                self.run_log.log("state_repaired", &[node, ("index", Value::U64(index.0))]);
+                self.run_log.happened("state_repaired", Some(member.0));
+                self.found(index.0, revision, state_hash);
+            }
+            Event::Repaired => {
+                self.run_log.log("repaired", &[node]);
+                self.run_log.happened("repaired", Some(member.0));
+            }
             Event::UsersChanged { index, revision, request } => {
                 if let Some(change) = operator::change(request) {
                     self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
