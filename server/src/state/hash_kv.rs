@@ -45,9 +45,9 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         return Err(RequestError::FutureRevision);
     }
     let revision = if revision == 0 { store.revision() } else { Revision(revision) };
-    let nothing_lives = live_keys(store, revision) == 0;
+    let in_order = || (live_keys(store, revision) == 0, store.versions_by_revision(Revision(0), revision));
+    let (nothing_lives, mut versions) = values.work(store.usage().versions as usize, in_order);
     let mut hasher = Hasher::new();
-    let mut versions = store.versions_by_revision(Revision(0), revision);
     loop {
         let some: Vec<VersionRow> = versions.by_ref().take(VERSIONS_PER_TURN).collect();
         if some.is_empty() {

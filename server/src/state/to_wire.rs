@@ -46,9 +46,18 @@ impl<'a> From<&'a Row> for Shown<'a> {
 pub trait Fetch: Sync {
     /// The values, in their order.
     fn fetch(&self, shown: &[Shown<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
+
+    /// Work on so many rows, before their values are known.
+    fn work<A>(&self, _rows: usize, work: impl FnOnce() -> A) -> A {
+        work()
+    }
 }
 
 impl Fetch for Shared {
+    fn work<A>(&self, rows: usize, work: impl FnOnce() -> A) -> A {
+        block_in_place(self, rows, work)
+    }
+
     async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
         if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
             return Ok(values);

@@ -115,7 +115,7 @@ async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -
     ))
 }
 
-fn mebibytes(cluster: &Cluster) -> Result<u64, Failure> {
+pub fn mebibytes(cluster: &Cluster) -> Result<u64, Failure> {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.children[0].id()))?;
     Ok(status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1).ok_or("it has ended")?.parse::<u64>()?
         >> 10)

@@ -2,6 +2,7 @@
 
 mod backup;
 mod cluster;
+mod crowd;
 mod measure;
 mod table;
 
@@ -19,7 +20,8 @@ const PAGE_KEYS: u64 = 500;
 const USAGE: &str = "\
 usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
             [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000]
-            [--keys 10000] [--operations put,get] [--tls false] [--users simple|jwt] [--backup VERSIONS]";
+            [--keys 10000] [--operations put,get] [--tls false] [--users simple|jwt] [--backup VERSIONS]
+            [--crowd COUNT]";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -38,6 +40,8 @@ struct Options {
     users: Option<String>,
     /// In the place of operations, a backup of so many versions is measured.
     backup: Option<u64>,
+    /// Or what so many keys, watchers and leases do to a bystander.
+    crowd: Option<u64>,
 }
 
 impl Options {
@@ -46,7 +50,7 @@ impl Options {
         let (mut rounds, mut seconds, mut port) = (3, 4, 24_000);
         let (mut members, mut clients) = (vec![1, 3], vec![64, 1_000]);
         let (mut keys, mut operations) = (10_000, vec![Operation::Put, Operation::Get]);
-        let (mut tls, mut users, mut backup) = (false, None, None);
+        let (mut tls, mut users, mut backup, mut crowd) = (false, None, None, None);
         let mut arguments = std::env::args().skip(1);
         while let Some(name) = arguments.next() {
             let value = arguments.next().ok_or_else(|| format!("{name} takes a value"))?;
@@ -62,6 +66,7 @@ impl Options {
                 "--tls" => tls = value.parse()?,
                 "--users" => users = Some(value),
                 "--backup" => backup = Some(value.parse()?),
+                "--crowd" => crowd = Some(value.parse()?),
                 "--port" => port = value.parse()?,
                 "--keys" => keys = value.parse::<u64>()?.max(PAGE_KEYS),
                 "--operations" => {
@@ -73,7 +78,21 @@ impl Options {
         }
         let programs = [ours.ok_or("--ours is missing")?, reference.ok_or("--reference is missing")?];
         let data = data.ok_or("--data is missing")?;
-        Ok(Options { programs, data, rounds, seconds, members, clients, port, keys, operations, tls, users, backup })
+        Ok(Options {
+            programs,
+            data,
+            rounds,
+            seconds,
+            members,
+            clients,
+            port,
+            keys,
+            operations,
+            tls,
+            users,
+            backup,
+            crowd,
+        })
     }
 }
 
@@ -97,6 +116,9 @@ impl Operation {
 }
 
 async fn bench(options: &Options) -> Result<(), Failure> {
+    if let Some(count) = options.crowd {
+        return crowd::bench(options, count).await;
+    }
     if let Some(versions) = options.backup {
         return backup::bench(options, versions).await;
     }

@@ -1,0 +1,183 @@
+//! Keys, watchers, streams and leases in great numbers on the leader of three, and what a bystander sees meanwhile: it renews a
+//! lease and writes, on a connection and a thread of its own.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use evenkeel_proto::etcdserverpb as pb;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use pb::kv_client::KvClient;
+use pb::lease_client::LeaseClient;
+use pb::maintenance_client::MaintenanceClient;
+use pb::watch_client::WatchClient;
+use tonic::transport::{Channel, Endpoint};
+
+use super::backup::mebibytes;
+use super::cluster::Cluster;
+use super::measure::key;
+use super::{Failure, Options};
+
+const PUTS_AT_ONCE: u64 = 100;
+const LISTERS: usize = 8;
+const WATCHERS_PER_STREAM: u64 = 10_000;
+const STREAMS_PER_CONNECTION: usize = 1_000;
+/// Of the count, one in so many: a stream takes this program as much memory as it takes the server.
+const STREAMS_SHARE: u64 = 10;
+const GRANTS_AT_ONCE: usize = 500;
+const BYSTANDER_PAUSE: Duration = Duration::from_millis(10);
+
+/// The bystander since the last look.
+#[derive(Default)]
+struct Seen {
+    renewal: Duration,
+    put: Duration,
+    term: u64,
+    rounds: u64,
+    failure: Option<Failure>,
+}
+
+pub async fn bench(options: &Options, count: u64) -> Result<(), Failure> {
+    let data = options.data.join("data");
+    let _ = std::fs::remove_dir_all(&data);
+    let cluster = &Cluster::start(&options.programs[0], &data, 3, options).await?;
+    lead(cluster, 0).await?;
+    let seen = &stand_by(&cluster.endpoints[0]);
+    println!(
+        "| meanwhile | took | leader's memory | slowest renewal | slowest put | term |\n|---|---|---|---|---|---|"
+    );
+    phase(cluster, seen, format!("{count} keys are written"), fill(cluster, count)).await?;
+    let lists = try_join_all((0..LISTERS).map(|_| list(cluster, count)));
+    phase(cluster, seen, format!("{LISTERS} clients list them all"), lists).await?;
+    let hash =
+        async |_| Ok(MaintenanceClient::new(cluster.channel().await?).hash_kv(pb::HashKvRequest::default()).await?);
+    phase(cluster, seen, "2 clients ask for HashKV".into(), try_join_all((0..2).map(hash))).await?;
+    for (streams, each) in [(count.div_ceil(WATCHERS_PER_STREAM), WATCHERS_PER_STREAM), (count / STREAMS_SHARE, 1)] {
+        let what = format!("{} watchers begin on {streams} streams", streams * each);
+        let watches = phase(cluster, seen, what, watch(cluster, streams, each)).await?;
+        phase(cluster, seen, "one put reaches them all, and they end".into(), tell_all(cluster, watches, each)).await?;
+    }
+    phase(cluster, seen, format!("{count} leases are granted"), grant(cluster, count)).await?;
+    phase(cluster, seen, "leadership is moved".into(), lead(cluster, 1)).await?;
+    Ok(std::fs::remove_dir_all(&data)?)
+}
+
+async fn phase<A>(
+    cluster: &Cluster,
+    seen: &Mutex<Seen>,
+    what: String,
+    work: impl Future<Output = Result<A, Failure>>,
+) -> Result<A, Failure> {
+    let (began, look) = (Instant::now(), || seen.lock().expect("not poisoned"));
+    let done = work.await?;
+    let (took, rounds) = (began.elapsed(), look().rounds);
+    // The call that waits longest may still be under way.
+    while {
+        let seen = look();
+        seen.rounds < rounds + 2 && seen.failure.is_none()
+    } {
+        tokio::time::sleep(BYSTANDER_PAUSE).await;
+    }
+    let Seen { renewal, put, term, failure, .. } = std::mem::take(&mut *look());
+    let (renewal, put) = (renewal.as_millis(), put.as_millis());
+    println!("| {what} | {took:.1?} | {} MiB | {renewal} ms | {put} ms | {term} |", mebibytes(cluster)?);
+    failure.map_or(Ok(done), Err)
+}
+
+fn stand_by(url: &str) -> Arc<Mutex<Seen>> {
+    let seen = Arc::<Mutex<Seen>>::default();
+    let (url, told) = (url.to_owned(), seen.clone());
+    std::thread::spawn(move || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let failure = runtime.block_on(renew_and_write(url, &told)).err();
+        told.lock().expect("not poisoned").failure = failure;
+    });
+    seen
+}
+
+async fn renew_and_write(url: String, seen: &Mutex<Seen>) -> Result<(), Failure> {
+    let channel = Endpoint::from_shared(url)?.connect().await?;
+    let (mut leases, mut kv) = (LeaseClient::new(channel.clone()), KvClient::new(channel));
+    let id = leases.lease_grant(pb::LeaseGrantRequest { ttl: 5, id: 0 }).await?.into_inner().id;
+    loop {
+        let began = Instant::now();
+        leases.lease_keep_alive(stream::iter([pb::LeaseKeepAliveRequest { id }])).await?.into_inner().message().await?;
+        let renewal = began.elapsed();
+        let put = kv.put(pb::PutRequest { key: "bystander".into(), lease: id, ..Default::default() }).await?;
+        {
+            let mut seen = seen.lock().expect("not poisoned");
+            (seen.renewal, seen.put) = (seen.renewal.max(renewal), seen.put.max(began.elapsed() - renewal));
+            (seen.term, seen.rounds) = (put.into_inner().header.unwrap_or_default().raft_term, seen.rounds + 1);
+        }
+        tokio::time::sleep(BYSTANDER_PAUSE).await;
+    }
+}
+
+async fn lead(cluster: &Cluster, member: usize) -> Result<(), Failure> {
+    let status =
+        MaintenanceClient::connect(cluster.endpoints[member].clone()).await?.status(pb::StatusRequest {}).await?;
+    let target_id = status.into_inner().header.unwrap_or_default().member_id;
+    for url in &cluster.endpoints {
+        if MaintenanceClient::connect(url.clone()).await?.move_leader(pb::MoveLeaderRequest { target_id }).await.is_ok()
+        {
+            return Ok(());
+        }
+    }
+    Err("nobody hands leadership over".into())
+}
+
+async fn fill(cluster: &Cluster, count: u64) -> Result<(), Failure> {
+    let mut kv = KvClient::new(cluster.channel().await?);
+    for first in (0..count).step_by(PUTS_AT_ONCE as usize) {
+        let put = |number| pb::PutRequest { key: key(number), value: vec![b'v'; 100].into(), ..Default::default() };
+        let op = |number| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(number))) };
+        kv.txn(pb::TxnRequest {
+            success: (first..count.min(first + PUTS_AT_ONCE)).map(op).collect(),
+            ..Default::default()
+        })
+        .await?;
+    }
+    Ok(())
+}
+
+async fn list(cluster: &Cluster, count: u64) -> Result<(), Failure> {
+    let mut kv = KvClient::new(cluster.channel().await?).max_decoding_message_size(usize::MAX);
+    let all = kv.range(pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() }).await?;
+    if all.get_ref().kvs.len() as u64 == count { Ok(()) } else { Err("a list lacks keys".into()) }
+}
+
+type Watch = tonic::Streaming<pb::WatchResponse>;
+
+async fn watch(cluster: &Cluster, streams: u64, each: u64) -> Result<Vec<Watch>, Failure> {
+    let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
+    let open = async |channel: Channel| {
+        let requests = stream::repeat(request.clone()).take(each as usize);
+        let mut watch = WatchClient::new(channel).watch(requests).await?.into_inner();
+        hear(&mut watch, each).await.map(|()| watch)
+    };
+    let (mut watches, together) = (Vec::new(), if each == 1 { STREAMS_PER_CONNECTION } else { 1 });
+    while watches.len() < streams as usize {
+        let channels = vec![cluster.channel().await?; together.min(streams as usize - watches.len())];
+        watches.extend(stream::iter(channels).map(&open).buffer_unordered(50).try_collect::<Vec<_>>().await?);
+    }
+    Ok(watches)
+}
+
+async fn hear(watch: &mut Watch, responses: u64) -> Result<(), Failure> {
+    for _ in 0..responses {
+        watch.message().await?.filter(|response| !response.canceled).ok_or("a watcher was cancelled")?;
+    }
+    Ok(())
+}
+
+async fn tell_all(cluster: &Cluster, mut watches: Vec<Watch>, each: u64) -> Result<(), Failure> {
+    KvClient::new(cluster.channel().await?).put(pb::PutRequest { key: "watched".into(), ..Default::default() }).await?;
+    try_join_all(watches.iter_mut().map(|watch| hear(watch, each))).await.map(drop)
+}
+
+async fn grant(cluster: &Cluster, count: u64) -> Result<(), Failure> {
+    let leases = LeaseClient::new(cluster.channel().await?);
+    let grant = async |_| leases.clone().lease_grant(pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await.map(drop);
+    Ok(stream::iter(0..count).map(grant).buffer_unordered(GRANTS_AT_ONCE).try_collect().await?)
+}
