@@ -32,6 +32,7 @@ enum Change {
 use Change::{Plant, Replace};
 
 const TEETH: &[Tooth] = &[
+    Tooth { scenario: "damage-is-repaired", change: Replace(&[("corrupt_check = \"1s\"", "")]), first: 0 },
     Tooth { scenario: "users-among-faults", change: Plant("auth-not-at-apply"), first: 0 },
     Tooth { scenario: "users-among-faults", change: Plant("watch-outlives-right"), first: 0 },
     Tooth { scenario: "backup-among-faults", change: Plant("backup-passed-by-compaction"), first: 0 },
