@@ -283,8 +283,9 @@ impl Cluster {
                 Err(error) => {
                     match &error {
                         // Without room nobody can begin a log.
-                        ServeError::Data(reason) if !had_data && is_out_of_space(reason) => {}
-                        ServeError::Data(reason) => look.doubts(reason),
+                        ServeError::Data(reason) | ServeError::Damaged(reason)
+                            if !had_data && is_out_of_space(reason) => {}
+                        ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
                     look.refused(&error.to_string());
