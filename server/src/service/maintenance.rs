@@ -154,9 +154,10 @@ impl MaintenanceService {
     }
 
     async fn answer_downgrade(&self, request: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Status> {
+        let target = downgrade_target(&request.version).ok_or(RequestError::WrongDowngradeVersionFormat);
         let version = match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Validate) => self.versions.downgrade_validate(&request.version).await,
-            Ok(DowngradeAction::Enable) => self.versions.downgrade_enable(&request.version).await,
+            Ok(DowngradeAction::Validate) => self.versions.downgrade_validate(&target?).await,
+            Ok(DowngradeAction::Enable) => self.versions.downgrade_enable(&target?).await,
             Ok(DowngradeAction::Cancel) => self.versions.downgrade_cancel().await,
             Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
         };
@@ -173,6 +174,21 @@ pub(crate) fn database_bytes(state: &State) -> u64 {
         record.encode(&mut head);
     }
     used_bytes(&state.store) + head.len() as u64
+}
+
+/// Major and minor version, of a text that etcd takes: a semantic version, or one that lacks only a last `.0`.
+fn downgrade_target(text: &str) -> Option<String> {
+    let is_word = |word: &str| !word.is_empty() && word.chars().all(|it| it == '-' || it.is_ascii_alphanumeric());
+    let read = |mut text: &str| {
+        for mark in ['+', '-'] {
+            let (before, words) = text.split_once(mark).unwrap_or((text, ""));
+            text = (words.is_empty() || words.split('.').all(is_word)).then_some(before)?;
+        }
+        let number = |part: &str| Some(u32::try_from(part.parse::<i64>().ok()?).unwrap_or(u32::MAX));
+        let [major, minor, _] = text.split('.').map(number).collect::<Option<Vec<_>>>()?[..] else { return None };
+        Some(format!("{major}.{minor}"))
+    };
+    read(text).or_else(|| read(&format!("{text}.0")))
 }
 
 /// An alarm as protobuf's text format has it, which is what etcd puts into a status.
