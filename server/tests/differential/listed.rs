@@ -70,13 +70,6 @@ pub const LISTED: &[(&str, &str, Erase)] = &[
             etcds,
         )
     }),
-    ("unasked-prev-kv", "Watch/", |call, _, etcds| {
-        for (id, events) in etcds.get_mut("events").and_then(Value::as_object_mut).into_iter().flatten() {
-            if call.request[id]["prev_kv"].is_null() {
-                events.as_array_mut().unwrap().iter_mut().for_each(|event| event["prev_kv"] = Value::Null);
-            }
-        }
-    }),
     ("compacted-watcher", "Watch/", |call, ours, etcds| {
         all_if(call.request["was_compacted"] == true && *ours == json!({}) && etcds["canceled"] == true, ours, etcds)
     }),
