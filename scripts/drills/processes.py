@@ -104,8 +104,16 @@ class Member:
         self.process.terminate()
         self.process.wait(PATIENCE_S)
 
+    def expect_alive(self):
+        if self.process.poll() is not None:
+            sys.exit(f"{self.name} has ended with {self.process.returncode}: see {self.site.out / self.name}.log")
+
     def wait_ready(self):
-        wait(f"{self.name} is ready", lambda: get(f"http://{self.metrics_address}/readyz"))
+        def is_ready():
+            self.expect_alive()
+            return get(f"http://{self.metrics_address}/readyz")
+
+        wait(f"{self.name} is ready", is_ready)
 
     def metrics(self):
         """Values by series, spelt as in /metrics."""

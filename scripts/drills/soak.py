@@ -44,8 +44,7 @@ def disk_bytes(folder):
 
 def sample(member, minute):
     """The size of the store is the member's word, the rest the kernel's."""
-    if member.process.poll() is not None:
-        sys.exit(f"{member.name} has ended: see its log in {member.site.out}")
+    member.expect_alive()
     process = Path(f"/proc/{member.process.pid}")
     return {
         "minute": round(minute, 3),
