@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A member's data are damaged, and it has not repaired them.
-          description: "{{ $labels.instance }} refuses clients. Delete nothing; its log says what is damaged."
+          description: "{{ $labels.instance }} withholds data from clients. Delete nothing; its log says what is damaged."
 
       - alert: EvenkeelMemberRepaired
         expr: increase(evenkeel_repairs_total[1h]) > 0
@@ -19,14 +19,14 @@ groups:
 
       - alert: EvenkeelChecksUndecided
         expr: |
-          sum without (check, result) (increase(evenkeel_corruption_checks_total{result="undecided", check!="start"}[1h])) > 0
+          sum without (check, result) (increase(evenkeel_corruption_checks_total{result="undecided", check!="start"}[10m])) > 0
           unless
-          sum without (check, result) (increase(evenkeel_corruption_checks_total{result!="undecided"}[1h])) > 0
-        for: 15m
+          sum without (check, result) (increase(evenkeel_corruption_checks_total{result!="undecided"}[10m])) > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: A member cannot tell whether its data are those of the others.
-          description: "No check of {{ $labels.instance }} had a result for an hour. See whether it reaches all members."
+          description: "No check of {{ $labels.instance }} has a result: too few members answer, or no majority has the same data."
 
       # etcdMembersDown looks at this counter, too, but behind an `or` whose left side is 0 while all members are scraped.
       - alert: EvenkeelPeerUnreachable
