@@ -57,6 +57,8 @@ const SEGMENT_MAGIC: [u8; 8] = *b"EKWALSEG";
 const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"EKwb");
 const FORMAT_VERSION: u32 = 1;
 const FLAG_RECYCLED: u32 = 1;
+/// Past any index that Raft takes, and far from overflow.
+const INDEX_MAX: u64 = 1 << 63;
 
 const KIND_HARD_STATE: u8 = 1;
 const KIND_SNAPSHOT: u8 = 2;
@@ -149,6 +151,9 @@ impl SegmentHeader {
             Some((_, version, _)) if version != FORMAT_VERSION => Err(BadHeader::OtherFormat),
             Some((_, _, header)) if header.next_index.0 == 0 => {
                 Err("the segment header says the log begins at 0".into())
+            }
+            Some((.., header)) if INDEX_MAX < header.next_index.0 => {
+                Err("the segment header names an entry that no log reaches".into())
             }
             Some((.., header)) => Ok((header, chain)),
         }
@@ -399,6 +404,7 @@ impl<'a> Records<'a> {
                 }
                 match kind {
                     KIND_HARD_STATE => Record::HardState(HardState { term: Term(first), vote: node(second) }),
+                    KIND_SNAPSHOT if INDEX_MAX < first => return Err("a snapshot of an entry that no log reaches"),
                     KIND_SNAPSHOT => Record::Snapshot(Index(first), Term(second)),
                     _ => Record::Entry { term: Term(first), index: Index(second), payload: None },
                 }
@@ -469,6 +475,28 @@ mod tests {
         }
         for (seed, segment, offset) in [(0, 2, 1024), (1, 3, 1024), (1, 2, 512)] {
             assert_eq!(BatchHeader::decode(&bytes, seed, segment, offset), None, "a stranger passed for our own");
+        }
+    }
+
+    #[test]
+    fn an_index_that_nothing_can_follow_is_damage() {
+        for (index, is_read) in [(Index(1 << 62), true), (Index(u64::MAX), false)] {
+            let mut batch = BatchBuilder::new(1, 2, 1024, 3, 0);
+            batch.push(&Record::Snapshot(index, Term(1)));
+            assert_eq!(Records::new(&batch.out[BATCH_HEADER as usize..]).all(|record| record.is_ok()), is_read);
+            let header = SegmentHeader {
+                segment: 1,
+                identity: Identity { cluster_id: 1, member_id: 1 },
+                file_bytes: 4096,
+                recycled: false,
+                seed: 0,
+                next_index: index,
+                previous_term: Term(1),
+                hard_state: HardState::default(),
+                previous_end: 0,
+                previous_chain: 0,
+            };
+            assert_eq!(SegmentHeader::decode(header.encode().0.first_chunk().unwrap()).is_ok(), is_read);
         }
     }
 
