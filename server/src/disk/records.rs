@@ -239,15 +239,21 @@ impl Rebuild {
 
     /// The state, when it is whole and its hash is the one it was written with.
     pub fn finish(self) -> Result<State, BadRecords> {
+        let said = self.cluster.as_ref().map(|cluster| cluster.state_hash.clone()).unwrap_or_default();
+        let state = self.unverified()?;
+        if said[..] != state.hash().to_le_bytes() {
+            return Err(bad("the state's hash is not the one it was written with"));
+        }
+        Ok(state)
+    }
+
+    /// The state, whatever its hash: a fuzzer has to know the one to write.
+    pub fn unverified(self) -> Result<State, BadRecords> {
         let cluster = self.cluster.ok_or_else(|| bad("no record about the cluster"))?;
         let restore = self.restore.ok_or_else(|| bad("no header record"))?;
-        let said = cluster.state_hash.clone();
         let mut state = State::new(restore.finish().map_err(bad)?, Cluster::from_proto(cluster));
         if let Some(auth) = self.auth {
             state.set_auth(auth);
-        }
-        if said[..] != state.hash().to_le_bytes() {
-            return Err(bad("the state's hash is not the one it was written with"));
         }
         Ok(state)
     }

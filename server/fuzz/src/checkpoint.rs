@@ -1,0 +1,150 @@
+//! A checkpoint file, and the same records as a snapshot from another member. The state's hash is put right as well.
+//!
+//! A state that is read can be written, comes back the same, and can be worked on. Blocks mean the same in pieces of any size.
+
+use evenkeel::disk::records::{self, BadRecords, Rebuild};
+use evenkeel::release::Release;
+use evenkeel::state::{Cluster, State};
+use evenkeel_mvcc::{Command, DeleteRange, Interval, Revision, Values};
+use evenkeel_proto::store::CheckpointMeta;
+use evenkeel_raft::Mutants;
+use evenkeel_storage::Place;
+use evenkeel_storage::checkpoint::{BlockDecoder, BlockEncoder, BlockError};
+use prost::Message;
+
+use crate::storage::{IDENTITY, TestDisk, run};
+use crate::txn::{self, Entries};
+use crate::{Verdict, parts, plant};
+
+// Parts of the kinds below `HEADER` are such records.
+const CLUSTER: u8 = 1;
+/// A mask for the file's header.
+const HEADER: u32 = 12;
+/// Ends a block.
+const BLOCK: u32 = 13;
+/// Damage to the file, under the checksums of its blocks.
+const FORGERY: u32 = 14;
+/// Damage over them.
+const DAMAGE: u32 = 15;
+
+type Parts = Vec<(u32, Vec<u8>)>;
+
+/// As the receiver of a snapshot does it: values that came along get places.
+fn received(parts: &Parts) -> Result<Rebuild, BadRecords> {
+    let mut rebuild = Rebuild::default();
+    for (kind, record) in parts.iter().filter(|(kind, _)| *kind < HEADER) {
+        rebuild.take(*kind as u8, record)?;
+    }
+    let places = rebuild.arrived().iter().map(|arrived| Place { segment: 1, offset: 0, len: arrived.value.len });
+    rebuild.placed(&places.collect::<Vec<_>>())?;
+    Ok(rebuild)
+}
+
+fn parts_of(state: &State, values: Option<&Entries>) -> Parts {
+    let part = |record: records::Record<'_>| {
+        let mut bytes = Vec::new();
+        let kind = match values.map(|values| values.load(&record.value())) {
+            Some(Ok(value)) => record.encode_with_value(&value, &mut bytes),
+            None => record.encode(&mut bytes),
+        };
+        (kind.into(), bytes)
+    };
+    records::of(state, state.cluster().level().max(Release::V3_7)).map(part).collect()
+}
+
+fn file_of(parts: &Parts, state: &State) -> Vec<u8> {
+    let of_kind = |wanted| parts.iter().filter(move |(kind, _)| *kind == wanted).map(|(_, bytes)| bytes);
+    let (index, term) = state.store.applied();
+    let numbers = [IDENTITY.cluster_id, IDENTITY.member_id, index, term].map(u64::to_le_bytes).concat();
+    let mut header = [&state.format().to_le_bytes()[..], &numbers, &1u32.to_le_bytes()].concat();
+    of_kind(HEADER).for_each(|mask| parts::flip(&mut header, mask));
+    let mut blocks = BlockEncoder::new(index);
+    blocks.push(u8::MAX, &header);
+    blocks.close_block();
+    // Of a field that stands twice, the last counts.
+    let hash = CheckpointMeta { state_hash: state.hash().to_le_bytes().to_vec().into(), ..Default::default() };
+    for (kind, record) in parts {
+        match *kind {
+            kind if kind == u32::from(CLUSTER) => {
+                blocks.push(CLUSTER, &[record.clone(), hash.encode_to_vec()].concat())
+            }
+            kind if kind < HEADER => blocks.push(kind as u8, record),
+            BLOCK => blocks.close_block(),
+            _ => {}
+        }
+    }
+    let mut file = blocks.finish().to_vec();
+    of_kind(FORGERY).for_each(|forgery| parts::damage(&mut file, forgery));
+    let mut rest = &mut file[..];
+    while let Some(&len) = rest.get(20..).and_then(<[u8]>::first_chunk)
+        && let Some(block) = rest.split_off_mut(..24 + u32::from_le_bytes(len) as usize)
+    {
+        let crc = crc32c::crc32c(&[&index.to_le_bytes(), &block[8..]].concat());
+        block[4..8].copy_from_slice(&crc.to_le_bytes());
+    }
+    of_kind(DAMAGE).for_each(|damage| parts::damage(&mut file, damage));
+    file
+}
+
+fn in_pieces(file: &[u8], salt: u64, piece_bytes: usize) -> Result<(usize, bool), BlockError> {
+    let (mut decoder, mut records) = (BlockDecoder::new(salt), 0);
+    for piece in file.chunks(piece_bytes) {
+        decoder.feed(piece);
+        while let Some(block) = decoder.next_block()? {
+            records += block.records().count();
+        }
+    }
+    Ok((records, decoder.ended()))
+}
+
+/// Revokes, deletes and compacts all that there is.
+fn empty(State { mut store, .. }: State) {
+    let (index, term) = store.applied();
+    if u64::MAX / 2 < index || Revision::MAX.0 / 2 < store.revision().0 {
+        return; // Counters that run out stop a member, on purpose.
+    }
+    let mut commands: Vec<_> = store.leases().map(|(id, _)| Command::LeaseRevoke { id, granted_at: None }).collect();
+    commands.push(Command::DeleteRange(DeleteRange { interval: Interval::from_wire(&[0], &[0]), prev_kv: true }));
+    commands.push(Command::Compact { revision: store.revision() });
+    for (command, index) in commands.iter().zip(index + 1..) {
+        let Ok(_) = store.apply(index, term, command, &Entries::default());
+    }
+    assert_eq!((store.key_count(), store.lease_count()), (0, 0));
+    txn::assert_restorable(&store);
+}
+
+pub fn check(input: &[u8]) -> Verdict {
+    let parts: Parts = parts::split(input).collect();
+    let state = received(&parts)?.unverified()?;
+    let written = parts_of(&state, None);
+    let back = received(&written).and_then(Rebuild::finish).expect("what was written is read");
+    assert_eq!(parts_of(&back, None), written);
+    empty(back);
+
+    let (disk, file, index) = (TestDisk::new(), file_of(&parts, &state), state.store.applied().0);
+    assert_eq!(in_pieces(&file, index, 23), in_pieces(&file, index, usize::MAX));
+    plant(&disk, &format!("checkpoint/{index:016x}.ckpt"), &file);
+    match run(evenkeel::disk::checkpoint::newest(&disk, IDENTITY, Mutants::NONE)) {
+        Ok(found) => assert_eq!(found.expect("a directory with a checkpoint is not new").state.hash(), state.hash()),
+        // Only a snapshot carries values.
+        Err(_) if parts.iter().any(|(kind, _)| *kind == 5) => {}
+        Err(refusal) => return Err(refusal.into()),
+    }
+    Ok(())
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let cluster = parts::encoder("evenkeel.store.CheckpointMeta")(
+        "members { id: 1 name: 'a' peer_urls: 'http://a:1' } voters: 1 learners: 2 removed: 3 cluster_version: '3.7.0'
+         downgrade_target: '3.6.0' alarms { member_id: 1 kind: 1 } compaction { revision: 2 state_hash: '0123456789abcdef' }",
+    );
+    let users = parts::encoder("evenkeel.store.Auth")(
+        "enabled: true revision: 5 users { user { name: 'root' password: 'x' roles: 'r' roles: 'root' } added_at: 1 }
+         roles { name: 'r' keyPermission { key: 'a' range_end: 'c' } }",
+    );
+    let (store, entries) = txn::example();
+    let state = State::new(store, Cluster::from_proto(CheckpointMeta::decode(&cluster[..]).expect("just encoded")));
+    let more =
+        vec![(BLOCK, vec![]), (7, users), (HEADER, vec![0; 40]), (FORGERY, vec![12, 0, 0]), (DAMAGE, vec![90, 0, 0])];
+    vec![parts::join([parts_of(&state, None), more].concat()), parts::join(parts_of(&state, Some(&entries)))]
+}
