@@ -165,7 +165,7 @@ fn checks_and_limits_reach_the_member() {
 fn zero_and_nothing_mean_what_they_mean_in_etcd() {
     let zeros =
         "--snapshot-count=0 --snapshot-catchup-entries=0 --warning-unary-request-duration=0 --cors= --host-whitelist=
-        --listen-client-urls=http://localhost:2379 --advertise-client-urls=";
+        --listen-client-urls=http://localhost:2379 --advertise-client-urls= --metrics=";
     assert_eq!(format!("{:?}", serve(zeros).config), format!("{:?}", serve("").config));
     let config = serve("--watch-progress-notify-interval=50ms --downgrade-check-time=0s").config;
     assert_eq!(config.watch_progress_notify_interval, Duration::from_millis(100));

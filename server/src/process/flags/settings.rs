@@ -86,6 +86,7 @@ fn without_effect(values: &Values) -> impl Iterator<Item = String> {
         let why = match (flag.effect, flag.name) {
             (Effect::Idle(why), _) => why,
             (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") => "--enable-log-rotation is off",
+            (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => "write basic or extensive",
             (_, "discovery-srv-name") if values.set("discovery-srv").is_none() => "--discovery-srv is not set",
             _ if is_of_registry && values.set("discovery-endpoints").is_none() => "--discovery-endpoints is not set",
             _ => return None,

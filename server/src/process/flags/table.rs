@@ -232,7 +232,7 @@ const AUTH: &[Flag] = &[
 #[rustfmt::skip]
 const MONITORING: &[Flag] = &[
     flag("enable-pprof", Bool, "false", Idle("there is no Go runtime to profile; use perf"), "Serve profiles under /debug/pprof."),
-    flag("metrics", OneOf(&["basic", "extensive"]), "basic", Used, "basic, or extensive for a histogram of the time of calls."),
+    flag("metrics", Text, "basic", Used, "basic, or extensive for a histogram of the time of calls."),
     flag("listen-metrics-urls", Text, "", Used, "URLs to listen on for metrics and health alone."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Log applies that take longer."),
     flag("warning-unary-request-duration", Duration, "300ms", Used, "Log requests that take longer."),
