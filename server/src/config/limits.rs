@@ -168,7 +168,7 @@ limits! {
     collect_segments: usize = 8, least 1;
     /// Values moved together.
     collect_values: usize = 1_024, least 1;
-    /// Damaged values that are fetched one by one; with more, the whole state is.
+    /// Damaged values that are fetched in one round; with 0, the whole state is fetched instead.
     mended_values: usize = 65_536, least 0;
 
     /// A member counts as connected when it was heard without a break for this long (etcd's).

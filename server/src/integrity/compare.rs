@@ -86,6 +86,10 @@ impl Integrity {
                     self.context.damage.set_differs(false);
                     return self.repaired();
                 }
+                Verdict::Split if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) => {
+                    self.raise_alarm(&poll).await;
+                    self.context.timer(self.context.config.election_timeout).await;
+                }
                 _ => self.context.timer(self.context.config.election_timeout).await,
             }
         }
@@ -140,10 +144,14 @@ impl Integrity {
             Verdict::Agreed => self.name_the_damaged(poll),
             Verdict::Outvoted => self.differs(poll),
             Verdict::Split => self.raise_alarm(poll).await,
-            Verdict::Disputed => tracing::error!(
-                hashes = hashes(poll),
-                "members differ, and too few answer to say who is right; next: start the others"
-            ),
+            Verdict::Disputed => {
+                tracing::error!(
+                    hashes = hashes(poll),
+                    "members differ, and too few answer to say who is right; next: start the others"
+                );
+                // Either may be the damaged one, also who has served until now.
+                self.differs(poll);
+            }
             Verdict::Undecided => {}
         }
         verdict
@@ -183,7 +191,7 @@ impl Integrity {
         self.context.observe(Event::Distrusted { reason: REASON });
         tracing::error!(
             hashes = hashes(poll),
-            "{REASON}: writes stop; next: choose the member to keep, and replace the others"
+            "{REASON}: writes stop; next: choose the member to keep, and begin anew from it"
         );
         if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) {
             let action = pb::alarm_request::AlarmAction::Activate.into();

@@ -43,7 +43,7 @@ impl Integrity {
         let (most, mut failed) = (config.limits.mended_values, 0);
         loop {
             // What cannot be read now makes its segment a suspect again, for the next round.
-            let lost = self.unreadable(Some(&self.shared.values().take_suspects()), most.saturating_add(1)).await;
+            let lost = self.unreadable(Some(&self.shared.values().take_suspects()), most.max(1)).await;
             let Some((_, reason)) = lost.first() else {
                 if damage.values() == Values::Whole {
                     return;
@@ -69,9 +69,9 @@ impl Integrity {
                 );
             }
             let poll = self.poll(|_| false).await;
-            let few = lost.len() <= most;
             let lost = lost.into_iter().map(|(one, _)| one).collect();
-            failed = if config.checks.repair && few && self.fetch(lost, &poll, log).await { 0 } else { failed + 1 };
+            failed =
+                if config.checks.repair && 0 < most && self.fetch(lost, &poll, log).await { 0 } else { failed + 1 };
             if ROUNDS <= failed && self.withhold(&poll) && self.replace_state(&poll).await {
                 failed = 0;
             }

@@ -1,8 +1,8 @@
 //! Reads of many keys, for which nobody else waits.
 //!
 //! A list of a million keys keeps a thread for most of a second, and heartbeats and renewals of leases need one. So such a read
-//! takes one of a few turns, and hands the other tasks of its thread on while it works. The turns also bound the memory of
-//! answers in the making. Short reads take no turn.
+//! takes one of a few turns, and hands the other tasks of its thread on while it works.
+//! Keys count, not bytes. Short reads take no turn.
 
 use std::sync::Arc;
 

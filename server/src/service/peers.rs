@@ -48,6 +48,10 @@ impl PeerService {
 
     async fn say(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
         Ok(match question {
+            // It hands leadership over, and who asks tries again.
+            Question::LeaseRenew(_) | Question::LeaseTimeToLive(_) if self.context.damage.differs() => {
+                return Err(RequestError::NotLeader);
+            }
             Question::LeaseRenew(lease) => {
                 Said::LeaseRenewed(pb::LeaseRenewed { ttl: self.leases.renew(lease.id).await? })
             }

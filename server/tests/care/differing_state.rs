@@ -98,3 +98,23 @@ async fn two_that_differ_stop_all_writes_and_neither_is_overwritten() {
     assert_eq!(has(&cluster.nodes[1], "a").await, Err(WITHHELD.into()));
     assert!(cluster.nodes.iter_mut().all(|node| !node.killed().contains("asking the leader for its data")));
 }
+
+#[tokio::test]
+async fn while_the_third_is_down_neither_of_two_that_differ_serves() {
+    let mut cluster =
+        filled(3, "--snapshot-count=5 --feature-gates=InitialCorruptCheck=false,CompactHashCheck=false").await;
+    diverge(&mut cluster.nodes[1], "a").await;
+    start(&mut cluster.nodes[1]);
+    cluster.nodes[2].terminate();
+    // The sound one restarts, and the damaged one has served until now.
+    cluster.nodes[0].add("--feature-gates=InitialCorruptCheck=true");
+    restart(&mut cluster.nodes[0]);
+    cluster.nodes[1].logged(DIFFERS);
+    for node in &cluster.nodes[..2] {
+        assert_eq!(has(node, "a").await, Err(WITHHELD.into()));
+    }
+    start(&mut cluster.nodes[2]);
+    for node in &cluster.nodes {
+        until("it serves the right data", async || has(node, "a").await == Ok(true)).await;
+    }
+}

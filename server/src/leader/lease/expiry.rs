@@ -46,8 +46,8 @@ async fn next_turn(leases: &Leases, reign: &Reign) -> bool {
 }
 
 async fn revoke_due(leases: &Leases, reign: &Reign) {
-    if leases.context.space.refuses_writes() {
-        return; // They are as due when there is room.
+    if leases.context.space.refuses_writes() || leases.context.damage.differs() {
+        return; // They are as due when there is room, or a sound leader.
     }
     let unlimited = leases.context.config.mutants.on(Mutant::LeasesAllAtOnce);
     let Limits { revoked_per_look, revoking, .. } = leases.context.config.limits;
@@ -93,7 +93,7 @@ async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<
 }
 
 async fn checkpoint_long(leases: &Leases, reign: &Reign) {
-    if leases.context.space.refuses_writes() {
+    if leases.context.space.refuses_writes() || leases.context.damage.differs() {
         return;
     }
     if Release::turned_on_by(leases.shared.published().cluster_version()) < level::LEASE_TIME {
