@@ -145,7 +145,7 @@ fn checks_and_limits_reach_the_member() {
     )
     .config;
     let [every, after_compaction] = [2, 3].map(|seconds| Some(Duration::from_secs(seconds)));
-    assert_eq!(config.checks, Checks { at_start: false, every, after_compaction, repair: false });
+    assert_eq!(config.checks, Checks { at_start: false, every, after_compaction, repair: false, rejoin: true });
     assert_eq!(
         config.capacity,
         Capacity {
