@@ -27,7 +27,7 @@ async fn diverge(node: &mut Node, key: &'static str) {
     })
     .await;
     node.terminate();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(&node.data().join("member"), false).unwrap());
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(node.data().join("member"), false).unwrap());
     let identity = stored_identity(&*disk).await.unwrap().unwrap();
     let mut found = checkpoint::newest(&*disk, identity, Mutants::NONE).await.unwrap().unwrap();
     let (index, term) = found.state.store.applied();
