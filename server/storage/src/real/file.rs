@@ -240,7 +240,8 @@ impl Reads {
 
 impl Pieces for Reads {
     fn may_be_shared(&self) -> bool {
-        self.slow.load(Ordering::Relaxed) && self.next.load(Ordering::Relaxed) < self.ranges.len()
+        // What is shared is queued again, and what nobody awaits gets no further: it would go round for ever.
+        self.is_awaited() && self.slow.load(Ordering::Relaxed) && self.next.load(Ordering::Relaxed) < self.ranges.len()
     }
 
     fn go_on(&self) -> bool {
@@ -259,5 +260,29 @@ impl Pieces for Reads {
             before = now;
         }
         false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::real::RealDisk;
+
+    #[test]
+    fn a_slow_read_that_is_given_up_leaves_the_queue() {
+        let (dir, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
+        let disk = RealDisk::open(dir.path(), true).unwrap();
+        let (reply, awaited) = oneshot::channel();
+        let reads = Reads {
+            _shared: disk.shared.clone(),
+            inner: Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() }),
+            ranges: vec![0..0; 1_000],
+            next: AtomicUsize::new(0),
+            slow: AtomicBool::new(true),
+            progress: Mutex::new(Progress { left: 1_000, outcomes: Vec::new(), reply: Some(reply) }),
+        };
+        assert!(reads.may_be_shared());
+        drop(awaited);
+        assert!(!reads.may_be_shared() && !reads.go_on());
     }
 }
