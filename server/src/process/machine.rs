@@ -1,4 +1,4 @@
-//! What flags ask of the machine: an address to advertise, and memory that stays.
+//! What the process asks of the machine: an address to advertise, and how its memory is kept.
 
 use std::net::IpAddr;
 
@@ -68,5 +68,13 @@ pub fn lock_memory() {
         Err(error) => {
             tracing::warn!(%error, "--memory-mlock has no effect: it needs LimitMEMLOCK=infinity or CAP_IPC_LOCK")
         }
+    }
+}
+
+/// With huge pages the kernel fills up again, little by little, what the allocator has given back: resident memory rises for
+/// hours under a steady load.
+pub fn refuse_huge_pages() {
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::info!(%error, "transparent huge pages stay on: resident memory may be higher than what is in use");
     }
 }

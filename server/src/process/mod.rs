@@ -117,6 +117,7 @@ fn run(settings: &Settings) -> Result<End, String> {
         tracing::warn!("{warning}");
     }
     files::raise_limit();
+    machine::refuse_huge_pages();
     if settings.memory_mlock {
         machine::lock_memory();
     }
