@@ -1,4 +1,4 @@
-//! Generates both flavours (tonic's and the simulator's) from the `.proto` files, without a `protoc` binary.
+//! Generates messages and services from the `.proto` files, without a `protoc` binary.
 #![allow(clippy::disallowed_methods, reason = "a build script reads and writes files")]
 
 use std::path::PathBuf;
@@ -44,12 +44,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(&descriptors, protox::compile(&protos, ["."])?.encode_to_vec())?;
 
-    let mut builder = tonic_build::configure()
+    let mut builder = tonic_prost_build::configure()
+        .build_transport(std::env::var_os("CARGO_CFG_MADSIM").is_none())
         .file_descriptor_set_path(&descriptors)
         .skip_protoc_run()
         .emit_rerun_if_changed(false)
-        .bytes(["."])
-        .btree_map(["."]);
+        .bytes(".")
+        .btree_map(".");
     for field in RARE {
         builder = builder.boxed(format!(".etcdserverpb.InternalRaftRequest.{field}"));
     }
