@@ -1,0 +1,140 @@
+//! The peer's header blocks: gathered, unpacked, and taken as a request, a response or trailers.
+//!
+//! Every block is unpacked, also for a stream that is refused or gone, since later blocks build on it.
+
+use super::{Connection, Event, Phase, Received};
+use crate::floods::Flood;
+use crate::frame::{Head, PRIORITY_BYTES, flag, number_31};
+use crate::streams::{Expect, Stream};
+use crate::{Error, ErrorCode, StreamId};
+
+/// A list is unpacked so far beyond its limit, to save the connection.
+const EXCESS_BYTES_MAX: usize = 1 << 20;
+const SMALL_CONTINUATION_BYTES: usize = 1 << 10;
+/// An honest list is no larger than both tables, and so many times its block.
+const HONEST_LIST_BYTES: usize = 8 << 10;
+const HONEST_INFLATION: usize = 64;
+
+/// What a HEADERS frame says besides its block.
+#[derive(Clone, Copy)]
+struct Start {
+    stream: StreamId,
+    end: bool,
+    depends_on_itself: bool,
+}
+
+/// A block that waits for a CONTINUATION.
+pub(super) struct Unfinished {
+    start: Start,
+    block: Vec<u8>,
+    small_frames: u32,
+}
+
+impl Unfinished {
+    pub fn stream(&self) -> StreamId {
+        self.start.stream
+    }
+}
+
+impl Connection {
+    pub(super) fn on_headers(&mut self, head: Head, payload: &[u8]) -> Received {
+        let content = head.content(payload)?;
+        let depends_on_itself =
+            head.has(flag::PRIORITY) && number_31(&payload[content.start - PRIORITY_BYTES..]) == head.stream.0;
+        let start = Start { stream: head.stream, end: head.has(flag::END_STREAM), depends_on_itself };
+        if head.has(flag::END_HEADERS) {
+            return self.on_block(start, &payload[content]);
+        }
+        self.unfinished = Some(Unfinished { start, block: payload[content].to_vec(), small_frames: 0 });
+        Ok(None)
+    }
+
+    pub(super) fn on_continuation(&mut self, head: Head, payload: &[u8]) -> Received {
+        let mut unfinished = self.unfinished.take().expect("the order of frames was checked");
+        unfinished.small_frames += u32::from(payload.len() < SMALL_CONTINUATION_BYTES);
+        if self.limits.small_continuations < unfinished.small_frames {
+            return Err(Error::ContinuationFlood);
+        }
+        if self.unpacked_bytes_max() < unfinished.block.len() + payload.len() {
+            return Err(Error::HeadersTooLarge);
+        }
+        unfinished.block.extend_from_slice(payload);
+        if head.has(flag::END_HEADERS) {
+            return self.on_block(unfinished.start, &unfinished.block);
+        }
+        self.unfinished = Some(unfinished);
+        Ok(None)
+    }
+
+    fn unpacked_bytes_max(&self) -> usize {
+        EXCESS_BYTES_MAX.saturating_add(self.limits.header_list_bytes as usize)
+    }
+
+    fn on_block(&mut self, start: Start, block: &[u8]) -> Received {
+        let Start { stream, end, .. } = start;
+        let bytes_max = self.unpacked_bytes_max();
+        self.decoder.decode(block, &mut self.headers, bytes_max)?;
+        if let Some(inflated) = self.headers.size().checked_sub(HONEST_LIST_BYTES + HONEST_INFLATION * block.len()) {
+            self.floods.count(Flood::InflatedHeaders, inflated as u64, &self.limits, self.timers.now)?;
+        }
+        let is_new = self.last_stream < stream;
+        self.last_stream = self.last_stream.max(stream);
+        if is_new && matches!(self.phase, Phase::Gone { .. }) {
+            // Our GOAWAY refuses it.
+            self.last_dropped = stream;
+            self.floods.note_traffic(0);
+            Ok(None)
+        } else if !is_new && !self.is_open(stream) {
+            match self.may_be_late(stream) {
+                true => self.ignore(),
+                false if stream < self.last_stream => Err(Error::protocol("a new stream with an old number")),
+                false => Err(Error::Protocol(ErrorCode::StreamClosed, "headers on a stream that is closed")),
+            }
+        } else if start.depends_on_itself {
+            self.stream_error(stream, ErrorCode::ProtocolError)
+        } else if (self.limits.header_list_bytes as usize) < self.headers.size() {
+            // The code is that of Go's gRPC.
+            self.stream_error(stream, ErrorCode::FrameSizeError)
+        } else if is_new {
+            self.on_request(stream, end)
+        } else {
+            self.on_response_or_trailers(stream, end)
+        }
+    }
+
+    fn on_request(&mut self, id: StreamId, end: bool) -> Received {
+        let mut stream = Stream::new(id, self.limits.stream_window, Expect::Body);
+        stream.promised = self.headers.content_length();
+        if !self.headers.is_request() || !stream.take_body(0, end) {
+            return self.stream_error(id, ErrorCode::ProtocolError);
+        }
+        self.floods.note_traffic(0);
+        if self.limits.streams as usize <= self.streams.len() {
+            // A client that cannot know the limit yet has broken no rule.
+            self.count(if self.peer.knows_our_settings { Flood::StreamErrors } else { Flood::HastyResets })?;
+            self.write_reset(id, ErrorCode::RefusedStream);
+            return Ok(None);
+        }
+        self.streams.push(stream);
+        Ok(Some(Event::Headers { stream: id, end }))
+    }
+
+    fn on_response_or_trailers(&mut self, id: StreamId, end: bool) -> Received {
+        let stream = self.streams.get_mut(id).expect("it is open");
+        let is_interim = self.headers.is_response() && matches!(self.headers.get(":status"), Some([b'1', _, _]));
+        let is_well_formed = match stream.expect {
+            Expect::Nothing => return self.stream_error(id, ErrorCode::StreamClosed),
+            Expect::Response if is_interim && !end => return self.ignore(),
+            Expect::Response => self.headers.is_response() && !is_interim,
+            Expect::Body => self.headers.is_trailers() && end,
+        };
+        if !is_well_formed || !stream.take_body(0, end) {
+            return self.stream_error(id, ErrorCode::ProtocolError);
+        }
+        if stream.is_over() {
+            self.forget(id);
+        }
+        self.floods.note_traffic(0);
+        Ok(Some(Event::Headers { stream: id, end }))
+    }
+}

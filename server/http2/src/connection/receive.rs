@@ -1,0 +1,185 @@
+//! From input to frames, and the peer's data with their windows.
+//!
+//! Only the windows of streams hold the peer back. That of the connection is renewed as data arrive, so a stream that
+//! nobody reads never stops the others.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::{Connection, Event, Greeting, Phase, Received};
+use crate::floods::Flood;
+use crate::frame::{CONNECTION, FIRST_WINDOW, HEAD_BYTES, Head, PREFACE, WINDOW_MAX, flag, kind};
+use crate::streams::Expect;
+use crate::{Error, ErrorCode, StreamId};
+
+/// With more than this unsent, the peer has to read before it is read. Data alone never come near it.
+const UNSENT_BYTES_MAX: usize = 1 << 20;
+/// A window is renewed in so many steps.
+const UPDATES_PER_WINDOW: u32 = 4;
+
+impl Connection {
+    /// Consumes input up to the next event; `None` asks for more. After an error a GOAWAY is in the output.
+    pub fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Result<Option<Event>, Error> {
+        if let Phase::Failed(error) = self.phase {
+            return Err(error);
+        }
+        self.advance(now);
+        if self.unread != input.len() {
+            self.timers.note_life();
+        }
+        let unsent = self.output.len();
+        let received = self.next_event(input);
+        self.reply_bytes += self.output.len() - unsent;
+        self.unread = input.len();
+        received.inspect_err(|error| self.fail(*error))
+    }
+
+    /// False while too many headers and control frames are unsent. A client's own requests do not count: if both ends
+    /// waited for the other to read, neither would.
+    pub fn wants_input(&self) -> bool {
+        (if self.is_server { self.output.len() } else { self.reply_bytes }) <= UNSENT_BYTES_MAX
+    }
+
+    /// The peer may send so much more on this stream, which may be more than came. Small grants are gathered while
+    /// the peer has more room left than they would add.
+    pub fn grant(&mut self, stream: StreamId, bytes: usize) {
+        let Some(stream) = self.streams.get_mut(stream).filter(|stream| stream.expect != Expect::Nothing) else {
+            return;
+        };
+        stream.granted = stream.granted.saturating_add(bytes.try_into().unwrap_or(u32::MAX));
+        let left = stream.window.max(0) as u32;
+        let step = stream.granted.min(WINDOW_MAX - left);
+        if 0 < step && left.min(self.limits.stream_window / UPDATES_PER_WINDOW) <= step {
+            stream.granted -= step;
+            stream.window += step as i32;
+            self.output.window_update(stream.id, step);
+        }
+    }
+
+    fn next_event(&mut self, input: &mut BytesMut) -> Received {
+        if let Some(stream) = self.peer.last_taken.and_then(|taken| self.streams.last().filter(|last| taken < *last)) {
+            self.forget(stream);
+            return Ok(Some(Event::Reset { stream, code: ErrorCode::RefusedStream }));
+        }
+        if self.peer.greeting == Greeting::Preface {
+            if !input.starts_with(PREFACE) {
+                return if PREFACE.starts_with(input) { Ok(None) } else { Err(Error::Preface) };
+            }
+            input.advance(PREFACE.len());
+            self.peer.greeting = Greeting::Settings;
+        }
+        while let Some(head) = input.first_chunk().map(Head::parse) {
+            self.check(head)?;
+            let Some(payload) = input.get(HEAD_BYTES..HEAD_BYTES + head.len) else { break };
+            let event = if head.kind == kind::DATA {
+                let content = head.content(payload)?;
+                input.advance(HEAD_BYTES + content.start);
+                let data = input.split_to(content.len()).freeze();
+                input.advance(head.len - content.end);
+                self.on_data(head, data)?
+            } else {
+                let event = self.on_frame(head, payload)?;
+                input.advance(HEAD_BYTES + head.len);
+                event
+            };
+            if event.is_some() {
+                return Ok(event);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether such a frame may come now.
+    fn check(&self, head: Head) -> Result<(), Error> {
+        if self.peer.greeting != Greeting::Done && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
+            return Err(Error::Preface);
+        }
+        if self.unfinished.as_ref().map(|block| block.stream())
+            != (head.kind == kind::CONTINUATION).then_some(head.stream)
+        {
+            return Err(Error::protocol("a header block whose frames do not follow each other"));
+        }
+        head.check(self.limits.frame_bytes)?;
+        let is_even = head.stream.0.is_multiple_of(2);
+        let is_idle = match head.kind {
+            _ if head.stream == CONNECTION => false,
+            kind::HEADERS if self.is_server => is_even,
+            kind::HEADERS | kind::DATA | kind::RST_STREAM | kind::WINDOW_UPDATE => {
+                is_even || self.last_stream < head.stream
+            }
+            _ => false,
+        };
+        if is_idle { Err(Error::protocol("a frame on a stream that was never opened")) } else { Ok(()) }
+    }
+
+    fn on_frame(&mut self, head: Head, payload: &[u8]) -> Received {
+        match head.kind {
+            kind::HEADERS => self.on_headers(head, payload),
+            kind::CONTINUATION => self.on_continuation(head, payload),
+            kind::PRIORITY => self.on_priority(head.stream, payload),
+            kind::RST_STREAM => self.on_reset(head.stream, payload),
+            kind::SETTINGS => self.on_settings(head, payload),
+            kind::PING => self.on_ping(head, payload),
+            kind::GOAWAY => self.on_go_away(payload),
+            kind::WINDOW_UPDATE => self.on_window_update(head.stream, payload),
+            _ => self.ignore(),
+        }
+    }
+
+    fn on_data(&mut self, head: Head, data: Bytes) -> Received {
+        let (id, end) = (head.stream, head.has(flag::END_STREAM));
+        self.unrenewed += head.len as u32;
+        if self.limits.connection_window / UPDATES_PER_WINDOW <= self.unrenewed {
+            self.output.window_update(CONNECTION, std::mem::take(&mut self.unrenewed));
+        }
+        let Some(stream) = self.streams.get_mut(id) else {
+            return match self.may_be_late(id) {
+                true if data.is_empty() => self.ignore(),
+                // Whole windows of small messages may have been under way, so these are not counted.
+                true => Ok(None),
+                false => self.stream_error(id, ErrorCode::StreamClosed),
+            };
+        };
+        let assumed =
+            if self.peer.knows_our_settings { 0 } else { FIRST_WINDOW.saturating_sub(self.limits.stream_window) };
+        stream.window -= head.len as i32;
+        let is_overrun = 0 < head.len && stream.window < -(assumed as i32);
+        match stream.expect {
+            Expect::Response => return self.stream_error(id, ErrorCode::ProtocolError),
+            Expect::Nothing => return self.stream_error(id, ErrorCode::StreamClosed),
+            Expect::Body if is_overrun => return self.stream_error(id, ErrorCode::FlowControlError),
+            Expect::Body => {}
+        }
+        if !stream.take_body(data.len(), end) {
+            return self.stream_error(id, ErrorCode::ProtocolError);
+        }
+        if stream.is_over() {
+            self.forget(id);
+        } else if !end {
+            // The padding, and what was gathered if the peer now runs short.
+            self.grant(id, head.len - data.len());
+            if data.is_empty() {
+                return self.ignore();
+            }
+        }
+        self.floods.note_traffic(0);
+        Ok(Some(Event::Data { stream: id, data, end }))
+    }
+
+    /// Whether the peer may have sent on this stream before it learnt that the stream is gone.
+    pub(super) fn may_be_late(&self, stream: StreamId) -> bool {
+        !self.is_server || stream <= self.last_dropped
+    }
+
+    pub(super) fn ignore(&mut self) -> Received {
+        self.count(Flood::EmptyFrames).map(|()| None)
+    }
+
+    /// Resets a stream for the peer's fault. The owner hears of it only if it knows the stream.
+    pub(super) fn stream_error(&mut self, stream: StreamId, code: ErrorCode) -> Received {
+        self.count(Flood::StreamErrors)?;
+        self.write_reset(stream, code);
+        Ok(self.forget(stream).then_some(Event::Reset { stream, code }))
+    }
+}
