@@ -8,6 +8,7 @@
 //!
 //! Every measurement is of a store of 10,000 keys; values go to disk and are synced, as by default. With `--keys 500000` a
 //! server cannot keep all values in its own memory, and `--operations list` reads pages of 500 keys.
+//! In the rows `streams` (1,000 watchers with a stream each) and `watchers` (10,000 on 16) an operation is an event that arrives.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures real processes in real time")]
 

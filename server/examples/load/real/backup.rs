@@ -89,7 +89,7 @@ async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Failure> {
 async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -> Result<String, Failure> {
     let _ = std::fs::remove_file(file);
     tokio::time::sleep(SETTLING).await;
-    let (mut kv, before, began) = (cluster.connect(1).await?.remove(0), mebibytes(cluster)?, Instant::now());
+    let (mut kv, before, began) = (cluster.connect(1).await?.remove(0), cluster.mebibytes("RssAnon")?, Instant::now());
     let (mut most, mut puts, mut slowest) = (before, 0, Duration::ZERO);
     let meanwhile = async {
         loop {
@@ -100,7 +100,7 @@ async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -
             } else {
                 tokio::time::sleep(LOOK_INTERVAL).await;
             }
-            most = most.max(mebibytes(cluster)?);
+            most = most.max(cluster.mebibytes("RssAnon")?);
         }
     };
     let mut etcdctl = Command::new(options.programs[1].with_file_name("etcdctl"));
@@ -113,12 +113,6 @@ async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -
     Ok(format!(
         "{size} MiB in {took:.1?}, with {before} + {more} MiB of memory; {puts} puts meanwhile, the slowest {slowest:.0?}"
     ))
-}
-
-pub fn mebibytes(cluster: &Cluster) -> Result<u64, Failure> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.children[0].id()))?;
-    Ok(status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1).ok_or("it has ended")?.parse::<u64>()?
-        >> 10)
 }
 
 async fn run(command: &mut Command) -> Result<(), Failure> {

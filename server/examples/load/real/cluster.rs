@@ -94,15 +94,25 @@ impl Cluster {
         Ok(dial(&self.endpoints[0], self.tls.as_ref(), |it| it).await?)
     }
 
-    pub async fn connect(&self, connections: usize) -> Result<Vec<Kv>, Failure> {
-        let mut clients = Vec::new();
+    /// So many connections, to the members in turn, and at least one to each.
+    pub async fn channels(&self, connections: usize) -> Result<Vec<Channel>, Failure> {
+        let mut channels = Vec::new();
         for endpoint in self.endpoints.iter().cycle().take(connections.max(self.endpoints.len())) {
-            clients.push(KvClient::with_interceptor(
-                dial(endpoint, self.tls.as_ref(), |it| it).await?,
-                self.token.clone(),
-            ));
+            channels.push(dial(endpoint, self.tls.as_ref(), |it| it).await?);
         }
-        Ok(clients)
+        Ok(channels)
+    }
+
+    pub async fn connect(&self, connections: usize) -> Result<Vec<Kv>, Failure> {
+        let client = |channel| KvClient::with_interceptor(channel, self.token.clone());
+        Ok(self.channels(connections).await?.into_iter().map(client).collect())
+    }
+
+    /// The first member's memory, by its name in /proc.
+    pub fn mebibytes(&self, name: &str) -> Result<u64, Failure> {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.children[0].id()))?;
+        let kibibytes = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1));
+        Ok(kibibytes.ok_or("the server has ended")?.parse::<u64>()? / 1024)
     }
 
     /// CPU time that the servers have used, in microseconds.

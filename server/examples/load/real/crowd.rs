@@ -13,9 +13,8 @@ use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
 use tonic::transport::{Channel, Endpoint};
 
-use super::backup::mebibytes;
 use super::cluster::Cluster;
-use super::measure::key;
+use super::measure::{CONNECTIONS_MAX, key};
 use super::{Failure, Options};
 
 const PUTS_AT_ONCE: u64 = 100;
@@ -24,8 +23,19 @@ const WATCHERS_PER_STREAM: u64 = 10_000;
 const STREAMS_PER_CONNECTION: usize = 1_000;
 /// Of the count, one in so many: a stream takes this program as much memory as it takes the server.
 const STREAMS_SHARE: u64 = 10;
-const GRANTS_AT_ONCE: usize = 500;
+const GRANTS_AT_ONCE: usize = 1_000;
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy)]
+pub enum Phase {
+    Keys,
+    Watchers,
+    Streams,
+    Leases,
+}
+
+pub const PHASES: [(&str, Phase); 4] =
+    [("keys", Phase::Keys), ("watchers", Phase::Watchers), ("streams", Phase::Streams), ("leases", Phase::Leases)];
 
 /// The bystander since the last look.
 #[derive(Default)]
@@ -46,20 +56,30 @@ pub async fn bench(options: &Options, count: u64) -> Result<(), Failure> {
     println!(
         "| meanwhile | took | leader's memory | slowest renewal | slowest put | term |\n|---|---|---|---|---|---|"
     );
+    let watchers = async |streams: u64, each: u64| {
+        let what = format!("{} watchers begin on {streams} streams", streams * each);
+        let watches = phase(cluster, seen, what, watch(cluster, streams, each)).await?;
+        phase(cluster, seen, "one put reaches them all, and they end".into(), tell_all(cluster, watches, each)).await
+    };
+    for (_, chosen) in &options.phases {
+        match chosen {
+            Phase::Keys => keys(cluster, seen, count).await?,
+            Phase::Watchers => watchers(count.div_ceil(WATCHERS_PER_STREAM), WATCHERS_PER_STREAM).await?,
+            Phase::Streams => watchers(count / STREAMS_SHARE, 1).await?,
+            Phase::Leases => phase(cluster, seen, format!("{count} leases are granted"), grant(cluster, count)).await?,
+        }
+    }
+    phase(cluster, seen, "leadership is moved".into(), lead(cluster, 1)).await?;
+    Ok(std::fs::remove_dir_all(&data)?)
+}
+
+async fn keys(cluster: &Cluster, seen: &Mutex<Seen>, count: u64) -> Result<(), Failure> {
     phase(cluster, seen, format!("{count} keys are written"), fill(cluster, count)).await?;
     let lists = try_join_all((0..LISTERS).map(|_| list(cluster, count)));
     phase(cluster, seen, format!("{LISTERS} clients list them all"), lists).await?;
     let hash =
         async |_| Ok(MaintenanceClient::new(cluster.channel().await?).hash_kv(pb::HashKvRequest::default()).await?);
-    phase(cluster, seen, "2 clients ask for HashKV".into(), try_join_all((0..2).map(hash))).await?;
-    for (streams, each) in [(count.div_ceil(WATCHERS_PER_STREAM), WATCHERS_PER_STREAM), (count / STREAMS_SHARE, 1)] {
-        let what = format!("{} watchers begin on {streams} streams", streams * each);
-        let watches = phase(cluster, seen, what, watch(cluster, streams, each)).await?;
-        phase(cluster, seen, "one put reaches them all, and they end".into(), tell_all(cluster, watches, each)).await?;
-    }
-    phase(cluster, seen, format!("{count} leases are granted"), grant(cluster, count)).await?;
-    phase(cluster, seen, "leadership is moved".into(), lead(cluster, 1)).await?;
-    Ok(std::fs::remove_dir_all(&data)?)
+    phase(cluster, seen, "2 clients ask for HashKV".into(), try_join_all((0..2).map(hash))).await.map(drop)
 }
 
 async fn phase<A>(
@@ -80,7 +100,7 @@ async fn phase<A>(
     }
     let Seen { renewal, put, term, failure, .. } = std::mem::take(&mut *look());
     let (renewal, put) = (renewal.as_millis(), put.as_millis());
-    println!("| {what} | {took:.1?} | {} MiB | {renewal} ms | {put} ms | {term} |", mebibytes(cluster)?);
+    println!("| {what} | {took:.1?} | {} MiB | {renewal} ms | {put} ms | {term} |", cluster.mebibytes("RssAnon")?);
     failure.map_or(Ok(done), Err)
 }
 
@@ -176,8 +196,17 @@ async fn tell_all(cluster: &Cluster, mut watches: Vec<Watch>, each: u64) -> Resu
     try_join_all(watches.iter_mut().map(|watch| hear(watch, each))).await.map(drop)
 }
 
+/// Tasks on several connections: one task on one connection is slower than the servers.
 async fn grant(cluster: &Cluster, count: u64) -> Result<(), Failure> {
-    let leases = LeaseClient::new(cluster.channel().await?);
-    let grant = async |_| leases.clone().lease_grant(pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await.map(drop);
-    Ok(stream::iter(0..count).map(grant).buffer_unordered(GRANTS_AT_ONCE).try_collect().await?)
+    let channels = try_join_all((0..CONNECTIONS_MAX).map(|_| cluster.channel())).await?;
+    let mut clients = tokio::task::JoinSet::new();
+    for (first, mut leases) in (0..GRANTS_AT_ONCE as u64).zip(channels.into_iter().map(LeaseClient::new).cycle()) {
+        clients.spawn(async move {
+            for _ in (first..count).step_by(GRANTS_AT_ONCE) {
+                leases.lease_grant(pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await?;
+            }
+            Ok(())
+        });
+    }
+    clients.join_all().await.into_iter().collect()
 }

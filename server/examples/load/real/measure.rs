@@ -9,12 +9,12 @@ use super::cluster::{Cluster, Kv, TICK_MICROS, process_ticks};
 use super::{Failure, Operation, PAGE_KEYS};
 
 /// Bytes of a value; keys have 8.
-const VALUE_BYTES: usize = 256;
+pub const VALUE_BYTES: usize = 256;
 /// Before a measurement begins.
-const WARM_UP: Duration = Duration::from_secs(1);
+pub const WARM_UP: Duration = Duration::from_secs(1);
 /// Clients that share a connection, as far as [`CONNECTIONS_MAX`] allows.
 const CLIENTS_PER_CONNECTION: usize = 16;
-const CONNECTIONS_MAX: usize = 16;
+pub const CONNECTIONS_MAX: usize = 16;
 
 /// One measurement.
 #[derive(Clone, Copy)]
@@ -24,6 +24,43 @@ pub struct Sample {
     pub p99_millis: f64,
     pub cpu_micros: f64,
     pub others_percent: f64,
+    /// Operations that one response told of.
+    pub per_response: f64,
+}
+
+/// The clocks of the servers, this program and the machine at one moment.
+pub struct Meters {
+    servers_micros: f64,
+    own_ticks: u64,
+    busy_ticks: u64,
+    all_ticks: u64,
+    at: Instant,
+}
+
+impl Meters {
+    pub fn read(cluster: &Cluster) -> Result<Meters, Failure> {
+        let (servers_micros, own_ticks) = (cluster.cpu_micros()?, process_ticks("self")?);
+        let (busy_ticks, all_ticks) = machine_ticks()?;
+        Ok(Meters { servers_micros, own_ticks, busy_ticks, all_ticks, at: Instant::now() })
+    }
+
+    /// The sample of `count` operations; latencies are in microseconds.
+    pub fn since(&self, before: &Meters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Failure> {
+        latencies.sort_unstable();
+        let last = latencies.len().checked_sub(1).ok_or("nothing was answered")?;
+        let quantile = |q: f64| f64::from(latencies[(last as f64 * q) as usize]) / 1e3;
+        let cpu = self.servers_micros - before.servers_micros;
+        let (busy, all) = (self.busy_ticks - before.busy_ticks, self.all_ticks - before.all_ticks);
+        let known = cpu / TICK_MICROS + (self.own_ticks - before.own_ticks) as f64;
+        Ok(Sample {
+            operations_per_second: count as f64 / self.at.duration_since(before.at).as_secs_f64(),
+            p50_millis: quantile(0.5),
+            p99_millis: quantile(0.99),
+            cpu_micros: cpu / count as f64,
+            others_percent: ((busy as f64 - known) / all as f64 * 100.0).max(0.0),
+            per_response: 1.0,
+        })
+    }
 }
 
 /// Busy and all ticks of the machine.
@@ -111,32 +148,16 @@ pub async fn measure(
         let kv = connections[index % connections.len()].clone();
         running.spawn(client(kv, operation, keys, index as u64, end));
     }
-    let own = || process_ticks("self");
     tokio::time::sleep_until(begin.into()).await;
-    let before = (cluster.cpu_micros()?, own()?, machine_ticks()?, Instant::now());
+    let before = Meters::read(cluster)?;
     tokio::time::sleep_until(end.into()).await;
-    let after = (cluster.cpu_micros()?, own()?, machine_ticks()?, Instant::now());
+    let after = Meters::read(cluster)?;
 
     let mut latencies = Vec::new();
     while let Some(answers) = running.join_next().await {
         let answers = answers??.into_iter();
-        let inside = answers.filter(|(answered, _)| before.3 <= *answered && *answered < after.3);
+        let inside = answers.filter(|(answered, _)| before.at <= *answered && *answered < after.at);
         latencies.extend(inside.map(|(_, micros)| micros));
     }
-    latencies.sort_unstable();
-    let count = latencies.len();
-    if count == 0 {
-        return Err("nothing was answered".into());
-    }
-    let quantile = |q: f64| f64::from(latencies[((count - 1) as f64 * q) as usize]) / 1e3;
-    let cpu = after.0 - before.0;
-    let (busy, all) = (after.2.0 - before.2.0, after.2.1 - before.2.1);
-    let known = cpu / TICK_MICROS + (after.1 - before.1) as f64;
-    Ok(Sample {
-        operations_per_second: count as f64 / after.3.duration_since(before.3).as_secs_f64(),
-        p50_millis: quantile(0.5),
-        p99_millis: quantile(0.99),
-        cpu_micros: cpu / count as f64,
-        others_percent: ((busy as f64 - known) / all as f64 * 100.0).max(0.0),
-    })
+    after.since(&before, latencies.len(), latencies)
 }

@@ -3,8 +3,11 @@
 mod backup;
 mod cluster;
 mod crowd;
+mod floods;
+mod frames;
 mod measure;
 mod table;
+mod watchers;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,16 +20,20 @@ use table::{Row, table};
 /// Keys in a page of a list.
 const PAGE_KEYS: u64 = 500;
 
+/// The names of [`Options::programs`].
+const SERVERS: [&str; 2] = ["evenkeel", "etcd"];
+
 const USAGE: &str = "\
-usage: load --ours PROGRAM --reference PROGRAM --data DIRECTORY
-            [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000]
-            [--keys 10000] [--operations put,get] [--tls false] [--users simple|jwt] [--backup VERSIONS]
-            [--crowd COUNT]";
+usage: load --ours PROGRAM [--reference PROGRAM|none] --data DIRECTORY
+            [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000] [--keys 10000]
+            [--operations put,get,streams,watchers] [--ahead 16] [--tls false] [--users simple|jwt]
+            [--backup VERSIONS | --crowd COUNT [--phases keys,watchers,streams,leases] | --floods [KIND,...]]";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 struct Options {
-    programs: [PathBuf; 2],
+    /// Ours, and the reference unless ours runs alone.
+    programs: Vec<PathBuf>,
     data: PathBuf,
     rounds: usize,
     seconds: u64,
@@ -34,7 +41,9 @@ struct Options {
     clients: Vec<usize>,
     port: u16,
     keys: u64,
-    operations: Vec<Operation>,
+    operations: Vec<(&'static str, Load)>,
+    /// Puts that may not have reached all watchers yet.
+    ahead: usize,
     tls: bool,
     /// The kind of token, if clients are a user with a role.
     users: Option<String>,
@@ -42,78 +51,100 @@ struct Options {
     backup: Option<u64>,
     /// Or what so many keys, watchers and leases do to a bystander.
     crowd: Option<u64>,
+    phases: Vec<(&'static str, crowd::Phase)>,
+    /// Or what connections that misbehave do to one.
+    floods: Vec<(&'static str, floods::Kind)>,
 }
 
 impl Options {
     fn parse() -> Result<Options, Failure> {
         let (mut ours, mut reference, mut data) = (None, None, None);
-        let (mut rounds, mut seconds, mut port) = (3, 4, 24_000);
-        let (mut members, mut clients) = (vec![1, 3], vec![64, 1_000]);
-        let (mut keys, mut operations) = (10_000, vec![Operation::Put, Operation::Get]);
-        let (mut tls, mut users, mut backup, mut crowd) = (false, None, None, None);
-        let mut arguments = std::env::args().skip(1);
+        let mut options = Options {
+            programs: Vec::new(),
+            data: PathBuf::new(),
+            rounds: 3,
+            seconds: 4,
+            members: vec![1, 3],
+            clients: vec![64, 1_000],
+            port: 24_000,
+            keys: 10_000,
+            operations: chosen(&LOADS, "put,get,streams,watchers")?,
+            ahead: 16,
+            tls: false,
+            users: None,
+            backup: None,
+            crowd: None,
+            phases: crowd::PHASES.to_vec(),
+            floods: Vec::new(),
+        };
+        let mut arguments = std::env::args().skip(1).peekable();
         while let Some(name) = arguments.next() {
-            let value = arguments.next().ok_or_else(|| format!("{name} takes a value"))?;
+            let value = arguments.next_if(|value| !value.starts_with("--"));
+            if name == "--floods" && value.is_none() {
+                options.floods = floods::KINDS.to_vec();
+                continue;
+            }
+            let value = value.ok_or_else(|| format!("{name} takes a value"))?;
             let list = || value.split(',').map(str::parse).collect::<Result<Vec<usize>, _>>();
             match name.as_str() {
                 "--ours" => ours = Some(value.into()),
-                "--reference" => reference = Some(value.into()),
+                "--reference" => reference = (value != "none").then(|| value.into()),
                 "--data" => data = Some(value.into()),
-                "--rounds" => rounds = value.parse()?,
-                "--seconds" => seconds = value.parse()?,
-                "--members" => members = list()?,
-                "--clients" => clients = list()?,
-                "--tls" => tls = value.parse()?,
-                "--users" => users = Some(value),
-                "--backup" => backup = Some(value.parse()?),
-                "--crowd" => crowd = Some(value.parse()?),
-                "--port" => port = value.parse()?,
-                "--keys" => keys = value.parse::<u64>()?.max(PAGE_KEYS),
-                "--operations" => {
-                    let named = |name| Operation::ALL.into_iter().find(|operation| operation.name() == name);
-                    operations = value.split(',').map(named).collect::<Option<_>>().ok_or("no such operation")?;
-                }
+                "--rounds" => options.rounds = value.parse()?,
+                "--seconds" => options.seconds = value.parse()?,
+                "--members" => options.members = list()?,
+                "--clients" => options.clients = list()?,
+                "--tls" => options.tls = value.parse()?,
+                "--users" => options.users = Some(value),
+                "--backup" => options.backup = Some(value.parse()?),
+                "--crowd" => options.crowd = Some(value.parse()?),
+                "--phases" => options.phases = chosen(&crowd::PHASES, &value)?,
+                "--floods" => options.floods = chosen(&floods::KINDS, &value)?,
+                "--port" => options.port = value.parse()?,
+                "--keys" => options.keys = value.parse::<u64>()?.max(PAGE_KEYS),
+                "--operations" => options.operations = chosen(&LOADS, &value)?,
+                "--ahead" => options.ahead = value.parse::<usize>()?.max(1),
                 _ => return Err(format!("{name} is unknown").into()),
             }
         }
-        let programs = [ours.ok_or("--ours is missing")?, reference.ok_or("--reference is missing")?];
-        let data = data.ok_or("--data is missing")?;
-        Ok(Options {
-            programs,
-            data,
-            rounds,
-            seconds,
-            members,
-            clients,
-            port,
-            keys,
-            operations,
-            tls,
-            users,
-            backup,
-            crowd,
-        })
+        if options.backup.is_some() && reference.is_none() {
+            return Err("--backup needs --reference".into());
+        }
+        options.programs.push(ours.ok_or("--ours is missing")?);
+        options.programs.extend(reference);
+        options.data = data.ok_or("--data is missing")?;
+        Ok(options)
     }
 }
 
-#[derive(Clone, Copy, PartialEq)]
+/// Those of `all` that a list with commas names.
+fn chosen<T: Copy>(all: &[(&'static str, T)], names: &str) -> Result<Vec<(&'static str, T)>, String> {
+    let known = all.iter().map(|it| it.0).collect::<Vec<_>>().join(", ");
+    let named = |name| all.iter().find(|it| it.0 == name).copied().ok_or_else(|| format!("{name} is none of {known}"));
+    names.split(',').map(named).collect()
+}
+
+#[derive(Clone, Copy)]
 enum Operation {
     Put,
     Get,
     List,
 }
 
-impl Operation {
-    const ALL: [Operation; 3] = [Operation::Put, Operation::Get, Operation::List];
-
-    fn name(self) -> &'static str {
-        match self {
-            Operation::Put => "put",
-            Operation::Get => "get",
-            Operation::List => "list",
-        }
-    }
+/// What a row measures.
+#[derive(Clone, Copy)]
+enum Load {
+    Calls(Operation),
+    Events { watchers: usize, streams: usize },
 }
+
+const LOADS: [(&str, Load); 5] = [
+    ("put", Load::Calls(Operation::Put)),
+    ("get", Load::Calls(Operation::Get)),
+    ("list", Load::Calls(Operation::List)),
+    ("streams", Load::Events { watchers: 1_000, streams: 1_000 }),
+    ("watchers", Load::Events { watchers: 10_000, streams: 16 }),
+];
 
 async fn bench(options: &Options) -> Result<(), Failure> {
     if let Some(count) = options.crowd {
@@ -122,18 +153,23 @@ async fn bench(options: &Options) -> Result<(), Failure> {
     if let Some(versions) = options.backup {
         return backup::bench(options, versions).await;
     }
+    if !options.floods.is_empty() {
+        return floods::bench(options).await;
+    }
     let mut rows = Vec::new();
     for &members in &options.members {
-        for &clients in &options.clients {
-            for &operation in &options.operations {
-                rows.push(Row { members, clients, operation, samples: [Vec::new(), Vec::new()] });
+        for &(name, load) in &options.operations {
+            let row = |clients| Row { members, clients, name, load, samples: vec![Vec::new(); options.programs.len()] };
+            match load {
+                Load::Calls(_) => rows.extend(options.clients.iter().copied().map(row)),
+                Load::Events { watchers, .. } => rows.push(row(watchers)),
             }
         }
     }
     for round in 0..options.rounds {
         for &members in &options.members {
-            for turn in 0..2 {
-                let which = (round + turn) % 2;
+            for turn in 0..options.programs.len() {
+                let which = (round + turn) % options.programs.len();
                 let program = &options.programs[which];
                 eprintln!("round {} of {}, {members} members: {}", round + 1, options.rounds, program.display());
                 let data = options.data.join("data");
@@ -142,8 +178,12 @@ async fn bench(options: &Options) -> Result<(), Failure> {
                 fill(&cluster, options.keys).await?;
                 for row in rows.iter_mut().filter(|row| row.members == members) {
                     let duration = Duration::from_secs(options.seconds);
-                    row.samples[which]
-                        .push(measure(&cluster, row.operation, row.clients, options.keys, duration).await?);
+                    row.samples[which].push(match row.load {
+                        Load::Calls(call) => measure(&cluster, call, row.clients, options.keys, duration).await?,
+                        Load::Events { watchers, streams } => {
+                            watchers::measure(&cluster, (watchers, streams), options.ahead, duration).await?
+                        }
+                    });
                 }
             }
         }

@@ -1,0 +1,187 @@
+//! Ten connections that flood a member or read nothing, and what a reader, a writer and a watcher beside them see. Each kind gets
+//! a new member. Who loses a connection comes back, so a flood lasts as long as the measurement.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::kv_client::KvClient;
+use pb::watch_client::WatchClient;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::cluster::Cluster;
+use super::frames::{self, ACK, DATA, END_STREAM, Flood, SETTINGS, WIDE, frame};
+use super::measure::{fill, key};
+use super::watchers::{age, create, stamped};
+use super::{Failure, Options, SERVERS};
+
+const CONNECTIONS: usize = 10;
+/// Calls on a connection that reads nothing. Each asks for all keys.
+const UNREAD_CALLS: u32 = 100;
+/// A little more than 1 MiB of them.
+const KEYS: u64 = 4_000;
+const COMES_BACK_AFTER: Duration = Duration::from_millis(100);
+const BYSTANDER_PAUSE: Duration = Duration::from_millis(5);
+/// For the bystanders' last answers.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy)]
+pub enum Kind {
+    Quiet,
+    Flood(Flood),
+    /// With streams of this window: the answers stay in the server, or fill the socket first.
+    UnreadLists(u32),
+    UnreadWatches,
+}
+
+pub const KINDS: [(&str, Kind); 9] = [
+    ("quiet", Kind::Quiet),
+    ("resets", Kind::Flood(Flood::Resets)),
+    ("continuations", Kind::Flood(Flood::Continuations)),
+    ("pings", Kind::Flood(Flood::Pings)),
+    ("settings", Kind::Flood(Flood::Settings)),
+    ("empty-frames", Kind::Flood(Flood::EmptyFrames)),
+    ("shut-windows", Kind::UnreadLists(0)),
+    ("unread-lists", Kind::UnreadLists(WIDE)),
+    ("unread-watches", Kind::UnreadWatches),
+];
+
+pub async fn bench(options: &Options) -> Result<(), Failure> {
+    println!("Waits in ms: median / p99 / longest.\n");
+    println!("| {CONNECTIONS} connections | server | get | put | event | ended | cores | memory before, at most |");
+    println!("|---|---|---|---|---|---|---|---|");
+    let data = options.data.join("data");
+    for &(name, kind) in &options.floods {
+        for (server, program) in SERVERS.iter().zip(&options.programs) {
+            let _ = std::fs::remove_dir_all(&data);
+            let cluster = Cluster::start(program, &data, 1, options).await?;
+            fill(&cluster, KEYS).await?;
+            println!("| {name} | {server} | {} |", row(&cluster, kind, Duration::from_secs(options.seconds)).await?);
+        }
+    }
+    Ok(std::fs::remove_dir_all(&data)?)
+}
+
+async fn row(cluster: &Cluster, kind: Kind, duration: Duration) -> Result<String, Failure> {
+    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("floods go without TLS")?;
+    let (memory, cpu, began) = (cluster.mebibytes("VmRSS")?, cluster.cpu_micros()?, Instant::now());
+    // A thread of their own: the bystanders are to wait for the server, not for this program.
+    let apart = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let ended = Arc::new(AtomicU64::new(0));
+    for _ in 0..CONNECTIONS {
+        let (address, ended) = (address.to_owned(), ended.clone());
+        apart.spawn(async move {
+            while let Ok(socket) = TcpStream::connect(&address).await {
+                let _ = misbehave(socket, kind).await;
+                ended.fetch_add(1, Ordering::Relaxed);
+                sleep(COMES_BACK_AFTER).await;
+            }
+        });
+    }
+    let seen = timeout(duration + PATIENCE, stand_by(cluster, began + duration)).await;
+    let ended = ended.load(Ordering::Relaxed);
+    apart.shutdown_background();
+    let seen = seen.unwrap_or_else(|late| Err(late.into())).unwrap_or_else(|error| format!("failed: {error} | |"));
+    let cores = (cluster.cpu_micros()? - cpu) / began.elapsed().as_micros() as f64;
+    Ok(format!("{seen} | {ended} | {cores:.2} | {memory}, {} MiB", cluster.mebibytes("VmHWM")?))
+}
+
+/// Returns when the server has ended the connection.
+async fn misbehave(mut socket: TcpStream, kind: Kind) -> std::io::Result<()> {
+    socket.write_all(&frames::greeting(if let Kind::UnreadLists(window) = kind { window } else { WIDE })).await?;
+    socket.read_u8().await?;
+    socket.write_all(&frame(SETTINGS, ACK, 0, &[])).await?;
+    let (key, range_end) = (key(0), key(KEYS));
+    let (calls, path, flags, request) = match kind {
+        Kind::Flood(kind) => return flood(socket, kind).await,
+        Kind::Quiet => (1, "/etcdserverpb.Maintenance/Status", END_STREAM, frames::message(&pb::StatusRequest {})),
+        Kind::UnreadLists(_) => {
+            let list = pb::RangeRequest { key, range_end, ..Default::default() };
+            (UNREAD_CALLS, "/etcdserverpb.KV/Range", END_STREAM, frames::message(&list))
+        }
+        Kind::UnreadWatches => {
+            let watch = create(pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() });
+            (UNREAD_CALLS, "/etcdserverpb.Watch/Watch", 0, frames::message(&watch))
+        }
+    };
+    for stream in (0..calls).map(|call| 2 * call + 1) {
+        socket.write_all(&frames::headers(stream, 0, &frames::call(path))).await?;
+        socket.write_all(&frame(DATA, flags, stream, &request)).await?;
+    }
+    while !socket.ready(Interest::READABLE).await?.is_read_closed() {
+        sleep(COMES_BACK_AFTER).await;
+    }
+    Ok(())
+}
+
+/// What the server answers is read, so that nothing but its limits slows the flood.
+async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
+    let ((mut from, mut to), mut nowhere) = (socket.split(), tokio::io::sink());
+    let write = async {
+        for turn in 0.. {
+            to.write_all(&flood.burst(turn)).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        read = tokio::io::copy(&mut from, &mut nowhere) => read.map(drop),
+        written = write => written,
+    }
+}
+
+/// The waits of the three, each on a connection of its own. Fails if a call does, or an event is missing.
+async fn stand_by(cluster: &Cluster, end: Instant) -> Result<String, Failure> {
+    let (mut reader, mut writer) = (KvClient::new(cluster.channel().await?), KvClient::new(cluster.channel().await?));
+    let request = futures_util::stream::iter([create(pb::WatchCreateRequest { key: key(0), ..Default::default() })]);
+    let mut watch = WatchClient::new(cluster.channel().await?).watch(request).await?.into_inner();
+    watch.message().await?;
+    let gets =
+        repeat(end, async || reader.range(pb::RangeRequest { key: key(1), ..Default::default() }).await.map(drop));
+    let puts = async {
+        let put = |value| pb::PutRequest { key: key(0), value, ..Default::default() };
+        let waits = repeat(end, async || writer.put(put(stamped())).await.map(drop)).await?;
+        writer.put(put("end".into())).await?;
+        Ok(waits)
+    };
+    let events = async {
+        let mut waits = Vec::new();
+        loop {
+            for event in watch.message().await?.ok_or("the watch has ended")?.events {
+                match age(&event.kv.unwrap_or_default().value) {
+                    Some(age) => waits.push(age),
+                    None => return Ok(waits),
+                }
+            }
+        }
+    };
+    let (gets, puts, events) = futures_util::future::try_join3(gets, puts, events).await?;
+    if puts.len() != events.len() {
+        return Err(format!("{} events of {} puts", events.len(), puts.len()).into());
+    }
+    Ok([gets, puts, events].map(quantiles).join(" | "))
+}
+
+async fn repeat(
+    end: Instant,
+    mut call: impl AsyncFnMut() -> Result<(), tonic::Status>,
+) -> Result<Vec<Duration>, Failure> {
+    let mut waits = Vec::new();
+    while waits.is_empty() || Instant::now() < end {
+        let asked = Instant::now();
+        call().await?;
+        waits.push(asked.elapsed());
+        sleep(BYSTANDER_PAUSE).await;
+    }
+    Ok(waits)
+}
+
+fn quantiles(mut waits: Vec<Duration>) -> String {
+    waits.sort_unstable();
+    let millis = |percent: usize| waits[(waits.len() * percent).div_ceil(100) - 1].as_secs_f64() * 1e3;
+    format!("{:.1} / {:.0} / {:.0}", millis(50), millis(99), millis(100))
+}

@@ -1,0 +1,103 @@
+//! HTTP/2 frames as a client writes them, and the floods that are made of them. Shares no code with the server, and checks
+//! nothing. `server/tests/wire` uses it too.
+
+pub const DATA: u8 = 0;
+pub const HEADERS: u8 = 1;
+pub const RESET: u8 = 3;
+pub const SETTINGS: u8 = 4;
+pub const PING: u8 = 6;
+pub const WINDOW_UPDATE: u8 = 8;
+pub const CONTINUATION: u8 = 9;
+
+pub const END_STREAM: u8 = 1;
+pub const ACK: u8 = 1;
+pub const END_HEADERS: u8 = 4;
+
+/// What every server takes in one frame.
+pub const FRAME_BYTES: usize = 16_384;
+/// A window that holds nothing back.
+pub const WIDE: u32 = 1 << 30;
+const CANCEL: u32 = 8;
+
+pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// How a connection begins whose streams have this window.
+pub fn greeting(window: u32) -> Vec<u8> {
+    let settings = frame(SETTINGS, 0, 0, &[&[0, 4][..], &window.to_be_bytes()].concat());
+    [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &settings, &frame(WINDOW_UPDATE, 0, 0, &WIDE.to_be_bytes())].concat()
+}
+
+/// The fields of a gRPC call.
+pub fn call(path: &str) -> Vec<(&str, &str)> {
+    let pseudo = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")];
+    [&pseudo[..], &[("content-type", "application/grpc"), ("te", "trailers")]].concat()
+}
+
+/// HPACK without tables or Huffman's code.
+fn block(fields: &[(&str, &str)]) -> Vec<u8> {
+    let mut block = Vec::new();
+    for (name, value) in fields {
+        block.push(0);
+        for text in [name, value] {
+            block.push(text.len().min(127) as u8);
+            if let Some(rest) = text.len().checked_sub(127) {
+                prost::encoding::encode_varint(rest as u64, &mut block);
+            }
+            block.extend_from_slice(text.as_bytes());
+        }
+    }
+    block
+}
+
+/// HEADERS with these flags, and as many CONTINUATION frames as it takes.
+pub fn headers(stream: u32, flags: u8, fields: &[(&str, &str)]) -> Vec<u8> {
+    let (block, mut frames) = (block(fields), Vec::new());
+    for (at, piece) in block.chunks(FRAME_BYTES).enumerate() {
+        let (kind, flags) = if at == 0 { (HEADERS, flags) } else { (CONTINUATION, 0) };
+        let end = if block.len() <= (at + 1) * FRAME_BYTES { END_HEADERS } else { 0 };
+        frames.append(&mut frame(kind, flags | end, stream, piece));
+    }
+    frames
+}
+
+/// Bytes behind gRPC's prefix.
+pub fn prefixed(compressed: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[compressed][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
+}
+
+pub fn message(message: &impl prost::Message) -> Vec<u8> {
+    prefixed(0, &message.encode_to_vec())
+}
+
+/// Frames without end that ask for nothing.
+#[derive(Clone, Copy, Debug)]
+pub enum Flood {
+    Resets,
+    Continuations,
+    Pings,
+    Settings,
+    EmptyFrames,
+}
+
+impl Flood {
+    /// Its next thousand steps; turns count from 0 on each connection.
+    pub fn burst(self, turn: u32) -> Vec<u8> {
+        const STEPS: u32 = 1_000;
+        let fields = block(&call("/etcdserverpb.KV/Range"));
+        let step = |step: u32| match (self, step) {
+            (Flood::Resets, _) => {
+                let stream = 2 * step + 1;
+                [frame(HEADERS, END_HEADERS, stream, &fields), frame(RESET, 0, stream, &CANCEL.to_be_bytes())].concat()
+            }
+            (Flood::Continuations, 0) => frame(HEADERS, 0, 1, &fields),
+            (Flood::Continuations, _) => frame(CONTINUATION, 0, 1, &[]),
+            (Flood::Pings, _) => frame(PING, 0, 0, &[0; 8]),
+            (Flood::Settings, _) => frame(SETTINGS, 0, 0, &[]),
+            (Flood::EmptyFrames, 0) => frame(HEADERS, END_HEADERS, 1, &fields),
+            (Flood::EmptyFrames, _) => frame(DATA, 0, 1, &[]),
+        };
+        (turn * STEPS..(turn + 1) * STEPS).map(step).collect::<Vec<_>>().concat()
+    }
+}

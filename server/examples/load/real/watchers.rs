@@ -1,0 +1,137 @@
+//! Many watchers of one key, one writer in a closed loop, and what an event costs, its share of the put included.
+//!
+//! Every watcher must get every version in order, and a measurement ends when the last one has. The writer stays within
+//! `--ahead` puts of the slowest watcher: who lags gets many events in one response, which is cheaper. With 1 nobody lags.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock, Mutex};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use evenkeel_proto::etcdserverpb as pb;
+use futures_util::{StreamExt, stream};
+use pb::watch_client::WatchClient;
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Failure;
+use super::cluster::{Cluster, Kv};
+use super::measure::{CONNECTIONS_MAX, Meters, Sample, VALUE_BYTES, WARM_UP};
+
+const KEY: &str = "9watched";
+/// For an event to reach everybody.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// The latency of one event in so many is kept.
+const TIMED_SHARE: usize = 16;
+
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+/// A value that says when it was made.
+pub fn stamped() -> Bytes {
+    let mut value = (EPOCH.elapsed().as_micros() as u64).to_be_bytes().to_vec();
+    value.resize(VALUE_BYTES, b'v');
+    value.into()
+}
+
+pub fn age(value: &[u8]) -> Option<Duration> {
+    EPOCH.elapsed().checked_sub(Duration::from_micros(u64::from_be_bytes(*value.first_chunk()?)))
+}
+
+pub fn create(request: pb::WatchCreateRequest) -> pb::WatchRequest {
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(request)) }
+}
+
+/// What the watchers have heard.
+struct Heard {
+    watchers: usize,
+    /// Arrivals, in a ring with a place for each put that may be under way.
+    arrivals: Vec<AtomicUsize>,
+    /// A put takes a permit, and its last arrival gives it back.
+    room: Semaphore,
+    responses: AtomicUsize,
+    latencies: Mutex<Vec<u32>>,
+}
+
+pub async fn measure(
+    cluster: &Cluster,
+    (watchers, streams): (usize, usize),
+    ahead: usize,
+    duration: Duration,
+) -> Result<Sample, Failure> {
+    let mut kv = cluster.connect(1).await?.swap_remove(0);
+    // Versions count from 1 again.
+    let deleted = kv.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
+    let start_revision = deleted.into_inner().header.unwrap_or_default().revision + 1;
+    let request = create(pb::WatchCreateRequest { key: KEY.into(), start_revision, ..Default::default() });
+    let heard = Arc::new(Heard {
+        watchers,
+        arrivals: (0..ahead).map(|_| AtomicUsize::new(0)).collect(),
+        room: Semaphore::new(ahead),
+        responses: AtomicUsize::new(0),
+        latencies: Mutex::default(),
+    });
+    let (each, mut listeners) = (watchers / streams, JoinSet::new());
+    for channel in cluster.channels(CONNECTIONS_MAX).await?.into_iter().cycle().take(streams) {
+        let requests = stream::repeat(request.clone()).take(each).chain(stream::pending());
+        let mut client = WatchClient::with_interceptor(channel, cluster.token.clone());
+        let mut watch = client.watch(requests).await?.into_inner();
+        for _ in 0..each {
+            watch.message().await?.filter(|it| it.created && !it.canceled).ok_or("a watcher was refused")?;
+        }
+        listeners.spawn(listen(watch, each, heard.clone()));
+    }
+    let take = || {
+        let latencies = std::mem::take(&mut *heard.latencies.lock().expect("not poisoned"));
+        (heard.responses.swap(0, Ordering::Relaxed), latencies)
+    };
+    let measured = async {
+        write(&mut kv, &heard, WARM_UP).await?;
+        take();
+        let before = Meters::read(cluster)?;
+        let events = watchers * write(&mut kv, &heard, duration).await?;
+        let (after, (responses, latencies)) = (Meters::read(cluster)?, take());
+        Ok(Sample { per_response: events as f64 / responses as f64, ..after.since(&before, events, latencies)? })
+    };
+    tokio::select! {
+        biased;
+        Some(ended) = listeners.join_next() => ended?.and(Err("a watch has ended".into())),
+        sample = measured => sample,
+    }
+}
+
+/// Puts for so long, and waits until everybody has heard of all. Returns how many puts that were.
+async fn write(kv: &mut Kv, heard: &Heard, duration: Duration) -> Result<usize, Failure> {
+    let room = async |puts| timeout(PATIENCE, heard.room.acquire_many(puts)).await.map_err(|_| "events are missing");
+    let (began, mut puts) = (Instant::now(), 0);
+    while began.elapsed() < duration {
+        room(1).await??.forget();
+        kv.put(pb::PutRequest { key: KEY.into(), value: stamped(), ..Default::default() }).await?;
+        puts += 1;
+    }
+    drop(room(heard.arrivals.len() as u32).await??);
+    Ok(puts)
+}
+
+async fn listen(mut watch: tonic::Streaming<pb::WatchResponse>, each: usize, heard: Arc<Heard>) -> Result<(), Failure> {
+    let mut versions = vec![0; each];
+    while let Some(response) = watch.message().await?.filter(|response| !response.canceled) {
+        heard.responses.fetch_add(1, Ordering::Relaxed);
+        let due = versions.get_mut(response.watch_id as usize).ok_or("a response for nobody")?;
+        for kv in response.events.into_iter().filter_map(|event| event.kv) {
+            *due += 1;
+            if (kv.version, kv.value.len()) != (*due, VALUE_BYTES) {
+                return Err(format!("version {due} was due, and this came: {kv:?}").into());
+            }
+            let arrivals = heard.arrivals[*due as usize % heard.arrivals.len()].fetch_add(1, Ordering::AcqRel) + 1;
+            if arrivals.is_multiple_of(TIMED_SHARE) {
+                let age = age(&kv.value).ok_or("a value that was never put")?;
+                heard.latencies.lock().expect("not poisoned").push(age.as_micros() as u32);
+            }
+            if arrivals.is_multiple_of(heard.watchers) {
+                heard.room.add_permits(1);
+            }
+        }
+    }
+    Ok(())
+}
