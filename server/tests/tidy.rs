@@ -15,6 +15,7 @@ const LINES_MAX: usize = 700;
 /// Files and folders that may name `std::fs`: the two ends of the disk seam, what runs before and around the server,
 /// the simulator's command line and what it plays with real servers, and what is run by cargo alone.
 const TOUCH_FILES: &[&str] = &[
+    "client/src/tls.rs",
     "proto/build.rs",
     "server/src/env/secrets/keys.rs",
     "server/src/ports/socket.rs",

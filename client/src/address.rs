@@ -1,0 +1,52 @@
+//! What an endpoint's URL says. The forms are etcd's: `host:port`, `http[s]://host:port`, `unix[s]:[//]path`.
+
+use crate::error::{Error, Result};
+use crate::options::ConnectOptions;
+
+#[cfg_attr(madsim, allow(dead_code, reason = "a simulation has no sockets"))]
+pub(crate) struct Address<'a> {
+    /// Host and port, or a path.
+    pub place: &'a str,
+    pub is_unix: bool,
+    pub has_tls: bool,
+}
+
+impl<'a> Address<'a> {
+    pub fn parse(url: &'a str, options: &ConnectOptions) -> Result<Address<'a>> {
+        #[cfg(not(madsim))]
+        let wants_tls = options.tls.is_some();
+        #[cfg(madsim)]
+        let wants_tls = false;
+        let (rest, is_unix, has_tls) = match url.split_once(':') {
+            Some(("http", rest)) => (rest, false, false),
+            Some(("https", rest)) => (rest, false, true),
+            Some(("unix", rest)) => (rest, true, false),
+            Some(("unixs", rest)) => (rest, true, true),
+            _ => (url, false, wants_tls),
+        };
+        let place = rest.strip_prefix("//").unwrap_or(rest).trim_end_matches('/');
+        let has_port = place.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+        let is_whole = if is_unix { !place.is_empty() } else { has_port && !place.contains('/') };
+        if !is_whole && options.connector.is_none() {
+            return Err(Error::invalid(&format!("{url:?} is neither [http[s]://]HOST:PORT nor unix[s]://PATH")));
+        }
+        if wants_tls && !has_tls {
+            return Err(Error::invalid(&format!("{url:?} would not use the TLS options; write https:// or unixs://")));
+        }
+        Ok(Address { place, is_unix, has_tls })
+    }
+
+    /// For `:authority`.
+    pub fn authority(&self) -> &'a str {
+        if self.is_unix || self.place.contains('/') { "localhost" } else { self.place }
+    }
+
+    /// To whom the member's certificate must be made out.
+    #[cfg(not(madsim))]
+    pub fn host(&self) -> &'a str {
+        match self.place.rsplit_once(':') {
+            Some((host, _)) if !host.contains('/') => host.trim_matches(['[', ']']),
+            _ => "localhost",
+        }
+    }
+}

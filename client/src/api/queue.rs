@@ -1,0 +1,200 @@
+//! The queue behind locks and elections, with the keys of etcd's own recipes: `NAME/LEASE`, the lease in hexadecimal. The oldest key
+//! has its turn, and every other waits for the one before it.
+//!
+//! Each write compares the `mod_revision` that was read just before. So a deletion can be repeated: a copy that arrives
+//! late cannot take the key from its next holder. A creation cannot: a late copy would put a key into the queue of which nobody knows.
+
+use std::collections::BTreeSet;
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, oneshot};
+use tonic::Status;
+
+use super::*;
+use crate::locked;
+use crate::raw::watch::refusal;
+
+/// Times that a key may change between reading and writing it. Only holders of the same lease write it.
+const RACES_MAX: usize = 16;
+/// Time-outs after which a key that was given up is left to its lease.
+const WITHDRAWALS_MAX: u32 = 100;
+
+/// Keys with which a caller of this client queues. The next with the same key waits until the one before has cleaned up.
+#[derive(Default)]
+pub(super) struct Turns {
+    taken: Mutex<BTreeSet<Bytes>>,
+    freed: Notify,
+}
+
+struct Turn(Arc<Turns>, Bytes);
+
+impl Turn {
+    async fn take(turns: &Arc<Turns>, key: &Bytes) -> Turn {
+        loop {
+            let freed = turns.freed.notified();
+            if locked(&turns.taken).insert(key.clone()) {
+                return Turn(turns.clone(), key.clone());
+            }
+            freed.await;
+        }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        locked(&self.0.taken).remove(&self.1);
+        self.0.freed.notify_waiters();
+    }
+}
+
+pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
+    [name, b"/"].concat()
+}
+
+pub(super) fn revision(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, ResponseHeader::revision)
+}
+
+/// The oldest or the youngest key of a queue.
+pub(super) fn by_age(order: SortOrder) -> GetOptions {
+    GetOptions::new().with_prefix().with_sort(SortTarget::Create, order).with_limit(1)
+}
+
+/// The next events of a watch. None: compaction took them, so look anew.
+pub(super) async fn events(stream: &mut WatchStream) -> Result<Option<WatchResponse>> {
+    match stream.message().await? {
+        Some(response) if response.canceled && response.compact_revision == 0 => Err(refusal(&response.cancel_reason)),
+        response => Ok(response.filter(|response| !response.canceled)),
+    }
+}
+
+fn contended() -> Error {
+    Error::InDoubt(Status::aborted("somebody else keeps writing the key of this lease"))
+}
+
+impl Client {
+    /// Queues, and waits for the turn. If this fails or is dropped, a key that it has made is deleted.
+    pub(super) async fn queue(
+        &self,
+        name: Bytes,
+        value: Bytes,
+        lease: i64,
+    ) -> Result<(LeaderKey, Option<ResponseHeader>)> {
+        if lease == 0 {
+            return Err(Error::invalid("a lease is needed"));
+        }
+        let key = bytes([prefix(&name), format!("{lease:x}").into_bytes()].concat());
+        let turn = Turn::take(&self.turns, &key).await;
+        let known = self.get(&key[..], None).await?.kvs.pop();
+        let ((tell, entered), (keep, kept)) = (oneshot::channel(), oneshot::channel());
+        let client = self.clone();
+        // A task, for it must go on when its caller does not.
+        tokio::spawn(async move {
+            let (key, before) = (&turn.1, known.as_ref().map(KeyValue::create_revision));
+            let entered = client.enter(key, &value, lease, known).await;
+            let made = entered.as_ref().ok().copied();
+            _ = tell.send(entered);
+            if kept.await.is_err() && (before.is_none() || made.is_some() && made != before) {
+                client.withdraw(key, made).await;
+            }
+            drop(turn);
+        });
+        let rev = entered.await.map_err(|_| Error::cut_off("the runtime is shutting down"))??;
+        let (place, mut failures) = (LeaderKey { name, key, rev, lease }, 0);
+        loop {
+            match self.move_up(&place).await {
+                Ok(Some(first)) => {
+                    _ = keep.send(());
+                    return Ok((place, first.header));
+                }
+                Ok(None) => failures = 0,
+                Err(error) => self.sit_out(error, &mut failures).await?,
+            }
+        }
+    }
+
+    /// Pauses after an error that will pass; gives back any other.
+    pub(super) async fn sit_out(&self, error: Error, failures: &mut u32) -> Result<()> {
+        let balancer = &self.channel.balancer;
+        if balancer.is_pinned || !error.is_passing() {
+            return Err(error);
+        }
+        *failures = failures.saturating_add(1);
+        balancer.clock.sleep(balancer.pause(*failures)).await;
+        Ok(())
+    }
+
+    /// Writes the key, even if it is there. Gives its `create_revision`.
+    async fn enter(&self, key: &[u8], value: &[u8], lease: i64, mut known: Option<KeyValue>) -> Result<i64> {
+        for _ in 0..RACES_MAX {
+            let unchanged =
+                Compare::mod_revision(key, CompareOp::Equal, known.as_ref().map_or(0, KeyValue::mod_revision));
+            let put = TxnOp::put(key, value, Some(PutOptions::new().with_lease(lease)));
+            let answer =
+                self.txn(Txn::new().when([unchanged]).and_then([put]).or_else([TxnOp::get(key, None)])).await?;
+            if answer.succeeded() {
+                return Ok(known.map_or(revision(&answer.header), |known| known.create_revision));
+            }
+            known = found(&answer)?;
+        }
+        Err(contended())
+    }
+
+    /// The answer that shows the place to be the first; or None, when something has changed that may have made it so.
+    async fn move_up(&self, place: &LeaderKey) -> Result<Option<TxnResponse>> {
+        let before =
+            TxnOp::get(prefix(&place.name), Some(by_age(SortOrder::Descend).with_max_create_revision(place.rev - 1)));
+        let answer = self.txn(Txn::new().when([place.is_held()]).and_then([before])).await?;
+        if !answer.succeeded() {
+            return Err(Error::Refused(Status::not_found(
+                "the lease has ended, or its key was deleted, while it waited",
+            )));
+        }
+        let Some(before) = found(&answer)? else { return Ok(Some(answer)) };
+        let deletions = WatchOptions::new()
+            .with_start_revision(revision(&answer.header) + 1)
+            .with_filters([WatchFilterType::NoPut]);
+        let (_, mut theirs) = self.watch(before.key(), Some(deletions.clone())).await?;
+        let (_, mut ours) = self.watch(place.key(), Some(deletions)).await?;
+        tokio::select! {
+            biased;
+            deleted = events(&mut theirs) => deleted.map(|_| None),
+            deleted = events(&mut ours) => deleted.map(|_| None),
+        }
+    }
+
+    /// Deletes the key, if it is the one that was created at `rev`, or else the one that is there now.
+    pub(super) async fn leave(&self, key: &[u8], rev: Option<i64>) -> Result<Option<ResponseHeader>> {
+        let mut answer = self.get(key, None).await?;
+        let (mut known, mut header) = (answer.kvs.pop(), answer.header);
+        let rev = rev.or(known.as_ref().map(KeyValue::create_revision));
+        for _ in 0..RACES_MAX {
+            let Some(ours) = known.filter(|known| Some(known.create_revision) == rev) else { return Ok(header) };
+            let txn = Txn::new().when([Compare::mod_revision(key, CompareOp::Equal, ours.mod_revision)]);
+            let answer =
+                self.guarded_txn(txn.and_then([TxnOp::delete(key, None)]).or_else([TxnOp::get(key, None)])).await?;
+            known = if answer.succeeded() { None } else { found(&answer)? };
+            header = answer.header;
+        }
+        Err(contended())
+    }
+
+    /// Leaves with perseverance: a key that nobody waits with holds up all behind it.
+    async fn withdraw(&self, key: &[u8], rev: Option<i64>) {
+        let mut failures = 0;
+        while let Err(error) = self.leave(key, rev).await {
+            if WITHDRAWALS_MAX <= failures || self.sit_out(error, &mut failures).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// What the transaction's one read has found.
+fn found(answer: &TxnResponse) -> Result<Option<KeyValue>> {
+    match answer.op_responses().pop() {
+        Some(TxnOpResponse::Get(mut read)) => Ok(read.kvs.pop()),
+        _ => Err(Error::garbled("the answer lacks what was read")),
+    }
+}

@@ -1,0 +1,32 @@
+//! Ranges of keys as the protocol has them: a key and an end, where a zero byte is the least key and, as an end, no end.
+
+use bytes::Bytes;
+
+pub(super) const ZERO: &[u8] = &[0];
+
+#[derive(Clone, Debug, Default)]
+pub(super) enum Range {
+    #[default]
+    Key,
+    Until(Bytes),
+    Prefix,
+    From,
+    All,
+}
+
+impl Range {
+    /// The key and the end.
+    pub fn around(self, key: Bytes) -> (Bytes, Bytes) {
+        let end = match self {
+            Range::Key => Bytes::new(),
+            Range::All => return (ZERO.into(), ZERO.into()),
+            Range::Until(end) => end,
+            Range::From => ZERO.into(),
+            Range::Prefix => match key.iter().rposition(|byte| *byte < u8::MAX) {
+                Some(last) => [&key[..last], &[key[last] + 1]].concat().into(),
+                None => ZERO.into(),
+            },
+        };
+        (if key.is_empty() && !end.is_empty() { ZERO.into() } else { key }, end)
+    }
+}

@@ -1,0 +1,211 @@
+//! Transactions. One that cannot write, in either branch and at any depth, is repeated like a read.
+
+use bytes::Bytes;
+use evenkeel_proto::etcdserverpb as pb;
+pub use pb::compare::CompareResult as CompareOp;
+use pb::compare::{CompareTarget, TargetUnion};
+use pb::request_op::Request;
+use pb::response_op::Response;
+
+use super::kv::{DeleteOptions, DeleteResponse, GetOptions, GetResponse, PutOptions, PutResponse};
+use super::range::Range;
+use super::{Answer, Client, ResponseHeader, bytes, read, write};
+use crate::error::Result;
+
+const PATH: &str = "/etcdserverpb.KV/Txn";
+
+impl Client {
+    /// Compares, and does one of two lists of operations, all at one revision.
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
+        let call = match only_reads(&txn.0, |_| true) {
+            true => read(PATH).with_leader(!only_reads(&txn.0, |range| range.serializable)),
+            false => write(PATH),
+        };
+        self.call(call, txn.0).await
+    }
+
+    /// One whose own write makes its comparison fail, so that a second copy does nothing.
+    pub(super) async fn guarded_txn(&self, txn: Txn) -> Result<TxnResponse> {
+        self.call(read(PATH), txn.0).await
+    }
+}
+
+fn only_reads(txn: &pb::TxnRequest, counts: fn(&pb::RangeRequest) -> bool) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
+        Some(Request::RequestRange(range)) => counts(range),
+        Some(Request::RequestTxn(inner)) => only_reads(inner, counts),
+        _ => false,
+    })
+}
+
+/// For [`Client::txn`]. Each method adds to what is there.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Txn(pb::TxnRequest);
+
+impl Txn {
+    /// Compares nothing and does nothing.
+    pub fn new() -> Txn {
+        Txn::default()
+    }
+
+    /// What must hold.
+    pub fn when(mut self, compares: impl Into<Vec<Compare>>) -> Txn {
+        self.0.compare.extend(compares.into().into_iter().map(|compare| compare.0));
+        self
+    }
+
+    /// What is done if all holds.
+    pub fn and_then(mut self, operations: impl Into<Vec<TxnOp>>) -> Txn {
+        append(&mut self.0.success, operations.into());
+        self
+    }
+
+    /// What is done otherwise.
+    pub fn or_else(mut self, operations: impl Into<Vec<TxnOp>>) -> Txn {
+        append(&mut self.0.failure, operations.into());
+        self
+    }
+}
+
+fn append(branch: &mut Vec<pb::RequestOp>, operations: Vec<TxnOp>) {
+    branch.extend(operations.into_iter().map(|operation| pb::RequestOp { request: Some(operation.0) }));
+}
+
+/// A condition on a key. Of one that does not exist all numbers are 0, and nothing holds of its value.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Compare(pb::Compare);
+
+impl Compare {
+    fn new(key: Bytes, op: CompareOp, target: CompareTarget, with: TargetUnion) -> Compare {
+        Compare(pb::Compare {
+            key,
+            result: op.into(),
+            target: target.into(),
+            target_union: Some(with),
+            range_end: Bytes::new(),
+        })
+    }
+
+    /// On how often it was written.
+    pub fn version(key: impl Into<Vec<u8>>, op: CompareOp, version: i64) -> Compare {
+        Compare::new(bytes(key), op, CompareTarget::Version, TargetUnion::Version(version))
+    }
+
+    /// On when it was created.
+    pub fn create_revision(key: impl Into<Vec<u8>>, op: CompareOp, revision: i64) -> Compare {
+        Compare::new(bytes(key), op, CompareTarget::Create, TargetUnion::CreateRevision(revision))
+    }
+
+    /// On when it was last written.
+    pub fn mod_revision(key: impl Into<Vec<u8>>, op: CompareOp, revision: i64) -> Compare {
+        Compare::new(bytes(key), op, CompareTarget::Mod, TargetUnion::ModRevision(revision))
+    }
+
+    /// On its value.
+    pub fn value(key: impl Into<Vec<u8>>, op: CompareOp, value: impl Into<Vec<u8>>) -> Compare {
+        Compare::new(bytes(key), op, CompareTarget::Value, TargetUnion::Value(bytes(value)))
+    }
+
+    /// On its lease.
+    pub fn lease(key: impl Into<Vec<u8>>, op: CompareOp, lease: i64) -> Compare {
+        Compare::new(bytes(key), op, CompareTarget::Lease, TargetUnion::Lease(lease))
+    }
+
+    /// Must hold of all keys from the key up to, but without, `end`.
+    pub fn with_range(self, end: impl Into<Vec<u8>>) -> Compare {
+        self.over(Range::Until(bytes(end)))
+    }
+
+    /// Must hold of all keys that begin with the key.
+    pub fn with_prefix(self) -> Compare {
+        self.over(Range::Prefix)
+    }
+
+    fn over(mut self, range: Range) -> Compare {
+        (self.0.key, self.0.range_end) = range.around(self.0.key);
+        self
+    }
+}
+
+/// An operation of a transaction.
+#[derive(Clone, Debug)]
+pub struct TxnOp(Request);
+
+impl TxnOp {
+    /// As [`Client::put`].
+    pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, options: Option<PutOptions>) -> TxnOp {
+        TxnOp(Request::RequestPut(options.unwrap_or_default().for_pair(bytes(key), bytes(value))))
+    }
+
+    /// As [`Client::get`].
+    pub fn get(key: impl Into<Vec<u8>>, options: Option<GetOptions>) -> TxnOp {
+        TxnOp(Request::RequestRange(options.unwrap_or_default().for_key(bytes(key))))
+    }
+
+    /// As [`Client::delete`].
+    pub fn delete(key: impl Into<Vec<u8>>, options: Option<DeleteOptions>) -> TxnOp {
+        TxnOp(Request::RequestDeleteRange(options.unwrap_or_default().for_key(bytes(key))))
+    }
+
+    /// As [`Client::txn`].
+    pub fn txn(txn: Txn) -> TxnOp {
+        TxnOp(Request::RequestTxn(txn.0))
+    }
+}
+
+/// What one operation gave.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TxnOpResponse {
+    /// Of [`TxnOp::put`].
+    Put(PutResponse),
+    /// Of [`TxnOp::get`].
+    Get(GetResponse),
+    /// Of [`TxnOp::delete`].
+    Delete(DeleteResponse),
+    /// Of [`TxnOp::txn`].
+    Txn(TxnResponse),
+}
+
+/// Of [`Client::txn`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnResponse {
+    pub(super) header: Option<ResponseHeader>,
+    succeeded: bool,
+    responses: Vec<TxnOpResponse>,
+}
+
+impl TxnResponse {
+    /// Its `header`.
+    pub fn header(&self) -> Option<&ResponseHeader> {
+        self.header.as_ref()
+    }
+
+    /// Whether all comparisons held.
+    pub fn succeeded(&self) -> bool {
+        self.succeeded
+    }
+
+    /// One for each operation of the branch that was taken.
+    pub fn op_responses(&self) -> Vec<TxnOpResponse> {
+        self.responses.clone()
+    }
+}
+
+impl From<pb::TxnResponse> for TxnResponse {
+    fn from(wire: pb::TxnResponse) -> TxnResponse {
+        let responses =
+            wire.responses.into_iter().filter_map(|operation| operation.response).map(|response| match response {
+                Response::ResponsePut(put) => TxnOpResponse::Put(put.into()),
+                Response::ResponseRange(get) => TxnOpResponse::Get(get.into()),
+                Response::ResponseDeleteRange(delete) => TxnOpResponse::Delete(delete.into()),
+                Response::ResponseTxn(txn) => TxnOpResponse::Txn(txn.into()),
+            });
+        TxnResponse { header: wire.header.map(Into::into), succeeded: wire.succeeded, responses: responses.collect() }
+    }
+}
+
+impl Answer for TxnResponse {
+    type Wire = pb::TxnResponse;
+}

@@ -1,0 +1,119 @@
+//! The task of one connection: dials, drives it, and checks the member's health beside that.
+//!
+//! The check is a linearizable read, as that of `etcdctl endpoint health`: it passes only if the way to the member, its leader, a
+//! quorum and its state machine all work. Pings and gRPC's health service show none but the first. A slow call is never given up on
+//! suspicion, which would double the load of a cluster that is merely busy: only if its member fails the check and another is well.
+
+use std::io;
+use std::sync::{Arc, Weak};
+
+use evenkeel_proto::etcdserverpb as pb;
+use prost::Message;
+use tonic::Code;
+
+use super::Balancer;
+use crate::address::Address;
+use crate::call::Call;
+use crate::link::{Attempt, Driver, Exchange, Health, Link, Phase, Shape};
+use crate::options::{ConnectOptions, Mutant};
+use crate::time::Clock;
+
+/// Frees the endpoint for the next dial, however the task ends. Does not keep the client alive.
+struct Dial {
+    balancer: Weak<Balancer>,
+    number: u64,
+    trouble: String,
+    has_lasted: bool,
+}
+
+impl Drop for Dial {
+    fn drop(&mut self) {
+        if let Some(balancer) = self.balancer.upgrade() {
+            balancer.disconnected(self.number, std::mem::take(&mut self.trouble), self.has_lasted);
+        }
+    }
+}
+
+pub(super) fn spawn(balancer: &Arc<Balancer>, number: u64, url: String) {
+    let dial = Dial { balancer: Arc::downgrade(balancer), number, trouble: "gone away".into(), has_lasted: false };
+    tokio::spawn(run(dial, url, balancer.options.clone(), balancer.clock, balancer.is_pinned));
+}
+
+async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: Clock, is_pinned: bool) {
+    let greeted = tokio::select! {
+        biased;
+        greeted = Box::pin(greet(&url, &options, clock)) => greeted,
+        () = clock.sleep(options.connect_timeout) => Err(io::ErrorKind::TimedOut.into()),
+    };
+    let Ok(mut driver) = greeted.map_err(|error| dial.trouble = error.to_string()) else { return };
+    let (link, lasted_at) = (driver.link.clone(), clock.after(options.backoff.1));
+    if link.health().is_none()
+        || !dial.balancer.upgrade().is_some_and(|balancer| balancer.connected(dial.number, &link))
+    {
+        return;
+    }
+    let ended = tokio::select! {
+        biased;
+        ended = driver.until(Phase::Draining) => ended,
+        () = look_after(&dial.balancer, &link), if !is_pinned => Ok(()),
+    };
+    dial.has_lasted = lasted_at <= clock.now();
+    if ended.map_err(|error| dial.trouble = error.to_string()).is_ok() {
+        drop(dial);
+        // The calls that are left hear of a failure themselves.
+        _ = driver.until(Phase::Closed).await;
+    }
+}
+
+async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Result<Driver> {
+    let address = Address::parse(url, options).map_err(io::Error::other)?;
+    let io = match &options.connector {
+        Some(connector) => connector.connect(url).await?,
+        #[cfg(not(madsim))]
+        None => crate::socket::connect(&address, options).await?,
+        #[cfg(madsim)]
+        None => return Err(io::Error::other("a simulation has no sockets; give a connector")),
+    };
+    let mut driver = Driver::new(Link::new(&address, options.clone(), clock), io);
+    driver.until(Phase::Open).await?;
+    Ok(driver)
+}
+
+/// Ends with the client.
+async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
+    let mut failures = 0u32;
+    loop {
+        while link.health() == Some(Health::Well) {
+            tokio::select! {
+                biased;
+                () = link.worsened.notified() => {}
+                () = link.clock.sleep(link.options.check_interval) => if link.has_listeners() { break },
+            }
+        }
+        let has_choice = balancer.upgrade().is_some_and(|balancer| balancer.has_choice());
+        let health = if has_choice { check(link).await } else { Health::Well };
+        link.set_health(health);
+        failures = if health == Health::Well { 0 } else { failures.saturating_add(1) };
+        let Some(balancer) = balancer.upgrade() else { return };
+        if health != Health::Well && balancer.has_refuge() {
+            link.evict();
+        }
+        let pause = balancer.pause(failures);
+        drop(balancer);
+        link.clock.sleep(pause).await;
+    }
+}
+
+/// Needs no token: a member has caught up before it refuses a user.
+async fn check(link: &Arc<Link>) -> Health {
+    let request = pb::RangeRequest { key: "health".into(), count_only: true, ..Default::default() }.encode_to_vec();
+    let call = Call::read("/etcdserverpb.KV/Range").with_leader(true);
+    let deadline = link.clock.after(link.options.patience);
+    let attempt = Attempt { call: &call, shape: Shape::Unary(&request), token: "", deadline, is_balanced: false };
+    match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_passing()) {
+        None => Health::Well,
+        Some(error) if error.code() != Code::DeadlineExceeded => Health::Doubted,
+        Some(_) if link.options.has(Mutant::NeverLeavesBlackHole) => Health::Well,
+        Some(_) => Health::Silent,
+    }
+}

@@ -1,0 +1,241 @@
+//! Which member gets a call: round robin over the healthiest of those that are connected.
+//!
+//! Endpoints are dialled when a call finds them unconnected and their pause is over, and no call waits for that while another
+//! endpoint is up. A client that nobody uses dials nothing. Each connection has one task ([`connection`]).
+
+mod connection;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use rand::{RngExt, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use tokio::sync::Notify;
+
+use crate::error::{Error, Result};
+use crate::link::{Health, Link};
+use crate::locked;
+use crate::options::{ConnectOptions, Mutant};
+use crate::time::{Clock, NEVER};
+
+pub(crate) struct Balancer {
+    pub options: Arc<ConnectOptions>,
+    pub clock: Clock,
+    /// No pauses, and no health checks.
+    pub is_pinned: bool,
+    round: Mutex<Round>,
+    /// A connection has come or gone, or an endpoint.
+    changed: Notify,
+}
+
+struct Round {
+    endpoints: Vec<Endpoint>,
+    turn: usize,
+    /// Numbers the dials and their failures, in order.
+    serial: u64,
+    chance: Xoshiro256PlusPlus,
+}
+
+#[derive(Default)]
+struct Endpoint {
+    url: String,
+    /// The dial whose task looks after it.
+    dial: Option<u64>,
+    link: Option<Arc<Link>>,
+    rests_until: Duration,
+    /// Dials that failed and connections that did not last, in a row.
+    failures: u32,
+    last_failed_dial: u64,
+    /// Why it last had no connection.
+    trouble: Option<String>,
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        if let Some(link) = &self.link {
+            link.retire();
+        }
+    }
+}
+
+/// What a caller settles for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wish {
+    /// The healthiest member.
+    Best,
+    /// The same, but an error once every endpoint has failed a dial.
+    Now,
+    /// One that is well, or else any: it may be that those who answer quickly only refuse, and the others are merely slow.
+    Any,
+}
+
+impl Balancer {
+    pub fn new(urls: &[String], options: Arc<ConnectOptions>, is_pinned: bool) -> Balancer {
+        #[cfg(not(madsim))]
+        #[allow(clippy::disallowed_methods, reason = "clients that fail together must not come back together")]
+        let seed = options.seed.or_else(|| getrandom::u64().ok()).unwrap_or_default();
+        #[cfg(madsim)]
+        let seed = options.seed.unwrap_or_default();
+        let turn = (seed % urls.len().max(1) as u64) as usize;
+        let round = Round { endpoints: Vec::new(), turn, serial: 0, chance: Xoshiro256PlusPlus::seed_from_u64(seed) };
+        let balancer =
+            Balancer { options, clock: Clock::start(), is_pinned, round: Mutex::new(round), changed: Notify::new() };
+        balancer.change_urls(&|known| *known = urls.to_vec());
+        balancer
+    }
+
+    pub fn urls(&self) -> Vec<String> {
+        locked(&self.round).urls()
+    }
+
+    /// Endpoints that stay keep their connections.
+    pub fn change_urls(&self, change: &dyn Fn(&mut Vec<String>)) {
+        let mut round = locked(&self.round);
+        let mut urls = round.urls();
+        change(&mut urls);
+        round.endpoints.retain(|endpoint| urls.contains(&endpoint.url));
+        for url in urls {
+            if round.endpoints.iter().all(|endpoint| endpoint.url != url) {
+                let mut endpoint = Endpoint::default();
+                endpoint.url = url;
+                round.endpoints.push(endpoint);
+            }
+        }
+        self.changed.notify_waiters();
+    }
+
+    /// How long to wait after so many failures in a row.
+    pub fn pause(&self, failures: u32) -> Duration {
+        pause(&self.options, &mut locked(&self.round).chance, failures)
+    }
+
+    /// A connection for one attempt.
+    pub async fn pick(self: &Arc<Self>, wish: Wish, deadline: Duration) -> Result<Arc<Link>> {
+        let mut began = None;
+        loop {
+            let changed = self.changed.notified();
+            let (dials, link, next_dial) = {
+                let mut round = locked(&self.round);
+                let link = round.choose(wish, !self.is_pinned && self.options.has(Mutant::StaysOnPartitionedMember));
+                let began = *began.get_or_insert(round.serial);
+                let all_failed = round.endpoints.iter().all(|endpoint| began < endpoint.last_failed_dial);
+                if link.is_none() && (wish == Wish::Now && all_failed || deadline <= self.clock.now()) {
+                    return Err(round.troubles());
+                }
+                let dials = round.due(self.clock);
+                let resting = round.endpoints.iter().filter(|endpoint| endpoint.dial.is_none());
+                (dials, link, resting.map(|endpoint| endpoint.rests_until).min().unwrap_or(NEVER))
+            };
+            self.dial(dials);
+            if let Some(link) = link {
+                return Ok(link);
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = self.clock.timer(deadline.min(next_dial)) => {}
+            }
+        }
+    }
+
+    /// Not under the lock: a runtime that shuts down drops the task at once, and that takes the lock.
+    fn dial(self: &Arc<Self>, dials: Vec<(u64, String)>) {
+        for (dial, url) in dials {
+            connection::spawn(self, dial, url);
+        }
+    }
+
+    fn has_choice(&self) -> bool {
+        1 < locked(&self.round).endpoints.len()
+    }
+
+    /// Whether calls have a good place to go to. Sees to it that they may have one the next time.
+    fn has_refuge(self: &Arc<Self>) -> bool {
+        let dials = locked(&self.round).due(self.clock);
+        self.dial(dials);
+        locked(&self.round).endpoints.iter().any(|endpoint| endpoint.health() == Some(Health::Well))
+    }
+
+    /// False if nobody wants it any more.
+    fn connected(&self, dial: u64, link: &Arc<Link>) -> bool {
+        let mut round = locked(&self.round);
+        let Some(endpoint) = round.endpoints.iter_mut().find(|endpoint| endpoint.dial == Some(dial)) else {
+            return false;
+        };
+        if endpoint.trouble.is_some() {
+            link.doubt(Health::Doubted);
+        }
+        endpoint.link = Some(link.clone());
+        self.changed.notify_waiters();
+        true
+    }
+
+    fn disconnected(&self, dial: u64, trouble: String, has_lasted: bool) {
+        let Round { endpoints, serial, chance, .. } = &mut *locked(&self.round);
+        let Some(endpoint) = endpoints.iter_mut().find(|endpoint| endpoint.dial == Some(dial)) else { return };
+        if endpoint.link.take().is_none() {
+            *serial += 1;
+            endpoint.last_failed_dial = *serial;
+        }
+        (endpoint.dial, endpoint.trouble) = (None, Some(trouble));
+        endpoint.failures = if has_lasted { 0 } else { endpoint.failures.saturating_add(1) };
+        if !has_lasted && !self.is_pinned {
+            endpoint.rests_until = self.clock.after(pause(&self.options, chance, endpoint.failures));
+        }
+        self.changed.notify_waiters();
+    }
+}
+
+fn pause(options: &ConnectOptions, chance: &mut Xoshiro256PlusPlus, failures: u32) -> Duration {
+    let (first, longest) = options.backoff;
+    let whole = first.saturating_mul(2u32.saturating_pow(failures.saturating_sub(1))).min(longest);
+    whole / 1000 * chance.random_range(500..=1000u32)
+}
+
+impl Endpoint {
+    fn health(&self) -> Option<Health> {
+        self.link.as_ref()?.health()
+    }
+}
+
+impl Round {
+    fn urls(&self) -> Vec<String> {
+        self.endpoints.iter().map(|endpoint| endpoint.url.clone()).collect()
+    }
+
+    fn choose(&mut self, wish: Wish, is_stuck: bool) -> Option<Arc<Link>> {
+        if is_stuck {
+            let first = self.endpoints.iter().find(|endpoint| endpoint.link.is_some() || endpoint.trouble.is_none());
+            return first?.link.clone();
+        }
+        let count = self.endpoints.len();
+        let worst = if wish == Wish::Any { Health::Doubted } else { Health::Silent };
+        let in_turn = (0..count).map(|step| (self.turn + step) % count);
+        let open = in_turn.filter_map(|index| Some((index, self.endpoints[index].health()?.min(worst))));
+        let (index, _) = open.min_by_key(|(_, health)| *health)?;
+        self.turn = index + 1;
+        self.endpoints[index].link.clone()
+    }
+
+    /// The dials to begin now, from the endpoint whose turn it is.
+    fn due(&mut self, clock: Clock) -> Vec<(u64, String)> {
+        let (count, mut dials) = (self.endpoints.len(), Vec::new());
+        for step in 0..count {
+            let endpoint = &mut self.endpoints[(self.turn + step) % count];
+            if endpoint.dial.is_none() && endpoint.rests_until <= clock.now() {
+                self.serial += 1;
+                endpoint.dial = Some(self.serial);
+                dials.push((self.serial, endpoint.url.clone()));
+            }
+        }
+        dials
+    }
+
+    fn troubles(&self) -> Error {
+        let mut text = "no member can be reached".to_owned();
+        for Endpoint { url, trouble, .. } in &self.endpoints {
+            text += &format!("; {url}: {}", trouble.as_deref().unwrap_or("no answer yet"));
+        }
+        Error::unsent(&text)
+    }
+}

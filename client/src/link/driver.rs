@@ -1,0 +1,164 @@
+//! Moves a connection's bytes and keeps its time. No lock is held while the socket is used.
+//!
+//! However a driver ends, even by being dropped with its runtime, every call on the connection ends too.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWrite};
+
+use super::{Health, Link, Phase};
+use crate::connector::Duplex;
+use crate::time::{NEVER, Timer};
+
+/// The room for one read doubles from the first to the second while reads fill it.
+const READ_BYTES: (usize, usize) = (2 << 10, 256 << 10);
+/// Reads, or writes, before other tasks get their turn.
+const ROUNDS_MAX: usize = 16;
+/// With more calls than this, callers that are ready to run go first, and share a write.
+const CROWD: usize = 8;
+
+pub(crate) struct Driver {
+    pub link: Arc<Link>,
+    io: Box<dyn Duplex>,
+    input: BytesMut,
+    read_bytes: usize,
+    output: BytesMut,
+    owes_flush: bool,
+    has_yielded: bool,
+    /// Set anew only when it has rung or must ring earlier.
+    timer: Timer,
+}
+
+impl Driver {
+    pub fn new(link: Link, io: Box<dyn Duplex>) -> Driver {
+        let (timer, (input, output)) = (link.clock.timer(NEVER), Default::default());
+        Driver {
+            link: Arc::new(link),
+            io,
+            input,
+            read_bytes: READ_BYTES.0,
+            output,
+            owes_flush: false,
+            has_yielded: false,
+            timer,
+        }
+    }
+
+    /// Runs the connection until it has come at least so far. After an error it is closed.
+    pub async fn until(&mut self, phase: Phase) -> io::Result<()> {
+        poll_fn(|cx| self.poll(cx, phase)).await.inspect_err(|error| self.link.state().close(&error.to_string()))
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, phase: Phase) -> Poll<io::Result<()>> {
+        // Before the time is looked at: an answer that is here is not late.
+        let has_listened = self.read(cx)?;
+        let mut state = self.link.state();
+        state.driver = Some(cx.waker().clone());
+        if state.phase == Phase::Draining && state.calls.values().all(|call| call.end.is_some()) {
+            state.close("it has gone away");
+        }
+        if phase <= state.phase {
+            return Poll::Ready(Ok(()));
+        }
+        self.has_yielded =
+            !self.has_yielded && CROWD < state.calls.len() && self.output.is_empty() && !state.core.output().is_empty();
+        drop(state);
+        if self.has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        _ = self.write(cx)?;
+        if self.keep_time(cx)? {
+            _ = self.write(cx)?;
+        }
+        if !has_listened && self.link.state().core.wants_input() {
+            cx.waker().wake_by_ref();
+        }
+        Poll::Pending
+    }
+
+    /// True if all was read, so that the socket wakes this task for more.
+    fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        for _ in 0..ROUNDS_MAX {
+            if !self.link.state().core.wants_input() {
+                break;
+            }
+            self.input.reserve(self.read_bytes);
+            let Poll::Ready(bytes) = pin!(self.io.read_buf(&mut self.input)).poll(cx)? else { return Ok(true) };
+            if bytes == 0 {
+                return Err(io::Error::other("closed by the member"));
+            }
+            if self.read_bytes <= bytes {
+                self.read_bytes = READ_BYTES.1.min(2 * self.read_bytes);
+            }
+            let (now, mut state) = (self.link.clock.now(), self.link.state());
+            while let Some(event) = state.core.receive(&mut self.input, now).map_err(broken)? {
+                state.take(event);
+            }
+        }
+        Ok(false)
+    }
+
+    fn write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        for _ in 0..ROUNDS_MAX {
+            if self.output.is_empty() {
+                let mut state = self.link.state();
+                self.output.extend_from_slice(state.core.output());
+                state.core.sent(self.output.len());
+                while state.core.next_drained().is_some() {}
+            }
+            if self.output.is_empty() {
+                if self.owes_flush {
+                    ready!(Pin::new(&mut self.io).poll_flush(cx))?;
+                    self.owes_flush = false;
+                }
+                return Poll::Ready(Ok(()));
+            }
+            match ready!(Pin::new(&mut self.io).poll_write(cx, &self.output))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes => self.output.advance(bytes),
+            }
+            self.owes_flush = true;
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// True if the timer has rung.
+    fn keep_time(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
+        let has_rung = Pin::new(&mut self.timer).poll(cx).is_ready();
+        let (mut state, mut health) = (self.link.state(), Health::Well);
+        if has_rung {
+            let now = self.link.clock.now();
+            health = state.ring(now);
+            state.core.tick(now).map_err(broken)?;
+        }
+        let next = state.next_alarm();
+        drop(state);
+        if health != Health::Well {
+            self.link.miss(health);
+        }
+        if has_rung || next < self.timer.at {
+            self.timer = self.link.clock.timer(next);
+            if Pin::new(&mut self.timer).poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+        }
+        Ok(has_rung)
+    }
+}
+
+fn broken(error: evenkeel_http2::Error) -> io::Error {
+    io::Error::other(error.to_string())
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.link.state().close("its task has ended");
+    }
+}

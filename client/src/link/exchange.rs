@@ -1,0 +1,238 @@
+//! The caller's end of one attempt at a call. Dropping it gives the call up.
+//!
+//! The member gets room to send only when the caller asks for a message and there is none: who reads slowly holds up its own stream,
+//! and no other.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_http2::grpc::{self, Deframer};
+use evenkeel_http2::{OpenError, StreamId};
+use tonic::Status;
+
+use super::state::Pending;
+use super::{Health, Link, Phase, WINDOW_BYTES};
+use crate::call::Call;
+use crate::error::{Error, Result};
+use crate::time::NEVER;
+
+/// Requests that may wait on one stream for the member to take them.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+
+/// How a call begins, and until when its deadline holds.
+#[derive(Clone, Copy)]
+pub(crate) enum Shape<'a> {
+    /// The only request; until the end.
+    Unary(&'a [u8]),
+    /// The only request; until the first answer.
+    Download(&'a [u8]),
+    /// The first request; until the first answer.
+    Dialogue(&'a [u8]),
+    /// Nothing is said, or waited for.
+    Open,
+}
+
+pub(crate) struct Attempt<'a> {
+    pub call: &'a Call<'a>,
+    pub shape: Shape<'a>,
+    pub token: &'a str,
+    pub deadline: Duration,
+    /// There is a balancer, which wants to hear if the call is slow and may move it.
+    pub is_balanced: bool,
+}
+
+/// The requests of a stream. Dropping it ends nothing.
+#[derive(Clone)]
+pub struct Sender {
+    link: Arc<Link>,
+    stream: StreamId,
+}
+
+impl Sender {
+    /// Queues a request. Fails if the stream has ended, or if 16 MiB wait already.
+    pub fn send(&self, request: &impl prost::Message) -> Result<()> {
+        self.send_bytes(&request.encode_to_vec())
+    }
+
+    /// The same, encoded.
+    pub fn send_bytes(&self, request: &[u8]) -> Result<()> {
+        self.queue(framed(request, self.link.options.gzip), false)
+    }
+
+    /// Says that no more requests come. Answers still do.
+    pub fn finish(&self) {
+        _ = self.queue(Bytes::new(), true);
+    }
+
+    fn queue(&self, data: Bytes, is_last: bool) -> Result<()> {
+        let mut state = self.link.state();
+        if !is_last && QUEUED_BYTES_MAX <= state.core.queued(self.stream) {
+            return Err(Error::Unavailable(Status::resource_exhausted(
+                "the member does not take the stream's requests",
+            )));
+        }
+        let call = state.calls.get_mut(&self.stream).filter(|call| call.end.is_none() && !call.has_said_all);
+        call.ok_or_else(|| Error::unsent("the stream has ended"))?.has_said_all = is_last;
+        state.core.send_data(self.stream, data, is_last);
+        state.flush();
+        Ok(())
+    }
+
+    /// Gives the call up.
+    pub(crate) fn cancel(&self) {
+        let mut state = self.link.state();
+        state.end(self.stream, Ok(()));
+        state.flush();
+    }
+}
+
+fn framed(message: &[u8], gzip: bool) -> Bytes {
+    let packed = gzip.then(|| grpc::gzip(message));
+    let message = packed.as_deref().unwrap_or(message);
+    [&grpc::prefix(message.len(), gzip)[..], message].concat().into()
+}
+
+pub(crate) struct Exchange {
+    pub sender: Sender,
+    deframer: Deframer,
+    /// What was granted and has not been taken into the deframer.
+    window_bytes: usize,
+}
+
+impl Exchange {
+    /// Makes the attempt, as far as its shape says. With it comes the first answer, empty if none was waited for.
+    pub async fn begin(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<(Exchange, Bytes)> {
+        let mut exchange = Exchange::open(link, attempt)?;
+        if matches!(attempt.shape, Shape::Open) {
+            return Ok((exchange, Bytes::new()));
+        }
+        let answer = exchange.next().await?.ok_or_else(|| Error::cut_off("the call ended without an answer"))?;
+        if !matches!(attempt.shape, Shape::Unary(_)) {
+            link.state().set_alarm(exchange.sender.stream, NEVER);
+        } else if exchange.next().await.map_err(|error| Error::InDoubt(error.into()))?.is_some() {
+            return Err(Error::garbled("more than one answer"));
+        }
+        Ok((exchange, answer))
+    }
+
+    fn open(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<Exchange> {
+        let (&Attempt { call, shape, token, deadline, is_balanced }, options) = (attempt, &link.options);
+        let (now, is_unary) = (link.clock.now(), matches!(shape, Shape::Unary(_)));
+        // Rounded up, so that it mostly is the text of the last call, which HPACK has kept.
+        let millis = deadline.saturating_sub(now).as_nanos().div_ceil(1_000_000).max(1) as u64;
+        let timeout = (is_unary && deadline < NEVER).then(|| grpc::format_timeout(Duration::from_millis(millis)));
+        let gzip = options.gzip.then_some("gzip");
+        let own = [
+            (":method", Some("POST")),
+            (":scheme", Some(link.scheme)),
+            (":path", Some(call.path)),
+            (":authority", Some(link.authority.as_str())),
+            ("content-type", Some("application/grpc")),
+            ("te", Some("trailers")),
+            ("grpc-timeout", timeout.as_deref()),
+            ("grpc-encoding", gzip),
+            ("grpc-accept-encoding", gzip),
+            ("hasleader", (call.needs_leader && options.require_leader).then_some("true")),
+            ("token", (!token.is_empty()).then_some(token)),
+        ];
+        let mut fields = Vec::with_capacity(own.len() + call.metadata.len());
+        fields.extend(own.iter().filter_map(|&(name, value)| Some((name.as_bytes(), value?.as_bytes()))));
+        fields.extend(call.metadata.iter().map(|(name, value)| (name.as_bytes(), &value[..])));
+        let (request, has_said_all) = match shape {
+            Shape::Unary(request) | Shape::Download(request) => (Some(framed(request, options.gzip)), true),
+            Shape::Dialogue(request) => (Some(framed(request, options.gzip)), false),
+            Shape::Open => (None, false),
+        };
+
+        let mut state = link.state();
+        let stream = match (state.phase == Phase::Open).then(|| state.core.open(&fields, false)) {
+            Some(Ok(stream)) => stream,
+            Some(Err(OpenError::Busy)) => return Err(Error::unsent("the member takes no more calls at once")),
+            Some(Err(OpenError::TooLarge)) => {
+                return Err(Error::invalid("the metadata are more than the member takes"));
+            }
+            Some(Err(OpenError::Closed)) | None => {
+                state.drain();
+                return Err(Error::unsent("the connection is going away"));
+            }
+        };
+        let is_movable = is_balanced && call.is_repeatable;
+        state.calls.insert(stream, Pending { is_unary, is_movable, has_said_all, deadline, ..Pending::default() });
+        if let Some(request) = request {
+            state.core.send_data(stream, request, has_said_all);
+            state.set_alarm(
+                stream,
+                if is_balanced { deadline.min(now.saturating_add(options.patience)) } else { deadline },
+            );
+        }
+        state.flush();
+        let deframer = Deframer::new(options.answer_bytes_max, options.gzip);
+        Ok(Exchange { sender: Sender { link: link.clone(), stream }, deframer, window_bytes: WINDOW_BYTES })
+    }
+
+    /// The next answer. Nothing is lost if this is dropped.
+    pub async fn next(&mut self) -> Result<Option<Bytes>> {
+        poll_fn(|cx| self.poll(cx)).await.inspect_err(|error| {
+            if error.code() == tonic::Code::DeadlineExceeded {
+                self.sender.link.miss(Health::Doubted);
+            } else if error.is_passing() {
+                self.sender.link.doubt(Health::Doubted);
+            }
+        })
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
+        let Sender { link, stream } = &self.sender;
+        loop {
+            let message = self.deframer.next_message();
+            if let Some(message) = message.map_err(|no| Error::InDoubt(Status::new(no.code.into(), no.message)))? {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            let mut state = link.state();
+            let call = state.calls.get_mut(stream).expect("a call stays until it is dropped");
+            if !call.data.is_empty() {
+                let data = std::mem::take(&mut call.data).freeze();
+                drop(state);
+                self.window_bytes = self.window_bytes.saturating_sub(data.len());
+                self.deframer.push(data);
+                continue;
+            }
+            match &call.end {
+                Some(Ok(())) if 0 < self.deframer.buffered() => {
+                    return Poll::Ready(Err(Error::garbled("the answer ends inside a message")));
+                }
+                Some(end) => return Poll::Ready(end.clone().map(|()| None)),
+                None => call.caller = Some(cx.waker().clone()),
+            }
+            let wanted = self.deframer.missing().clamp(WINDOW_BYTES, 64 * WINDOW_BYTES);
+            if self.window_bytes <= wanted / 2 {
+                state.core.grant(*stream, wanted - self.window_bytes);
+                self.window_bytes = wanted;
+                state.flush();
+            }
+            return Poll::Pending;
+        }
+    }
+}
+
+impl Drop for Exchange {
+    fn drop(&mut self) {
+        let Sender { link, stream } = &self.sender;
+        let mut state = link.state();
+        let was_waiting = state.calls.get_mut(stream).is_some_and(|call| {
+            call.caller = None;
+            call.alarm.is_some()
+        });
+        state.end(*stream, Ok(()));
+        state.calls.remove(stream);
+        state.flush();
+        drop(state);
+        // Callers with less patience than the client would otherwise hide a silent member from it.
+        if was_waiting {
+            link.miss(Health::Doubted);
+        }
+    }
+}

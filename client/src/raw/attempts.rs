@@ -1,0 +1,86 @@
+//! When a call is sent again: the one place that does so.
+//!
+//! A write is, only if every attempt so far is known not to have happened. The deadline and the growing pauses bound the attempts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+
+use super::login::LOGINS_MAX;
+use super::{Call, Channel, Receiver};
+use crate::balancer::Wish;
+use crate::error::{Error, Result};
+use crate::link::{Attempt, Exchange, Shape};
+use crate::options::Mutant;
+
+/// For so many times the client's patience a call keeps away from silent members: long enough for an election among the others.
+const CHOOSY_FOR: u32 = 3;
+
+impl Channel {
+    /// The call and its first answer. Boxed, so that it is compiled once and its callers stay small.
+    pub(crate) fn begin<'a>(
+        &'a self,
+        call: &'a Call<'a>,
+        shape: Shape<'a>,
+    ) -> BoxFuture<'a, Result<(Receiver, Bytes)>> {
+        Box::pin(async move {
+            let deadline = self.balancer.clock.after(call.timeout.unwrap_or(self.balancer.options.timeout));
+            let (mut logins, mut is_in_doubt) = (0, false);
+            let error = loop {
+                let token: Arc<str> = match self.token(deadline).await {
+                    Ok(token) => token,
+                    Err(error) => break error,
+                };
+                match self.attempts(call, shape, &token, deadline, &mut is_in_doubt).await {
+                    Ok((exchange, answer)) => return Ok((Receiver { exchange, channel: self.clone(), token }, answer)),
+                    Err(error) if self.drops_token(&error, &token) && logins < LOGINS_MAX => logins += 1,
+                    Err(error) => break error,
+                }
+            };
+            Err(match error {
+                Error::Unavailable(status) if is_in_doubt => Error::InDoubt(status),
+                error => error,
+            })
+        })
+    }
+
+    /// Gives the last error. `is_in_doubt` is set if any attempt may have happened.
+    pub(super) async fn attempts(
+        &self,
+        call: &Call<'_>,
+        shape: Shape<'_>,
+        token: &str,
+        deadline: Duration,
+        is_in_doubt: &mut bool,
+    ) -> Result<(Exchange, Bytes)> {
+        let balancer = &self.balancer;
+        let (clock, options, is_balanced) = (balancer.clock, &balancer.options, !balancer.is_pinned);
+        let attempt = Attempt { call, shape, token, deadline, is_balanced };
+        let choosy_until = clock.after(options.patience.saturating_mul(CHOOSY_FOR));
+        let (mut wish, mut failures) = (if is_balanced { Wish::Best } else { Wish::Now }, 0u32);
+        loop {
+            let link = balancer.pick(wish, deadline).await?;
+            let error = match Exchange::begin(&link, &attempt).await {
+                Ok(begun) => return Ok(begun),
+                Err(error) => error,
+            };
+            *is_in_doubt |= error.may_have_happened();
+            // The first failure is most likely that member's alone.
+            let next = if failures == 0 { clock.now() } else { clock.after(balancer.pause(failures)) };
+            let is_safe =
+                || call.is_repeatable || !error.may_have_happened() || options.has(Mutant::RepeatsDoubtfulWrite);
+            if !(is_balanced && error.is_passing() && next < deadline && is_safe()) {
+                return Err(error);
+            }
+            if 0 < failures {
+                clock.timer(next).await;
+            }
+            if choosy_until <= next {
+                wish = Wish::Any;
+            }
+            failures = failures.saturating_add(1);
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! A watch that outlives its member: every event once, in order, or word that compaction has taken some.
+//!
+//! It is a position, the first revision that its reader has not got, and a stream of its own that is opened again from there. Only
+//! whole revisions move the position, so fragments are joined first. There is no task and no queue: a watch does its work when it is read.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::watch_request::RequestUnion;
+use prost::Message;
+use tokio::sync::Notify;
+use tonic::{Code, Status};
+
+use super::login::LOGINS_MAX;
+use super::{Call, Channel, Receiver, Sender, decode};
+use crate::error::{Error, Result};
+use crate::link::Shape;
+use crate::locked;
+use crate::messages::Messages;
+use crate::options::Mutant;
+
+const PATH: &str = "/etcdserverpb.Watch/Watch";
+/// In an answer to a request for progress.
+const WHOLE_STREAM: i64 = -1;
+
+/// Steers a watch. Dropping it ends nothing.
+#[derive(Clone)]
+pub struct Watcher {
+    id: i64,
+    header: pb::ResponseHeader,
+    steering: Arc<Steering>,
+}
+
+#[derive(Default)]
+struct Steering {
+    wishes: Mutex<Wishes>,
+    canceled: Notify,
+}
+
+#[derive(Default)]
+struct Wishes {
+    sender: Option<Sender>,
+    wants_progress: bool,
+}
+
+impl Wishes {
+    fn tell(&self) {
+        if let Some(sender) = self.sender.as_ref().filter(|_| self.wants_progress) {
+            // If the stream has broken, the next one is told.
+            _ = sender
+                .send(&pb::WatchRequest { request_union: Some(RequestUnion::ProgressRequest(Default::default())) });
+        }
+    }
+}
+
+impl Watcher {
+    /// The id in its responses.
+    pub fn watch_id(&self) -> i64 {
+        self.id
+    }
+
+    /// Who created the watch, and at which revision.
+    pub fn header(&self) -> &pb::ResponseHeader {
+        &self.header
+    }
+
+    /// Asks for a response without events, up to whose revision all was told. A member ignores this while the watch is catching up.
+    pub async fn request_progress(&self) -> Result<()> {
+        let mut wishes = locked(&self.steering.wishes);
+        if wishes.sender.is_none() {
+            return Err(Error::Refused(Status::failed_precondition("the watch has ended")));
+        }
+        wishes.wants_progress = true;
+        wishes.tell();
+        Ok(())
+    }
+
+    /// Ends the watch, whether or not a member can be reached. Its next response says `canceled`, and is the last.
+    pub async fn cancel(&self) -> Result<()> {
+        self.steering.canceled.notify_one();
+        if let Some(sender) = locked(&self.steering.wishes).sender.take() {
+            sender.cancel();
+        }
+        Ok(())
+    }
+}
+
+impl Channel {
+    /// Returns when a member has created the watch. From then on it resumes, for as long as it is read, after every passing
+    /// failure; on a pinned channel it ends with it. A response that says `canceled` is the last.
+    pub async fn watch(&self, create: pb::WatchCreateRequest) -> Result<(Watcher, Messages<pb::WatchResponse>)> {
+        let shows_progress = create.progress_notify;
+        // Progress keeps the position of a quiet watch ahead of compaction.
+        let mut create = pb::WatchCreateRequest { progress_notify: true, ..create };
+        let (receiver, created) = self.create_watch(&create).await?;
+        let header = created.header.unwrap_or_default();
+        if create.start_revision == 0 {
+            create.start_revision = header.revision.saturating_add(1);
+        }
+        let steering = Arc::new(Steering::default());
+        locked(&steering.wishes).sender = Some(receiver.exchange.sender.clone());
+        let watcher = Watcher { id: created.watch_id, header, steering };
+        let watch = Watch {
+            watcher: watcher.clone(),
+            create,
+            receiver,
+            shows_progress,
+            told_before: 0,
+            failures: 0,
+            lasted_at: Duration::ZERO,
+        };
+        let responses = futures_util::stream::try_unfold(Some(watch), |watch| async move {
+            let Some(mut watch) = watch else { return Ok(None) };
+            let Watcher { id: watch_id, header, steering } = watch.watcher.clone();
+            let response = tokio::select! {
+                biased;
+                () = steering.canceled.notified() => {
+                    let header = Some(pb::ResponseHeader { revision: 0, ..header });
+                    pb::WatchResponse { header, watch_id, canceled: true, ..Default::default() }
+                }
+                response = watch.next() => response?,
+            };
+            let watch = (!response.canceled).then_some(watch);
+            Ok(Some((response, watch)))
+        });
+        Ok((watcher, Messages::new(responses)))
+    }
+
+    async fn create_watch(&self, create: &pb::WatchCreateRequest) -> Result<(Receiver, pb::WatchResponse)> {
+        let request =
+            pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create.clone())) }.encode_to_vec();
+        let hangs = self.balancer.options.has(Mutant::WatchHangsWithoutLeader);
+        let call = if hangs { Call::write(PATH) } else { Call::read(PATH).with_leader(true) };
+        let mut logins = 0;
+        loop {
+            let (receiver, answer) = self.begin(&call, Shape::Dialogue(&request)).await?;
+            let created: pb::WatchResponse = decode(answer)?;
+            if created.created && !created.canceled {
+                return Ok((receiver, created));
+            }
+            let error = refusal(&created.cancel_reason);
+            if !self.drops_token(&error, &receiver.token) || logins == LOGINS_MAX {
+                return Err(error);
+            }
+            logins += 1;
+        }
+    }
+}
+
+/// A reason may be a status, as Go prints it.
+pub(crate) fn refusal(reason: &str) -> Error {
+    let status = reason.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
+    let (name, text) = status.unwrap_or(("", reason));
+    let code = (1..=16).map(Code::from_i32).find(|code| format!("{code:?}") == name);
+    Error::Refused(Status::new(code.unwrap_or(Code::InvalidArgument), text))
+}
+
+struct Watch {
+    watcher: Watcher,
+    /// Its `start_revision` is the position.
+    create: pb::WatchCreateRequest,
+    receiver: Receiver,
+    shows_progress: bool,
+    /// The position at which this stream took over. A member of etcd that lags may speak of earlier revisions.
+    told_before: i64,
+    /// Streams in a row that did not last, and when this one will have.
+    failures: u32,
+    lasted_at: Duration,
+}
+
+impl Watch {
+    async fn next(&mut self) -> Result<pb::WatchResponse> {
+        loop {
+            match self.whole_response().await {
+                Ok(mut response) => {
+                    if self.advance(&mut response) {
+                        return Ok(response);
+                    }
+                }
+                Err(error) => Box::pin(self.resume(error)).await?,
+            }
+        }
+    }
+
+    async fn whole_response(&mut self) -> Result<pb::WatchResponse> {
+        let mut events = Vec::new();
+        loop {
+            let response = self.receiver.message::<pb::WatchResponse>().await?;
+            let mut response = response.ok_or_else(|| Error::cut_off("the member ended the watch"))?;
+            if response.canceled {
+                let error = refusal(&response.cancel_reason);
+                let goes_on = self.receiver.channel.drops_token(&error, &self.receiver.token);
+                return if goes_on { Err(Error::Unavailable(error.into())) } else { Ok(response) };
+            }
+            if events.is_empty() && !response.fragment {
+                return Ok(response);
+            }
+            events.append(&mut response.events);
+            if !response.fragment {
+                return Ok(pb::WatchResponse { events, ..response });
+            }
+        }
+    }
+
+    /// Moves the position. False if the response is nothing for the reader.
+    fn advance(&mut self, response: &mut pb::WatchResponse) -> bool {
+        let position = &mut self.create.start_revision;
+        if response.canceled {
+            return true;
+        }
+        if response.events.is_empty() {
+            let next = response.header.unwrap_or_default().revision.saturating_add(1);
+            if next < self.told_before {
+                return false;
+            }
+            *position = next.max(*position);
+            let was_wanted = std::mem::take(&mut locked(&self.watcher.steering.wishes).wants_progress);
+            return self.shows_progress || was_wanted || response.watch_id == WHOLE_STREAM;
+        }
+        let revision = |event: &evenkeel_proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
+        response.events.retain(|event| self.told_before <= revision(event));
+        // Not the header's revision: while a watch catches up that is ahead of the events.
+        let Some(last) = response.events.last() else { return false };
+        *position = revision(last).saturating_add(1);
+        true
+    }
+
+    async fn resume(&mut self, mut error: Error) -> Result<()> {
+        let channel = self.receiver.channel.clone();
+        let balancer = &channel.balancer;
+        self.receiver.exchange.sender.cancel();
+        if self.lasted_at <= balancer.clock.now() {
+            self.failures = 0;
+        }
+        self.receiver = loop {
+            if balancer.is_pinned || !error.is_passing() {
+                return Err(error);
+            }
+            if 0 < self.failures {
+                balancer.clock.sleep(balancer.pause(self.failures)).await;
+            }
+            self.failures = self.failures.saturating_add(1);
+            match channel.create_watch(&self.create).await {
+                Ok((receiver, _)) => break receiver,
+                Err(next) => error = next,
+            }
+        };
+        self.lasted_at = balancer.clock.after(balancer.options.backoff.1);
+        self.told_before = self.create.start_revision;
+        let mut wishes = locked(&self.watcher.steering.wishes);
+        wishes.sender = Some(self.receiver.exchange.sender.clone());
+        wishes.tell();
+        Ok(())
+    }
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        locked(&self.watcher.steering.wishes).sender = None;
+    }
+}
