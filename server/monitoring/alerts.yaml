@@ -55,7 +55,7 @@ groups:
 
       # Long reads beyond their limit only wait for their turn.
       - alert: EvenkeelLimitNear
-        expr: evenkeel_limit_used{limit!="long_reads"} / evenkeel_limit > 0.8
+        expr: evenkeel_limit_used{limit!~"long_reads|.*_per_connection"} / evenkeel_limit > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -65,7 +65,7 @@ groups:
             Find the client that takes so much, or raise the limit.
 
       - alert: EvenkeelLimitReached
-        expr: increase(evenkeel_limit_reached_total{limit!="long_reads"}[5m]) > 0
+        expr: increase(evenkeel_limit_reached_total{limit!~"long_reads|.*_per_connection"}[5m]) > 0
         for: 10m
         labels: {severity: critical}
         annotations:

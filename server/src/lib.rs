@@ -70,7 +70,7 @@ pub struct Server {
 /// cluster knows this member.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     config.limits.check();
-    let listeners = ports::bind(&config).await.map_err(|e| ServeError::Listen(e.to_string()))?;
+    let listeners = ports::bind(&config, &env).await.map_err(|e| ServeError::Listen(e.to_string()))?;
     let booted = boot::boot(&config, &env).await?;
     booted.announce(&config, &env);
     let context = Context::new(booted.ids, config, env);
@@ -133,6 +133,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     let mut tasks = Vec::from(tasks);
     tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log.clone()))));
     tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
+    tasks.push(("time-outs", Box::pin(consensus.clone().time_out())));
     tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
         let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);

@@ -145,7 +145,7 @@ impl Membership {
         };
         tokio::select! {
             biased;
-            answer = &mut applied.answer => {
+            answer = &mut applied => {
                 outcome_in_log(answer)?;
                 self.after_apply(None, deadline).await
             }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use evenkeel_proto::peer::MembershipChanged;
 use evenkeel_raft::{ChangeError, Index, MemberChange, Mutant, Term};
 use prost::Message;
-use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{oneshot, watch};
 
 use super::change::{Membership, Outcome};
@@ -130,7 +129,7 @@ impl Membership {
         let left = deadline.saturating_sub(self.context.now());
         tokio::select! {
             biased;
-            answer = applied.answer => outcome_in_log(answer)?,
+            answer = applied => outcome_in_log(answer)?,
             () = self.context.life.stopped() => return Err(RequestError::Stopped),
             () = self.context.timer(left) => {
                 return Err(if self.consensus.reign() == Some(term) { RequestError::Timeout } else { RequestError::TimeoutLeaderFail });
@@ -207,12 +206,11 @@ fn allowed_from_peer(change: &MembershipChange) -> Option<Change> {
 }
 
 /// What became of an entry that was waited for. [`RequestError::NotLeader`] when it is lost with its leader's term.
-pub(super) fn outcome_in_log(answer: Result<Answer, RecvError>) -> Result<(), RequestError> {
+pub(super) fn outcome_in_log(answer: Answer) -> Result<(), RequestError> {
     match answer {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(RequestError::LeaderChanged)) => Err(RequestError::NotLeader),
-        Ok(Err(refused)) => Err(refused),
-        Err(_) => Err(RequestError::Stopped),
+        Ok(_) => Ok(()),
+        Err(RequestError::LeaderChanged) => Err(RequestError::NotLeader),
+        Err(refused) => Err(refused),
     }
 }
 

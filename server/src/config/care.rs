@@ -46,6 +46,14 @@ pub struct Capacity {
     pub long_reads: usize,
     /// Fewer if the limit of open files says so (`--max-client-connections`).
     pub client_connections: usize,
+    /// Unary calls that are worked on, beyond which each connection has a sixteenth of its share (`--max-calls-in-flight`).
+    pub calls_in_flight: usize,
+    /// Unary calls of one connection that are worked on; the others wait (`--max-calls-per-connection`).
+    pub calls_per_connection: usize,
+    /// Bytes of requests and unsent answers, beyond which each connection has a sixteenth of its share (`--max-bytes-in-flight`).
+    pub bytes_in_flight: usize,
+    /// Bytes of requests that one connection may have under way (`--max-bytes-per-connection`).
+    pub bytes_per_connection: usize,
 }
 
 impl Capacity {
@@ -57,5 +65,9 @@ impl Capacity {
         leases: 1 << 25,
         long_reads: 4,
         client_connections: 1 << 20,
+        calls_in_flight: 1 << 16,
+        calls_per_connection: 1 << 12,
+        bytes_in_flight: 1 << 30,
+        bytes_per_connection: 1 << 28,
     };
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use evenkeel_raft::{ChangeError, Data, Index, MemberChange, NodeId};
 use tokio::sync::oneshot;
 
+use super::readers::Readers;
 use crate::env::queue::Weigh;
-use crate::error::RequestError;
 use crate::state::received::ReceivedSnapshot;
 
 /// What the driver can be told.
@@ -28,10 +28,10 @@ pub enum Input {
         /// Told who it will be, if a transfer has begun.
         began: oneshot::Sender<Option<NodeId>>,
     },
-    /// A read wants an index.
+    /// Reads want an index.
     Read {
-        /// Gets the index to wait for.
-        reply: oneshot::Sender<Result<Index, RequestError>>,
+        /// Get the index to wait for.
+        readers: Readers,
         /// A lease is to be renewed or ended.
         for_leases: bool,
     },

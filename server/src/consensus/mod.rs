@@ -7,11 +7,15 @@
 //! Imports `state` and `env`.
 
 pub mod input;
+pub mod readers;
 pub mod standing;
 pub mod waiters;
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
@@ -30,7 +34,11 @@ use crate::state::shared::Shared;
 use crate::state::{auth, level, quota};
 
 use input::{Health, Input};
+use readers::{Newest, Readers};
 use waiters::{Answer, Waiters};
+
+/// Requests are looked through for those whose time is up no more often than this.
+const TIME_OUT_STEP: Duration = Duration::from_millis(10);
 
 /// The way into the log, and what is known of who leads.
 pub struct Consensus {
@@ -38,6 +46,8 @@ pub struct Consensus {
     shared: Arc<Shared>,
     inputs: Sender<Input>,
     waiters: Waiters,
+    /// Of reads, and of leases.
+    readers: [Newest; 2],
     next_request: AtomicU64,
     standing: watch::Sender<Standing>,
     transferring: watch::Sender<Option<NodeId>>,
@@ -59,6 +69,7 @@ impl Consensus {
             shared: shared.clone(),
             inputs,
             waiters: Waiters::default(),
+            readers: Default::default(),
             next_request: AtomicU64::new(first_request),
             standing: watch::Sender::default(),
             transferring: watch::Sender::default(),
@@ -75,22 +86,29 @@ impl Consensus {
     }
 
     /// As [`Consensus::propose`], but only while this member leads in `only_in_term`.
-    pub fn propose_in(
-        &self,
-        request: pb::InternalRaftRequest,
-        only_in_term: Option<u64>,
-    ) -> impl Future<Output = Answer> {
-        self.submit(&Caller::Member, request, only_in_term)
+    pub async fn propose_in(&self, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
+        self.submit(&Caller::Member, &mut request, only_in_term).await
     }
 
     /// As [`Consensus::propose`], for a client.
-    pub fn propose_for(&self, caller: &Caller, request: pb::InternalRaftRequest) -> impl Future<Output = Answer> {
-        self.submit(caller, request, None)
+    pub async fn propose_for(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Answer {
+        self.submit(caller, &mut request, None).await
     }
 
-    async fn submit(&self, caller: &Caller, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
-        let committed = self.committed.load(Ordering::Relaxed);
-        if committed > self.shared.applied_index().0 + self.context.config.limits.apply_backlog as u64 {
+    /// So much is committed and not applied that proposals are refused.
+    pub fn lags(&self) -> bool {
+        self.shared.applied_index().0 + (self.context.config.limits.apply_backlog as u64)
+            < self.committed.load(Ordering::Relaxed)
+    }
+
+    /// Gives a request its header, proposes it, and waits until this member has applied it.
+    pub async fn submit(
+        &self,
+        caller: &Caller,
+        request: &mut pb::InternalRaftRequest,
+        only_in_term: Option<u64>,
+    ) -> Answer {
+        if self.lags() {
             self.context.metrics.limits.apply_backlog.reached.inc();
             return Err(RequestError::TooManyRequests);
         }
@@ -102,29 +120,38 @@ impl Consensus {
             header.requester_member_id = self.context.ids.member;
         }
         let data = request.encode_to_vec();
-        if quota::entry_bytes(&request, data.len(), self.shared.published()) > self.context.config.max_request_bytes {
+        if quota::entry_bytes(request, data.len(), self.shared.published()) > self.context.config.max_request_bytes {
             return Err(RequestError::RequestTooLarge);
         }
-        let awaited = self.await_answer(id);
-        let (standing, began) = (self.standing(), self.context.now());
         point!(self.context, "propose.before");
+        let (standing, began) = (self.standing(), self.context.now());
+        let deadline = began + self.context.request_timeout();
+        let awaited = self.await_until(id, deadline);
         self.hand_in(Input::Propose { data: data.into(), only_in_term, id })?;
-        let outcome = tokio::select! {
-            biased;
-            answer = awaited.answer => answer.unwrap_or(Err(RequestError::Stopped)),
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
-            () = self.context.timer(self.context.request_timeout()) => {
-                let lost = self.standing().leader.is_none() || self.standing().leader != standing.leader;
-                Err(if lost { RequestError::TimeoutLeaderFail } else { RequestError::Timeout })
+        let mut outcome = awaited.await;
+        if matches!(outcome, Err(RequestError::Timeout)) && deadline <= self.context.now() {
+            let leader = self.standing().leader;
+            if leader.is_none() || leader != standing.leader {
+                outcome = Err(RequestError::TimeoutLeaderFail);
             }
-        };
+        }
         point!(self.context, "propose.answered");
         let success = outcome.as_ref().is_ok_and(|reply| reply.result.is_ok());
-        self.context.metrics.request_duration.observe(RequestKind::of(&request), success, self.context.since(began));
+        self.context.metrics.request_duration.observe(RequestKind::of(request), success, self.context.since(began));
         if outcome.is_err() {
             self.context.metrics.proposal_failed();
         }
         outcome
+    }
+
+    /// The one timer of all proposals. Ends their wait when their time is up, or the member stops.
+    pub async fn time_out(self: Arc<Self>) {
+        let mut pause = self.context.request_timeout();
+        while self.context.sleep(pause).await.is_ok() {
+            let now = self.context.now();
+            pause = (self.waiters.time_out(now) - now).clamp(TIME_OUT_STEP, self.context.request_timeout());
+        }
+        self.waiters.stop();
     }
 
     /// Resolves once this member has applied everything that was acknowledged anywhere before the call.
@@ -139,25 +166,33 @@ impl Consensus {
 
     async fn barrier(&self, for_leases: bool) -> Result<(), RequestError> {
         if self.context.config.mutants.on(Mutant::ReadThroughLog) {
-            return self.propose(pb::InternalRaftRequest::default()).await.map(|_| ());
+            return Box::pin(self.propose(pb::InternalRaftRequest::default())).await.map(|_| ());
         }
-        let (reply, index) = oneshot::channel();
         point!(self.context, "read.before_index");
-        match self.inputs.try_send(Input::Read { reply, for_leases }) {
-            Ok(()) => {}
-            Err(TrySendError::Full(read)) if for_leases => {
-                self.inputs.send(read).await.map_err(|_| RequestError::Stopped)?
+        let newest = &self.readers[usize::from(for_leases)];
+        let reader = match newest.join() {
+            Some(reader) => reader,
+            None => {
+                let (readers, first) = Readers::begin();
+                match self.inputs.try_send(Input::Read { readers, for_leases }) {
+                    Ok(()) => {}
+                    Err(TrySendError::Full(read)) if for_leases => {
+                        Box::pin(self.inputs.send(read)).await.map_err(|_| RequestError::Stopped)?
+                    }
+                    Err(TrySendError::Full(_)) => return Err(RequestError::TooManyRequests),
+                    Err(TrySendError::Closed(_)) => return Err(RequestError::Stopped),
+                }
+                newest.set(&first);
+                first
             }
-            Err(TrySendError::Full(_)) => return Err(RequestError::TooManyRequests),
-            Err(TrySendError::Closed(_)) => return Err(RequestError::Stopped),
-        }
-        let index = tokio::select! {
-            biased;
-            index = index => index.unwrap_or(Err(RequestError::Stopped))?,
-            () = self.context.life.stopped() => return Err(RequestError::Stopped),
         };
+        let index = reader.await?;
         point!(self.context, "read.confirmed");
-        self.shared.wait_applied(index, self.context.now() + self.context.request_timeout()).await
+        if index <= self.shared.applied_index() {
+            return Ok(());
+        }
+        // On the heap: every read would carry room for it.
+        Box::pin(self.shared.wait_applied(index, self.context.now() + self.context.request_timeout())).await
     }
 
     /// What the driver sees of the others.
@@ -187,9 +222,13 @@ impl Consensus {
 
     /// Begins to wait for the request `id`.
     pub(crate) fn await_answer(&self, id: u64) -> Awaited<'_> {
-        let answer = self.waiters.add(id);
+        self.await_until(id, Duration::MAX)
+    }
+
+    fn await_until(&self, id: u64, deadline: Duration) -> Awaited<'_> {
+        self.waiters.add(id, deadline);
         self.context.metrics.proposal_pending(1);
-        Awaited { answer, _waiting: Waiting { consensus: self, id } }
+        Awaited { consensus: self, id, is_answered: false }
     }
 
     /// Whether somebody waits for this request.
@@ -208,21 +247,28 @@ impl Consensus {
     }
 }
 
-/// A request that is waited for.
+/// A request that is waited for. It is forgotten when its caller is gone, for whatever reason.
 pub(crate) struct Awaited<'a> {
-    pub(crate) answer: oneshot::Receiver<Answer>,
-    _waiting: Waiting<'a>,
-}
-
-/// Forgets a waiting request when its caller is gone, for whatever reason.
-struct Waiting<'a> {
     consensus: &'a Consensus,
     id: u64,
+    is_answered: bool,
 }
 
-impl Drop for Waiting<'_> {
+impl Future for Awaited<'_> {
+    type Output = Answer;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Answer> {
+        let answer = self.consensus.waiters.poll(self.id, cx.waker());
+        self.is_answered = answer.is_ready();
+        answer
+    }
+}
+
+impl Drop for Awaited<'_> {
     fn drop(&mut self) {
-        self.consensus.waiters.forget(self.id);
+        if !self.is_answered {
+            self.consensus.waiters.forget(self.id);
+        }
         self.consensus.context.metrics.proposal_pending(-1);
     }
 }

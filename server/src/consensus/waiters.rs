@@ -10,11 +10,14 @@
 //! its client hears of a time-out. So it is with a proposal whose message was lost, for as long as the same leader leads.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use evenkeel_mvcc::{Error, Response};
 use evenkeel_raft::{Data, Term};
-use tokio::sync::oneshot;
 
 use crate::error::RequestError;
 use crate::state::values::Pin;
@@ -41,8 +44,19 @@ impl Reply {
 pub type Answer = Result<Reply, RequestError>;
 
 struct Waiter {
-    reply: oneshot::Sender<Answer>,
+    answer: Option<Answer>,
+    waker: Option<Waker>,
+    deadline: Duration,
     proposed: Option<Proposed>,
+}
+
+impl Waiter {
+    /// The first answer stays.
+    fn answer(&mut self, answer: Answer) {
+        self.answer.get_or_insert(answer);
+        self.proposed = None;
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
 }
 
 struct Proposed {
@@ -63,14 +77,44 @@ pub struct Lost {
 
 /// The requests of this member that wait, by id.
 #[derive(Default)]
-pub struct Waiters(Mutex<BTreeMap<u64, Waiter>>);
+pub struct Waiters {
+    open: Mutex<BTreeMap<u64, Box<Waiter>>>,
+    has_stopped: AtomicBool,
+}
 
 impl Waiters {
     /// Somebody waits for request `id`.
-    pub fn add(&self, id: u64) -> oneshot::Receiver<Answer> {
-        let (reply, answer) = oneshot::channel();
-        self.open().insert(id, Waiter { reply, proposed: None });
-        answer
+    pub fn add(&self, id: u64, deadline: Duration) {
+        self.open().insert(id, Box::new(Waiter { answer: None, waker: None, deadline, proposed: None }));
+    }
+
+    /// Takes the answer, once it is there.
+    pub fn poll(&self, id: u64, waker: &Waker) -> Poll<Answer> {
+        let mut open = self.open();
+        let Entry::Occupied(mut waiter) = open.entry(id) else { return Poll::Ready(Err(RequestError::Stopped)) };
+        if waiter.get().answer.is_some() || self.has_stopped.load(Ordering::Acquire) {
+            return Poll::Ready(waiter.remove().answer.unwrap_or(Err(RequestError::Stopped)));
+        }
+        waiter.get_mut().waker = Some(waker.clone());
+        Poll::Pending
+    }
+
+    /// Answers those whose time is up. Says when that of the next one is.
+    pub fn time_out(&self, now: Duration) -> Duration {
+        let mut next = Duration::MAX;
+        for waiter in self.open().values_mut() {
+            match waiter.deadline {
+                later if now < later => next = next.min(later),
+                _ => waiter.answer(Err(RequestError::Timeout)),
+            }
+        }
+        next
+    }
+
+    /// No answer will come any more.
+    pub fn stop(&self) {
+        self.has_stopped.store(true, Ordering::Release);
+        self.open().values_mut().for_each(|waiter| waiter.answer(Err(RequestError::Stopped)));
     }
 
     /// Nobody waits any more.
@@ -80,31 +124,27 @@ impl Waiters {
 
     /// Whether somebody waits.
     pub fn awaits(&self, id: u64) -> bool {
-        self.open().contains_key(&id)
+        self.open().get(&id).is_some_and(|waiter| waiter.answer.is_none())
     }
 
     /// Answers whoever waits.
     pub fn answer(&self, id: u64, answer: Answer) {
-        if let Some(waiter) = self.open().remove(&id) {
-            let _ = waiter.reply.send(answer);
+        if let Some(waiter) = self.open().get_mut(&id) {
+            waiter.answer(answer);
         }
     }
 
     /// Answers everybody whose request was proposed: what becomes of it cannot be waited for.
     pub fn give_up(&self, error: RequestError) {
-        let mut open = self.open();
-        let proposed: Vec<u64> =
-            open.iter().filter(|(_, waiter)| waiter.proposed.is_some()).map(|(id, _)| *id).collect();
-        for id in proposed {
-            if let Some(waiter) = open.remove(&id) {
-                let _ = waiter.reply.send(Err(error));
-            }
-        }
+        self.open()
+            .values_mut()
+            .filter(|waiter| waiter.proposed.is_some())
+            .for_each(|waiter| waiter.answer(Err(error)));
     }
 
     /// It was given to the leader of `term`.
     pub fn proposed(&self, id: u64, term: Term, again: Option<Data>) {
-        if let Some(waiter) = self.open().get_mut(&id) {
+        if let Some(waiter) = self.open().get_mut(&id).filter(|waiter| waiter.answer.is_none()) {
             waiter.proposed = Some(Proposed { term, again });
         }
     }
@@ -130,8 +170,8 @@ impl Waiters {
             .collect()
     }
 
-    fn open(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Waiter>> {
-        self.0.lock().expect("not poisoned")
+    fn open(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Box<Waiter>>> {
+        self.open.lock().expect("not poisoned")
     }
 }
 
@@ -139,12 +179,12 @@ impl Waiters {
 mod tests {
     use super::*;
 
-    fn proposed(terms: &[u64]) -> (Waiters, Vec<oneshot::Receiver<Answer>>) {
+    fn proposed(terms: &[u64]) -> Waiters {
         let waiters = Waiters::default();
         let ids = 1..=terms.len() as u64;
-        let answers = ids.clone().map(|id| waiters.add(id)).collect();
+        ids.clone().for_each(|id| waiters.add(id, Duration::from_secs(id)));
         ids.zip(terms).for_each(|(id, term)| waiters.proposed(id, Term(*term), Some([id as u8].into())));
-        (waiters, answers)
+        waiters
     }
 
     fn lost(waiters: &Waiters, term: u64) -> Vec<u64> {
@@ -153,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_proposal_is_lost_once_and_only_when_a_later_term_was_applied() {
-        let (waiters, _answers) = proposed(&[3, 4, 5]);
+        let waiters = proposed(&[3, 4, 5]);
         assert!(lost(&waiters, 3).is_empty());
         assert_eq!(lost(&waiters, 5), [1, 2]);
         assert!(lost(&waiters, 5).is_empty());
@@ -163,8 +203,8 @@ mod tests {
 
     #[test]
     fn what_was_answered_or_never_left_is_not_lost() {
-        let (waiters, _answers) = proposed(&[3, 3]);
-        let _parked = waiters.add(9);
+        let waiters = proposed(&[3, 3]);
+        waiters.add(9, Duration::MAX);
         waiters.answer(1, Err(RequestError::NotLeader));
         waiters.forget(2);
         assert!(lost(&waiters, 9).is_empty());
@@ -173,16 +213,28 @@ mod tests {
 
     #[test]
     fn only_what_was_proposed_is_given_up() {
-        let (waiters, mut answers) = proposed(&[3]);
-        let mut waits = waiters.add(9);
+        let waiters = proposed(&[3]);
+        waiters.add(9, Duration::MAX);
         waiters.give_up(RequestError::Timeout);
-        assert!(matches!(answers[0].try_recv(), Ok(Err(RequestError::Timeout))));
-        assert!(waits.try_recv().is_err() && waiters.awaits(9) && !waiters.awaits(1));
+        assert!(matches!(waiters.poll(1, Waker::noop()), Poll::Ready(Err(RequestError::Timeout))));
+        assert!(waiters.poll(9, Waker::noop()).is_pending() && waiters.awaits(9) && !waiters.awaits(1));
+    }
+
+    #[test]
+    fn each_waits_until_its_own_deadline_or_the_stop() {
+        let waiters = proposed(&[3, 3]);
+        let error = |id| waiters.poll(id, Waker::noop()).map(Result::unwrap_err);
+        assert_eq!(waiters.time_out(Duration::from_secs(1)), Duration::from_secs(2));
+        assert_eq!(lost(&waiters, 9), [2], "what has timed out is not proposed again");
+        assert_eq!([1, 2].map(error), [Poll::Ready(RequestError::Timeout), Poll::Pending]);
+        waiters.stop();
+        waiters.add(9, Duration::MAX);
+        assert_eq!([2, 9].map(error), [Poll::Ready(RequestError::Stopped); 2]);
     }
 
     #[test]
     fn what_a_snapshot_may_hold_is_never_tried_again() {
-        let (waiters, _answers) = proposed(&[3, 4, 5]);
+        let waiters = proposed(&[3, 4, 5]);
         waiters.in_doubt_until(Term(4));
         assert_eq!(lost(&waiters, 9), [3]);
         assert!(waiters.awaits(1));

@@ -1,7 +1,7 @@
 //! The world a member lives in: one seam per effect, handed to [`crate::serve`].
 //!
-//! `main` fills it with real files, sockets and clocks; the simulator with its own. Tasks, timers and
-//! the client RPC layer switch by Cargo (the names `tokio` and `tonic`), so they are not here.
+//! `main` fills it with real files, sockets and clocks; the simulator with its own. Tasks and timers
+//! switch by Cargo (the name `tokio`), so they are not here.
 //!
 //! Begin with [`Context`], which every part has: the seams, the [`metrics`], and the [`life`] of the process.
 //!
@@ -27,6 +27,7 @@ pub mod pulse;
 pub mod queue;
 pub(crate) mod random;
 pub mod secrets;
+pub mod seldom;
 pub mod space;
 
 use std::future::Future;

@@ -283,8 +283,8 @@ impl Driver {
             Input::Propose { data, only_in_term, id } => self.propose(data, only_in_term, id),
             Input::Transfer { to, began } => self.transfer(to, began),
             Input::Resign(resignation) => self.resign(resignation),
-            Input::Read { reply, for_leases } => {
-                if !self.reads.add(reply, for_leases, self.context.now()) {
+            Input::Read { readers, for_leases } => {
+                if !self.reads.add(readers, for_leases, self.context.now()) {
                     self.context.metrics.limits.waiting_reads.reached.inc();
                 }
             }

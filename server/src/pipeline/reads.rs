@@ -5,17 +5,15 @@
 
 use std::time::Duration;
 
-use evenkeel_raft::Index;
 use evenkeel_raft::message::ReadContext;
 use evenkeel_raft::ready::ReadState;
-use tokio::sync::oneshot;
 
+use crate::consensus::readers::Readers;
 use crate::error::RequestError;
 
-type Reply = oneshot::Sender<Result<Index, RequestError>>;
-
 struct Waiting {
-    reply: Reply,
+    readers: Readers,
+    count: usize,
     since: Duration,
 }
 
@@ -29,6 +27,8 @@ pub struct Reads {
     dropped: bool,
     /// Reads that may wait.
     max: usize,
+    /// Reads that do.
+    len: usize,
 }
 
 impl Reads {
@@ -38,20 +38,22 @@ impl Reads {
         Reads { last_context: base >> 1, max, ..Reads::default() }
     }
 
-    /// Adds a read. It is asked for with the next batch. False when it was refused; leases have as much room again, which reads
+    /// Adds reads. They are asked for with the next batch. False when they were refused; leases have as much room again, which reads
     /// cannot take.
-    pub fn add(&mut self, reply: Reply, for_leases: bool, now: Duration) -> bool {
-        if self.max.saturating_mul(1 + usize::from(for_leases)) <= self.len() {
-            let _ = reply.send(Err(RequestError::TooManyRequests));
+    pub fn add(&mut self, readers: Readers, for_leases: bool, now: Duration) -> bool {
+        let count = readers.close();
+        if self.max.saturating_mul(1 + usize::from(for_leases)) < self.len + count {
+            readers.answer(Err(RequestError::TooManyRequests));
             return false;
         }
-        self.waiting.push(Waiting { reply, since: now });
+        self.len += count;
+        self.waiting.push(Waiting { readers, count, since: now });
         true
     }
 
     /// Reads that wait.
     pub fn len(&self) -> usize {
-        self.waiting.len() + self.asked.len()
+        self.len
     }
 
     fn begin(&mut self, now: Duration) -> Option<ReadContext> {
@@ -76,7 +78,8 @@ impl Reads {
         match state {
             ReadState::Confirmed { index, .. } => {
                 for waiting in self.asked.drain(..) {
-                    let _ = waiting.reply.send(Ok(index));
+                    self.len -= waiting.count;
+                    waiting.readers.answer(Ok(index));
                 }
             }
             ReadState::Dropped { .. } => {
@@ -115,17 +118,17 @@ impl Reads {
     /// Gives up on reads older than `limit`, and says on how many.
     pub fn expire(&mut self, now: Duration, limit: Duration) -> u64 {
         let mut expired = 0;
+        self.len = 0;
         for queue in [&mut self.asked, &mut self.waiting] {
-            if queue.iter().any(|w| w.since + limit <= now) {
-                let (old, young) = std::mem::take(queue).into_iter().partition(|w| w.since + limit <= now);
-                *queue = young;
-                let old: Vec<Waiting> = old;
-                expired += old.len() as u64;
-                for waiting in old {
-                    let _ = waiting.reply.send(Err(RequestError::Timeout));
+            queue.retain_mut(|waiting| {
+                waiting.count = waiting.readers.left();
+                if waiting.since + limit <= now {
+                    expired += std::mem::take(&mut waiting.count) as u64;
+                    waiting.readers.answer(Err(RequestError::Timeout));
                 }
-            }
-            queue.retain(|w| !w.reply.is_closed());
+                self.len += waiting.count;
+                0 < waiting.count
+            });
         }
         expired
     }
@@ -139,7 +142,7 @@ mod tests {
     fn reads_at_their_limit_leave_room_for_leases() {
         let mut reads = Reads::starting_at(0, 2);
         let taken = [false, false, false, true, true, true]
-            .map(|for_leases| reads.add(oneshot::channel().0, for_leases, Duration::ZERO));
+            .map(|for_leases| reads.add(Readers::begin().0, for_leases, Duration::ZERO));
         assert_eq!(taken, [true, true, false, true, true, false]);
     }
 }

@@ -14,9 +14,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
 use super::tls::Tls;
-use super::tuning::HEADER_TIMEOUT;
 use crate::env::files::Guests;
 use crate::service::Origin;
 

@@ -7,62 +7,49 @@
 //! waits: one for each port with its connection, the others in the system's queue.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_core::future::BoxFuture;
-use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use hyper::http::Extensions;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
 use prometheus::IntCounter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tonic::body::Body;
 
-use super::compression::as_expected;
+use super::connection::{self, Site};
 use super::handshake::{Handshake, Handshakes, Transport};
 use super::http::{self, Surface};
+use super::http1;
 use super::socket::{Port, Stream};
-use super::tuning::Tuning;
-use crate::env::files::{Guests, Seat};
+use crate::env::files::{self, Guests, Seat};
 use crate::service::Origin;
 use crate::service::inspect::Inspect;
 
-/// After this, connections that do not end by themselves are cut.
-const GRACE: Duration = Duration::from_secs(5);
 /// When the process is out of file descriptors, accepting again at once would spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Answers requests. Cloned for each connection.
-pub trait Answer: Clone + Send + Sync + 'static {
-    /// Answers one request.
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>>;
-}
-
-/// Whether a request is a gRPC call.
-pub fn is_grpc(request: &Request<Incoming>) -> bool {
-    request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+/// Counts the bytes of a port.
+#[derive(Clone)]
+pub struct Traffic {
+    /// Those that went out.
+    pub sent: IntCounter,
+    /// Those that came in.
+    pub received: IntCounter,
 }
 
 /// Answers a request that is no gRPC call.
-pub async fn plain(request: Request<Incoming>, inspect: Option<&dyn Inspect>, surface: Surface) -> Response<Body> {
+pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface: Surface) -> Response<String> {
     let (method, uri) = (request.method(), request.uri());
     let reply = http::respond(inspect, surface, method.as_str(), uri.path(), uri.query()).await;
-    let mut response = Response::new(Body::empty());
-    if method == Method::HEAD {
-        // Only the transport of HTTP/1 would leave the body out by itself.
-        response.headers_mut().insert(CONTENT_LENGTH, reply.body.len().into());
-    } else {
-        *response.body_mut() = Body::new(reply.body);
-    }
+    let length = reply.body.len();
+    let mut response = Response::new(if method == Method::HEAD { String::new() } else { reply.body });
+    response.headers_mut().insert(CONTENT_LENGTH, length.into());
     *response.status_mut() = StatusCode::from_u16(reply.status).expect("a known status");
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.content_type));
@@ -73,32 +60,18 @@ pub async fn plain(request: Request<Incoming>, inspect: Option<&dyn Inspect>, su
     response
 }
 
-/// Calls a generated server.
-pub fn through<S>(mut server: S, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>>
-where
-    S: tonic::codegen::Service<
-            Request<Incoming>,
-            Response = Response<Body>,
-            Error = Infallible,
-            Future = BoxFuture<'static, Result<Response<Body>, Infallible>>,
-        >,
-{
-    // Generated servers are always ready, and their futures do not borrow from them.
-    let call = server.call(request);
-    Box::pin(async move {
-        match call.await {
-            Ok(response) => super::large::encoded_apart(as_expected(response)),
-            Err(never) => match never {},
-        }
-    })
-}
-
 /// Serves every connection that comes in until `stop` turns true or its sender is gone; resolves when all
 /// connections have ended.
-pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: watch::Receiver<bool>) {
-    let (builder, files) = (tuning.builder(), &tuning.files);
+pub async fn serve(
+    port: Port,
+    site: Arc<Site>,
+    guests: Guests,
+    traffic: Option<Traffic>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let files = &files::of_this_process();
     let (mut connections, mut strangers) = (JoinSet::new(), Strangers::default());
-    let mut handshakes = Handshakes::new(&port, tuning.guests);
+    let mut handshakes = Handshakes::new(&port, guests);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -114,23 +87,26 @@ pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: wa
                 continue;
             }
         };
-        let seat = match files.free_seat(tuning.guests) {
+        let seat = match files.free_seat(guests) {
             Some(seat) => seat,
             None => {
-                files.tell_full(tuning.guests);
+                files.tell_full(guests);
                 strangers.cut_one();
                 tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
-                    seat = handshakes.making_room(files.seat(tuning.guests)) => seat,
+                    seat = handshakes.making_room(files.seat(guests)) => seat,
                 }
             }
         };
-        let io = Counted { stream, sent: tuning.sent.clone(), received: tuning.received.clone(), _seat: seat };
-        let stranger = (tuning.guests == Guests::Members).then(Stranger::default);
+        let io = Counted { stream, traffic: traffic.clone(), _seat: seat };
+        let stranger = (guests == Guests::Members).then(Stranger::default);
+        let mut known = Extensions::new();
+        from.into_iter().for_each(|from| _ = known.insert(from));
+        stranger.iter().for_each(|stranger| _ = known.insert(stranger.clone()));
         let spawn = |handshake: Handshake| {
             let io = handshake.complete(Box::new(io), from);
-            connections.spawn(connection(io, builder.clone(), answer.clone(), stranger.clone(), stop.clone()))
+            connections.spawn(serve_one(io, known, site.clone(), stop.clone()))
         };
         let connection = handshakes.begin(spawn).await;
         strangers.add(stranger, connection);
@@ -139,38 +115,29 @@ pub async fn serve(port: Port, answer: impl Answer, tuning: Tuning, mut stop: wa
     while connections.join_next().await.is_some() {}
 }
 
-async fn connection(
+async fn serve_one(
     io: impl Future<Output = Option<(Stream, Origin, Transport)>>,
-    builder: Builder<TokioExecutor>,
-    answer: impl Answer,
-    stranger: Option<Stranger>,
+    mut known: Extensions,
+    site: Arc<Site>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let io = tokio::select! {
+    let begun = async {
+        let (mut io, origin, transport) = io.await?;
+        known.insert(origin);
+        known.insert(transport);
+        Some((http1::first_line(&mut io).await?, io))
+    };
+    let begun = tokio::select! {
         biased;
         _ = stop.wait_for(|stop| *stop) => None,
-        io = io => io,
+        begun = begun => begun,
     };
-    let Some((io, origin, transport)) = io else { return };
-    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
-        if let Some(stranger) = &stranger {
-            request.extensions_mut().insert(stranger.clone());
-        }
-        request.extensions_mut().insert(origin.clone());
-        if !is_grpc(&request) {
-            request.extensions_mut().insert(transport);
-        }
-        let reply = answer.answer(request);
-        async move { Ok::<_, Infallible>(reply.await) }
-    });
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
-    // An error here is a client that broke off or spoke something else: its own affair.
-    tokio::select! {
-        biased;
-        _ = connection.as_mut() => return,
-        _ = stop.wait_for(|stop| *stop) => connection.as_mut().graceful_shutdown(),
+    let Some((input, io)) = begun else { return };
+    if http1::is_spoken(&input) {
+        return http1::serve(io, input, known, site, stop).await;
     }
-    let _ = tokio::time::timeout(GRACE, connection).await;
+    // It ends its turns by itself. The runtime's budget would make hundreds of calls wait for nothing.
+    tokio::task::unconstrained(connection::resume(io, input, known, site, stop)).await;
 }
 
 /// Who is at the other end of a connection on the port for members, until it talks like one. Goes with each request.
@@ -211,15 +178,14 @@ impl Strangers {
 /// A connection whose bytes are counted.
 struct Counted {
     stream: Stream,
-    sent: Option<IntCounter>,
-    received: Option<IntCounter>,
+    traffic: Option<Traffic>,
     /// Free again when the descriptor is.
     _seat: Seat,
 }
 
 impl Counted {
     fn wrote(&self, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let (Poll::Ready(Ok(bytes)), Some(sent)) = (&outcome, &self.sent) {
+        if let (Poll::Ready(Ok(bytes)), Some(Traffic { sent, .. })) = (&outcome, &self.traffic) {
             sent.inc_by(*bytes as u64);
         }
         outcome
@@ -230,7 +196,7 @@ impl AsyncRead for Counted {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         let outcome = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if let Some(received) = &self.received {
+        if let Some(Traffic { received, .. }) = &self.traffic {
             received.inc_by((buf.filled().len() - before) as u64);
         }
         outcome

@@ -6,12 +6,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use evenkeel_auth::{Caller, Operation, Proof};
-use tonic::Request;
-use tonic::metadata::AsciiMetadataValue;
 
-use super::Parts;
 use super::auth::jwt;
+use super::{Asker, Parts};
 use crate::config::auth::Tokens;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -19,9 +18,6 @@ use crate::error::RequestError;
 use crate::state::auth::needs::Needs;
 use crate::state::auth::sessions::{Session, fingerprint};
 use crate::state::shared::Shared;
-
-/// Marks a call that a JSON gateway makes for somebody else: the certificate is the gateway's.
-const THROUGH_GATEWAY: &str = "grpcgateway-accept";
 
 /// What a port knows of the other end of a connection. Goes with each request.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +44,7 @@ pub(super) enum Judged {
 pub(super) struct Client {
     /// Settled when a stream opens: its token need not outlive it.
     pub(super) caller: Caller,
-    token: Option<AsciiMetadataValue>,
+    token: Option<Bytes>,
     certified: Option<Arc<str>>,
 }
 
@@ -65,12 +61,9 @@ impl Access {
     }
 
     /// Who has sent this.
-    pub(super) fn client<Q>(&self, request: &Request<Q>) -> Client {
-        let metadata = request.metadata();
-        let token = metadata.get("token").or_else(|| metadata.get("authorization")).cloned();
-        let counts = self.context.config.auth.by_certificate && !metadata.contains_key(THROUGH_GATEWAY);
-        let certified = request.extensions().get::<Origin>().filter(|_| counts).and_then(|origin| origin.name.clone());
-        let mut client = Client { caller: Caller::Nobody, token, certified };
+    pub(super) fn client(&self, asker: &Asker) -> Client {
+        let certified = asker.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
+        let mut client = Client { caller: Caller::Nobody, token: asker.token().cloned(), certified };
         self.identify(&mut client);
         client
     }
@@ -78,7 +71,7 @@ impl Access {
     fn identify(&self, client: &mut Client) {
         client.caller = match (&client.caller, &client.token, &client.certified) {
             (Caller::User(..), ..) => return,
-            (_, Some(token), _) => self.holder(token.as_bytes()).unwrap_or(Caller::BadToken),
+            (_, Some(token), _) => self.holder(token).unwrap_or(Caller::BadToken),
             (_, None, Some(name)) => Caller::User(name.clone(), Proof::Certificate),
             (_, None, None) => Caller::Nobody,
         };

@@ -12,11 +12,11 @@ use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
 
 use super::access::Judged;
-use super::long_reads::{LongReads, Turn, weighed};
+use super::long_reads::{LongReads, Turn};
 use super::range_stream::RangeStream;
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
-use super::{Parts, patience};
+use super::{Asker, Outlet, Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
@@ -29,6 +29,30 @@ use crate::state::values::Pin;
 use crate::state::{from_wire, lookup, to_wire};
 
 const SERVICE: &str = "etcdserverpb.KV";
+pub(super) const PUT: Method = Method::unary(SERVICE, "Put");
+pub(super) const DELETE_RANGE: Method = Method::unary(SERVICE, "DeleteRange");
+pub(super) const TXN: Method = Method::unary(SERVICE, "Txn");
+
+pub(super) fn range_method(request: &pb::RangeRequest) -> Method {
+    Method::unary(SERVICE, "Range").on_learners().judged(if request.serializable {
+        Judged::Locally
+    } else {
+        Judged::Usually
+    })
+}
+
+/// Whether a transaction may look at more keys than it names.
+pub(super) fn has_intervals(txn: &pb::TxnRequest) -> bool {
+    use pb::request_op::Request as Op;
+    let mut ops = txn.success.iter().chain(&txn.failure).flat_map(|op| &op.request);
+    txn.compare.iter().any(|compare| !compare.range_end.is_empty())
+        || ops.any(|op| match op {
+            Op::RequestRange(range) => !range.range_end.is_empty(),
+            Op::RequestDeleteRange(delete) => delete.prev_kv && !delete.range_end.is_empty(),
+            Op::RequestTxn(nested) => has_intervals(nested),
+            Op::RequestPut(_) => false,
+        })
+}
 
 type Written = (Applied, pb::ResponseHeader, Option<Pin>);
 
@@ -42,6 +66,8 @@ pub struct KvService {
     gate: Arc<Gate>,
     relay: Arc<Relay>,
     long_reads: Arc<LongReads>,
+    /// Of those that failed, and of the others.
+    range_duration: [prometheus::Histogram; 2],
 }
 
 impl KvService {
@@ -54,7 +80,15 @@ impl KvService {
             gate: gate.clone(),
             relay: relay.clone(),
             long_reads: Arc::new(LongReads::new(parts.context, parts.shared)),
+            range_duration: ["false", "true"]
+                .map(|success| parts.context.metrics.range_duration.with_label_values(&[success])),
         }
+    }
+
+    /// Whether a read would take long now.
+    pub(super) fn is_long(&self, request: &pb::RangeRequest) -> bool {
+        !request.range_end.is_empty()
+            && from_wire::range_query(request).is_ok_and(|query| self.long_reads.is_long(&query))
     }
 
     /// Waits until a read of the asked kind may be answered here.
@@ -85,13 +119,15 @@ impl KvService {
         &self,
         request: pb::RangeRequest,
         caller: Caller,
+        outlet: &Outlet,
     ) -> Result<pb::RangeResponse, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
-        if !request.serializable && self.consensus.raft_status().is_learner {
+        if !request.serializable && self.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner.into());
         }
         self.timed(RequestKind::Range, async {
             self.barrier(request.serializable).await?;
+            let _room = outlet.room(!request.range_end.is_empty()).await;
             let (turn, began, metrics) =
                 (self.long_reads.range(&query).await, self.context.now(), &self.context.metrics);
             metrics.ranges.inc();
@@ -100,8 +136,7 @@ impl KvService {
                 let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
                 answer = self.ranged(&turn, store, &query).await;
             }
-            let success = if answer.is_ok() { "true" } else { "false" };
-            metrics.range_duration.with_label_values(&[success]).observe(self.context.since(began).as_secs_f64());
+            self.range_duration[usize::from(answer.is_ok())].observe(self.context.since(began).as_secs_f64());
             answer
         })
         .await
@@ -128,16 +163,16 @@ impl KvService {
     }
 
     /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
-    async fn write(&self, request: pb::InternalRaftRequest, caller: Caller) -> Result<Written, RequestError> {
-        self.space_alarm.admit(&request).await?;
+    async fn write(&self, request: &mut pb::InternalRaftRequest, caller: Caller) -> Result<Written, RequestError> {
+        self.space_alarm.admit(request).await?;
         let Reply { result, revision, pin } =
-            patience::propose(&self.context, &self.consensus, &caller, &request).await?;
+            patience::propose(&self.context, &self.consensus, &caller, request).await?;
         Ok((result?, self.consensus.header(revision), pin))
     }
 
     pub(super) async fn answer_put(&self, request: pb::PutRequest, caller: Caller) -> Result<pb::PutResponse, Status> {
         Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
-        let request = pb::InternalRaftRequest { put: Some(request), ..Default::default() };
+        let request = &mut pb::InternalRaftRequest { put: Some(request), ..Default::default() };
         match self.write(request, caller).await? {
             (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?),
             (other, ..) => unreachable!("{other:?} does not answer a put"),
@@ -150,7 +185,7 @@ impl KvService {
         caller: Caller,
     ) -> Result<pb::DeleteRangeResponse, Status> {
         Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
-        let request = pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
+        let request = &mut pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         match self.write(request, caller).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
                 Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
@@ -163,11 +198,13 @@ impl KvService {
         &self,
         mut request: pb::TxnRequest,
         caller: Caller,
+        outlet: &Outlet,
     ) -> Result<pb::TxnResponse, Status> {
         let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
         if txn.is_read_only() {
             let read = async {
                 self.barrier(from_wire::is_serializable(&request)).await?;
+                let _room = outlet.room(true).await;
                 let turn = self.long_reads.txn(&txn).await;
                 let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn).await;
                 if !matches!(first, Err(RequestError::Compacted)) {
@@ -180,8 +217,9 @@ impl KvService {
         }
         self.warm_up(&txn).await;
         drop(txn);
+        let _room = if has_intervals(&request) { Some(outlet.room(false).await) } else { None };
         let (response, header, _pin) =
-            self.write(pb::InternalRaftRequest { txn: Some(request), ..Default::default() }, caller).await?;
+            self.write(&mut pb::InternalRaftRequest { txn: Some(request), ..Default::default() }, caller).await?;
         Ok(self.answered_txn(&response, header).await?)
     }
 
@@ -221,7 +259,7 @@ impl KvService {
         request: pb::CompactionRequest,
         caller: Caller,
     ) -> Result<pb::CompactionResponse, Status> {
-        let request = pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
+        let request = &mut pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         point!(self.context, "compaction.before_propose");
         let (_, header, _) = self.write(request, caller).await?;
         Ok(pb::CompactionResponse { header: Some(header) })
@@ -234,11 +272,8 @@ impl Kv for KvService {
         if !request.get_ref().serializable {
             hand_on!(&self.relay, request, KvClient::range);
         }
-        let judged = if request.get_ref().serializable { Judged::Locally } else { Judged::Usually };
-        let method = Method::unary(SERVICE, "Range").on_learners().judged(judged);
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller))
-            .await
-            .map(weighed)
+        let (method, outlet) = (range_method(request.get_ref()), Asker::of(&request).outlet);
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &outlet)).await
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
@@ -254,8 +289,7 @@ impl Kv for KvService {
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::put);
-        let method = Method::unary(SERVICE, "Put");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_put(request, caller)).await
+        rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller)).await
     }
 
     async fn delete_range(
@@ -263,18 +297,13 @@ impl Kv for KvService {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::delete_range);
-        let method = Method::unary(SERVICE, "DeleteRange");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_delete(request, caller))
-            .await
-            .map(weighed)
+        rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| self.answer_delete(request, caller)).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
         hand_on!(&self.relay, request, KvClient::txn);
-        let method = Method::unary(SERVICE, "Txn");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_txn(request, caller))
-            .await
-            .map(weighed)
+        let outlet = Asker::of(&request).outlet;
+        rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, &outlet)).await
     }
 
     async fn compact(

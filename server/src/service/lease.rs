@@ -12,16 +12,16 @@ use evenkeel_proto::etcdserverpb::lease_server::Lease;
 use evenkeel_raft::NodeId;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
+use futures_core::stream::BoxStream;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::access::{Client, Judged};
-use super::intake::{Intake, Shelf};
 use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Ending, Gate, Method, Source};
-use super::{Parts, patience};
+use super::{Asker, Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -29,10 +29,13 @@ use crate::env::random::{Drawn, Generator};
 use crate::error::RequestError;
 use crate::leader::lease::Leases;
 use crate::peers::ask::{Asks, LeaseTtl};
+use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
 
 const SERVICE: &str = "etcdserverpb.Lease";
+pub(super) const GRANT: Method = Method::unary(SERVICE, "LeaseGrant");
+pub(super) const REVOKE: Method = Method::unary(SERVICE, "LeaseRevoke");
 
 /// Leases for which one stream may wait. What is asked of it for more stays in the transport.
 const STREAM_LEASES_MAX: usize = 65_536;
@@ -78,7 +81,11 @@ impl LeaseService {
         Some(self.consensus.header(self.shared.view().revision().0))
     }
 
-    async fn grant(&self, request: pb::LeaseGrantRequest, caller: Caller) -> Result<pb::LeaseGrantResponse, Status> {
+    pub(super) async fn grant(
+        &self,
+        request: pb::LeaseGrantRequest,
+        caller: Caller,
+    ) -> Result<pb::LeaseGrantResponse, Status> {
         // The store refuses it too, and names an alarm first.
         if request.ttl > LEASE_TTL_MAX_SECONDS && self.shared.alarms().is_empty() {
             return Err(RequestError::LeaseTtlTooLarge.into());
@@ -91,9 +98,9 @@ impl LeaseService {
         let ttl = request.ttl.max(lease_ttl_min_seconds(self.context.config.election_timeout));
         let id = if request.id == 0 { self.next_lease_id() } else { request.id };
         let granted = pb::LeaseGrantRequest { ttl, id };
-        let request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
+        let mut request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
         self.space_alarm.admit(&request).await?;
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -103,11 +110,27 @@ impl LeaseService {
         })
     }
 
-    async fn revoke(&self, request: pb::LeaseRevokeRequest, caller: Caller) -> Result<pb::LeaseRevokeResponse, Status> {
-        let request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
+    pub(super) async fn revoke(
+        &self,
+        request: pb::LeaseRevokeRequest,
+        caller: Caller,
+    ) -> Result<pb::LeaseRevokeResponse, Status> {
+        let mut request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
+    }
+
+    pub(super) async fn keep_alive(
+        &self,
+        asker: &Asker,
+        requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
+    ) -> Result<Answers<pb::LeaseKeepAliveResponse>, Status> {
+        let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
+        rpc::streaming_for(&self.gate, method, asker, StreamOfRequests, |_, client, ending| async move {
+            Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
+        })
+        .await
     }
 
     async fn renew(self: Arc<Self>, id: i64, mut client: Client) -> Result<pb::LeaseKeepAliveResponse, Status> {
@@ -212,8 +235,7 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
         hand_on!(&self.relay, request, LeaseClient::lease_grant);
-        let method = Method::unary(SERVICE, "LeaseGrant");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.grant(request, caller)).await
+        rpc::unary_for(&self.gate, GRANT, request, |request, caller| self.grant(request, caller)).await
     }
 
     async fn lease_revoke(
@@ -221,8 +243,7 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
         hand_on!(&self.relay, request, LeaseClient::lease_revoke);
-        let method = Method::unary(SERVICE, "LeaseRevoke");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.revoke(request, caller)).await
+        rpc::unary_for(&self.gate, REVOKE, request, |request, caller| self.revoke(request, caller)).await
     }
 
     type LeaseKeepAliveStream = Answers<pb::LeaseKeepAliveResponse>;
@@ -231,11 +252,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
-        rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
-            Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
-        })
-        .await
+        self.keep_alive(&Asker::of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn lease_time_to_live(
@@ -265,10 +282,7 @@ struct Asked {
     times: BTreeMap<i64, usize>,
 }
 
-impl Shelf for Asked {
-    type Request = pb::LeaseKeepAliveRequest;
-    type Item = (i64, usize);
-
+impl Asked {
     fn put(&mut self, request: pb::LeaseKeepAliveRequest) {
         let times = self.times.entry(request.id).or_default();
         if *times == 0 {
@@ -287,13 +301,16 @@ impl Shelf for Asked {
     }
 }
 
+type Requests = BoxStream<'static, Result<pb::LeaseKeepAliveRequest, Status>>;
+
 /// Renews leases as the client asks, and answers every request. Renewals of one stream wait together: the confirmation of
 /// leadership that one needs serves all.
 struct KeepAlive {
     service: Arc<LeaseService>,
     client: Client,
     /// `None` once the client asks nothing more.
-    requests: Option<Intake<Asked>>,
+    requests: Option<Requests>,
+    asked: Asked,
     renewals: FuturesOrdered<BoxFuture<'static, Result<(pb::LeaseKeepAliveResponse, usize), Status>>>,
     /// An answer that is to be given so many times more.
     owed: Option<(pb::LeaseKeepAliveResponse, usize)>,
@@ -305,8 +322,16 @@ impl KeepAlive {
     where
         R: Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
     {
-        let requests = Some(Intake::new(requests));
-        KeepAlive { service: Arc::new(service), client, requests, renewals: FuturesOrdered::new(), owed: None, ending }
+        let (requests, asked) = (Some(requests.boxed()), Asked::default());
+        KeepAlive {
+            service: Arc::new(service),
+            client,
+            requests,
+            asked,
+            renewals: FuturesOrdered::new(),
+            owed: None,
+            ending,
+        }
     }
 }
 
@@ -315,15 +340,15 @@ impl Source for KeepAlive {
 
     async fn next(&mut self) -> Result<Option<pb::LeaseKeepAliveResponse>, Status> {
         loop {
-            let KeepAlive { service, client, requests, renewals, owed, ending } = self;
+            let KeepAlive { service, client, requests, asked, renewals, owed, ending } = self;
             if let Some((answer, times)) = owed.take() {
                 *owed = (1 < times).then_some((answer, times.saturating_sub(1)));
                 return Ok(Some(answer));
             }
-            if requests.is_none() && renewals.is_empty() {
+            if requests.is_none() && asked.order.is_empty() && renewals.is_empty() {
                 return Ok(None);
             }
-            let asks = requests.is_some() && renewals.len() < service.context.config.limits.stream_renewals;
+            let begins = !asked.order.is_empty() && renewals.len() < service.context.config.limits.stream_renewals;
             tokio::select! {
                 biased;
                 ended = ending.reached() => return Err(ended.into()),
@@ -335,20 +360,21 @@ impl Source for KeepAlive {
                         return Err(status);
                     }
                 },
-                request = next_request(requests), if asks => match request {
-                    Some(Ok((id, times))) => {
-                        let renewal = service.clone().renew(id, client.clone());
-                        renewals.push_back(async move { renewal.await.map(|answer| (answer, times)) }.boxed());
-                    }
-                    // A client that went away ends its stream cleanly in one world and with an error in the other.
-                    Some(Err(_)) | None => *requests = None,
+                request = next_request(requests), if requests.is_some() && !asked.is_full() => match request {
+                    Some(request) => asked.put(request?),
+                    None => *requests = None,
                 },
+                () = std::future::ready(()), if begins => {
+                    let (id, times) = asked.take().expect("not empty");
+                    let renewal = service.clone().renew(id, client.clone());
+                    renewals.push_back(async move { renewal.await.map(|answer| (answer, times)) }.boxed());
+                }
             }
         }
     }
 }
 
-async fn next_request(requests: &mut Option<Intake<Asked>>) -> Option<Result<(i64, usize), Status>> {
+async fn next_request(requests: &mut Option<Requests>) -> Option<Result<pb::LeaseKeepAliveRequest, Status>> {
     requests.as_mut()?.next().await
 }
 

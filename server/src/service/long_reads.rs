@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use evenkeel_mvcc::{End, Op, RangeQuery, Store, Txn};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tonic::Response;
 
 use crate::env::{Context, block_in_place};
 use crate::state::lookup::NoValues;
@@ -16,8 +15,6 @@ use crate::state::shared::Shared;
 
 /// A read that may look at more keys is long: some milliseconds.
 const KEYS_MAX: i64 = 4_096;
-/// An answer with more bytes takes as long to encode.
-const BYTES_MAX: usize = 4 << 20;
 
 /// The turns of one member.
 pub(super) struct LongReads {
@@ -32,14 +29,14 @@ pub(super) struct Turn<'a> {
     long: Option<SemaphorePermit<'a>>,
 }
 
-/// Marks a response that takes long to encode, for the port.
-#[derive(Clone, Copy)]
-pub struct LargeAnswer;
-
 impl LongReads {
     pub(super) fn new(context: &Arc<Context>, shared: &Arc<Shared>) -> LongReads {
         let turns = Semaphore::new(context.config.capacity.long_reads.min(Semaphore::MAX_PERMITS));
         LongReads { context: context.clone(), shared: shared.clone(), turns }
+    }
+
+    pub(super) fn is_long(&self, query: &RangeQuery) -> bool {
+        KEYS_MAX < keys_of_range(&self.shared.view(), query)
     }
 
     pub(super) fn range(&self, query: &RangeQuery) -> impl Future<Output = Turn<'_>> {
@@ -76,14 +73,6 @@ impl Drop for Turn<'_> {
             self.context.metrics.limits.long_reads.used.dec();
         }
     }
-}
-
-/// Marks a response, if it is large.
-pub(super) fn weighed<A: prost::Message>(mut response: Response<A>) -> Response<A> {
-    if BYTES_MAX < response.get_ref().encoded_len() {
-        response.extensions_mut().insert(LargeAnswer);
-    }
-    response
 }
 
 /// About how many keys a range looks at. To count those that live takes no time; what lived earlier is known only by looking.

@@ -121,8 +121,8 @@ impl MaintenanceService {
     ) -> Result<Vec<pb::AlarmMember>, Status> {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if named.alarm != NO_ALARM {
-            let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            patience::propose(&self.context, &self.consensus, &caller, &request)
+            let mut request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
+            patience::propose(&self.context, &self.consensus, &caller, &mut request)
                 .await?
                 .result
                 .map_err(RequestError::from)?;

@@ -4,18 +4,19 @@
 //! service is one file with one handler per call; what calls have in common is in `rpc`, what messages mean in
 //! [`crate::state::from_wire`] and [`crate::state::to_wire`]. Begin with `kv`.
 //!
-//! The same source compiles against tonic and against the simulator's tonic, which has no layers, no deadlines and
-//! no flow control. So every limit is kept here: streams are pulled, and nothing queues for a slow client.
+//! KV, Watch and Lease are reached by `short_way`, the rest through tonic's generated services. Either way a connection sees
+//! a `call`.
 //!
 //! Imports `leader` and everything below it, but not `pipeline`.
 
 mod access;
+mod asker;
 mod auth;
 mod backup;
+pub mod call;
 mod cluster;
 mod health;
 pub mod inspect;
-mod intake;
 mod kv;
 pub mod lease;
 mod long_reads;
@@ -25,6 +26,8 @@ mod peers;
 mod range_stream;
 mod relay;
 mod rpc;
+pub mod short_way;
+mod stats;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
@@ -52,13 +55,13 @@ use relay::Relay;
 use rpc::Gate;
 
 pub use access::Origin;
+pub use asker::{Asker, Outlet};
 pub use auth::AuthService;
 pub use cluster::ClusterService;
 pub use health::HealthService;
 pub use inspect::Inspector;
 pub use kv::KvService;
 pub use lease::LeaseService;
-pub use long_reads::LargeAnswer;
 pub use maintenance::MaintenanceService;
 pub use peers::PeerService;
 pub use watch::WatchService;
@@ -112,6 +115,8 @@ pub struct Services {
     pub peers: Arc<PeerService>,
     /// What plain HTTP shows.
     pub inspector: Arc<Inspector>,
+    gate: Arc<Gate>,
+    relay: Arc<Relay>,
 }
 
 impl Services {
@@ -128,6 +133,13 @@ impl Services {
             health: HealthService::new(&gate),
             peers: Arc::new(PeerService::new(parts)),
             inspector: Arc::new(Inspector::new(parts)),
+            gate,
+            relay,
         }
+    }
+
+    /// Of their member.
+    pub fn context(&self) -> &Arc<Context> {
+        &self.inspector.context
     }
 }

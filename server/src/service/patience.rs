@@ -16,43 +16,41 @@ pub(super) async fn propose(
     context: &Context,
     consensus: &Consensus,
     caller: &Caller,
-    request: &pb::InternalRaftRequest,
+    request: &mut pb::InternalRaftRequest,
 ) -> Answer {
-    let lags = || {
-        let raft = consensus.raft_status();
-        raft.applied + (context.config.limits.apply_backlog as u64) < raft.committed
-    };
-    with_room(context, || consensus.propose_for(caller, request.clone()), lags).await
+    match consensus.submit(caller, request, None).await {
+        Err(RequestError::TooManyRequests) if !consensus.lags() => {}
+        outcome => return outcome,
+    }
+    // On the heap: every call would carry room for it.
+    Box::pin(again(context, || consensus.propose_for(caller, request.clone()), || consensus.lags())).await
 }
 
 /// [`Consensus::read_barrier`], once there is room.
 pub(super) async fn read_barrier(context: &Context, consensus: &Consensus) -> Result<(), RequestError> {
-    with_room(context, || consensus.read_barrier(), || false).await
+    match consensus.read_barrier().await {
+        Err(RequestError::TooManyRequests) => Box::pin(again(context, || consensus.read_barrier(), || false)).await,
+        outcome => outcome,
+    }
 }
 
-async fn with_room<T, F: Future<Output = Result<T, RequestError>>>(
+async fn again<T, F: Future<Output = Result<T, RequestError>>>(
     context: &Context,
     attempt: impl Fn() -> F,
     refusal_stands: impl Fn() -> bool,
 ) -> Result<T, RequestError> {
-    let waits = |error: &RequestError| *error == RequestError::TooManyRequests && !refusal_stands();
-    match attempt().await {
-        Err(error) if waits(&error) => {}
-        outcome => return outcome,
-    }
-    // On the heap: every call would carry room for it.
-    let again = Box::pin(async {
+    let attempts = async {
         loop {
             context.sleep(context.config.heartbeat_interval).await?;
             match attempt().await {
-                Err(error) if waits(&error) => {}
+                Err(RequestError::TooManyRequests) if !refusal_stands() => {}
                 outcome => return outcome,
             }
         }
-    });
+    };
     tokio::select! {
         biased;
-        outcome = again => outcome,
+        outcome = attempts => outcome,
         () = context.timer(context.request_timeout()) => Err(RequestError::Timeout),
     }
 }

@@ -67,6 +67,12 @@ impl Relay {
     }
 }
 
+/// Whether calls may have to be handed on at present.
+pub(super) fn is_needed(relay: &Relay) -> bool {
+    let space = &relay.context.space;
+    space.room() != Room::Enough || space.refuses_writes() || space.is_behind() || relay.context.damage.withholds()
+}
+
 /// Where a call goes, if this member has no room and the leader can be reached.
 pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Option<Channel> {
     let space = &relay.context.space;

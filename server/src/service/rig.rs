@@ -124,7 +124,8 @@ impl<Q: Send + 'static> Asking<Q> {
 
 /// The next answer of a stream.
 pub async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
-    tokio::time::timeout(PATIENCE, source.next()).await.expect("the stream says something")
+    // As in the task of a connection.
+    tokio::time::timeout(PATIENCE, tokio::task::unconstrained(source.next())).await.expect("the stream says something")
 }
 
 /// True when the stream has nothing to say for now.

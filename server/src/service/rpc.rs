@@ -1,6 +1,6 @@
 //! What every call has in common: what its metadata demands, whether its caller may, its place in the metrics, and how it ends.
 //!
-//! Transport layers do not exist in simulation, so all of this happens in the handlers, through one function per
+//! There is one function per
 //! kind of call: [`unary`] and [`streaming`]. A stream is pulled: its next answer is made when the transport asks
 //! for it, so a slow client holds back its own stream and nothing is queued for it.
 
@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use futures_core::Stream;
-use futures_core::future::BoxFuture;
-use futures_util::{FutureExt, StreamExt, stream};
-use tonic::metadata::MetadataMap;
+use futures_util::{StreamExt, stream};
 use tonic::{Code, Request, Response, Status};
 
-use super::Parts;
 use super::access::{Access, Client, Judged};
+use super::stats::Stats;
+use super::{Asker, Parts};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::env::metrics::RpcGuard;
+use crate::env::seldom::Seldom;
 use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::release::Release;
@@ -88,21 +88,12 @@ impl Method {
         self
     }
 
-    /// Who calls, if the call is taken. What waits does not borrow the request, which as a stream cannot be shared.
-    fn admit<'a, Q: Needs>(
-        self,
-        gate: &'a Gate,
-        request: &'a Request<Q>,
-    ) -> impl Future<Output = Result<Client, RequestError>> + 'a {
-        let (mut client, metadata) = (gate.access.client(request), request.metadata());
-        let operation = gate.access.concerns(&client).then(|| request.get_ref().needs());
-        async move {
-            self.is_served(gate, metadata).await?;
-            if let Some(operation) = operation {
-                gate.access.allow(&mut client, &operation, self.judged).await?;
-            }
-            Ok(client)
-        }
+    /// Who calls, if the call is taken.
+    async fn admit(self, gate: &Gate, asker: &Asker, request: &impl Needs) -> Result<Client, RequestError> {
+        let mut client = gate.access.client(asker);
+        self.is_served(gate, asker).await?;
+        gate.access.admit(&mut client, request, self.judged).await?;
+        Ok(client)
     }
 
     /// What operators need to look at a damaged member, and to remove it, does not.
@@ -110,13 +101,13 @@ impl Method {
         self.kind != "unary" || !matches!(self.service, "etcdserverpb.Maintenance" | "etcdserverpb.Cluster")
     }
 
-    async fn is_served(self, gate: &Gate, metadata: &MetadataMap) -> Result<(), RequestError> {
+    async fn is_served(self, gate: &Gate, asker: &Asker) -> Result<(), RequestError> {
         if let Some((release, unknown)) = self.since
             && gate.context.config.release < release
         {
             return Err(RequestError::Unsupported(unknown));
         }
-        let version = metadata.get("client-api-version").map(|version| std::str::from_utf8(version.as_bytes()));
+        let version = asker.api_version().map(std::str::from_utf8);
         let version = version.transpose().map_err(|_| RequestError::InvalidClientApiVersion)?;
         gate.context.metrics.client_request(self.kind == "unary", version);
         if gate.context.damage.withholds() && self.shows_data() {
@@ -125,7 +116,7 @@ impl Method {
         if !self.learners && gate.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner);
         }
-        if wants_leader(metadata) && !has_leader(gate).await {
+        if asker.wants_leader() && !has_leader(gate).await {
             return Err(RequestError::NoLeader);
         }
         Ok(())
@@ -145,34 +136,65 @@ async fn has_leader(gate: &Gate) -> bool {
     }
     let patience =
         (gate.consensus.leaderless_since() + gate.context.config.election_timeout).saturating_sub(gate.context.now());
-    tokio::select! {
-        biased;
-        () = gate.consensus.leader_known() => true,
-        () = gate.context.life.draining() => false,
-        () = gate.context.timer(patience) => false,
-    }
-}
-
-/// The client wants no answers from a member without a leader.
-fn wants_leader(metadata: &MetadataMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true")
+    // On the heap: every call would carry room for it.
+    let soon = Box::pin(async {
+        tokio::select! {
+            biased;
+            () = gate.consensus.leader_known() => true,
+            () = gate.context.life.draining() => false,
+            () = gate.context.timer(patience) => false,
+        }
+    });
+    soon.await
 }
 
 /// A call under way, which is counted however it ends.
-struct Call {
+pub(super) struct Call {
+    pub(super) stats: Stats,
     context: Arc<Context>,
     method: Method,
     began: Duration,
+    deadline: Option<Duration>,
     counted: RpcGuard,
 }
 
 impl Call {
-    fn begin(gate: &Gate, method: Method) -> Call {
+    pub(super) fn begin(gate: &Gate, method: Method, asker: &Asker) -> Call {
         let counted = gate.context.metrics.rpc(method.service, method.name, method.kind);
         if method.kind != "bidi_stream" {
             counted.received().inc();
         }
-        Call { context: gate.context.clone(), method, began: gate.context.now(), counted }
+        let mut stats = Stats::default();
+        stats.remote = asker.remote;
+        Call {
+            context: gate.context.clone(),
+            method,
+            began: gate.context.now(),
+            deadline: asker.deadline,
+            counted,
+            stats,
+        }
+    }
+
+    /// Has a request answered, if its caller may.
+    pub(super) async fn unary<Q: Needs, R, F>(
+        &mut self,
+        gate: &Gate,
+        asker: &Asker,
+        request: Q,
+        answer: impl FnOnce(Q, Caller) -> F,
+    ) -> Result<R, Status>
+    where
+        F: Future<Output = Result<R, Status>>,
+    {
+        let _in_flight = gate.context.life.request();
+        let admitted = self.method.admit(gate, asker, &request).await;
+        let result = match admitted {
+            Ok(client) => answer(request, client.caller).await,
+            Err(error) => Err(error.into()),
+        };
+        self.counted.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        result.inspect(|_| self.counted.sent())
     }
 }
 
@@ -180,13 +202,16 @@ impl Drop for Call {
     fn drop(&mut self) {
         let (took, Method { service, name, kind, .. }) = (self.context.since(self.began), self.method);
         self.counted.took(took);
+        if self.deadline.is_some_and(|deadline| deadline <= self.began + took) {
+            self.counted.done(Code::DeadlineExceeded);
+        }
         match name {
             "Hash" => self.context.metrics.hash_duration.observe(took.as_secs_f64()),
             "HashKV" => self.context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
             _ => {}
         }
-        if kind == "unary" && self.context.config.warning_unary_request_duration < took {
-            tracing::warn!("time spent" = ?took, "response type" = format!("/{service}/{name}"), "request stats");
+        if kind == "unary" {
+            self.stats.tell(&self.context, service, name, took);
         }
     }
 }
@@ -214,15 +239,8 @@ pub(super) async fn unary_for<Q: Needs, R, F>(
 where
     F: Future<Output = Result<R, Status>>,
 {
-    let mut call = Call::begin(gate, method);
-    let _in_flight = gate.context.life.request();
-    let admitted = method.admit(gate, &request).await;
-    let result = match admitted {
-        Ok(client) => answer(request.into_inner(), client.caller).await,
-        Err(error) => Err(error.into()),
-    };
-    call.counted.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
-    result.inspect(|_| call.counted.sent()).map(Response::new)
+    let asker = Asker::of(&request);
+    Call::begin(gate, method, &asker).unary(gate, &asker, request.into_inner(), answer).await.map(Response::new)
 }
 
 /// Makes the answers of one stream.
@@ -248,14 +266,26 @@ where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
-    let mut call = Call::begin(gate, method);
+    streaming_for(gate, method, &Asker::of(&request), request.into_inner(), open).await.map(Response::new)
+}
+
+/// The same without a generated service.
+pub(super) async fn streaming_for<Q: Needs, S, F>(
+    gate: &Gate,
+    method: Method,
+    asker: &Asker,
+    request: Q,
+    open: impl FnOnce(Q, Client, Ending) -> F,
+) -> Result<Answers<S::Answer>, Status>
+where
+    S: Source,
+    F: Future<Output = Result<S, Status>>,
+{
+    let mut call = Box::new(Call::begin(gate, method, asker));
     let damages = gate.context.damage.times();
-    let admitted = method.admit(gate, &request).await;
+    let admitted = method.admit(gate, asker, &request).await;
     let opened = match admitted {
-        Ok(client) => {
-            let ending = Ending::new(gate, wants_leader(request.metadata()));
-            open(request.into_inner(), client, ending).await
-        }
+        Ok(client) => open(request, client, Ending::new(gate, asker.wants_leader())).await,
         Err(error) => Err(error.into()),
     };
     let source = match opened {
@@ -283,7 +313,7 @@ where
             }
         }
     });
-    Ok(Response::new(Box::pin(answers)))
+    Ok(Box::pin(answers))
 }
 
 /// The requests of a stream, counted as they arrive.
@@ -297,37 +327,25 @@ pub(super) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
 }
 
 /// Why a long-lived stream must end although its client wants it to go on.
-pub(super) struct Ending {
-    leaving: BoxFuture<'static, RequestError>,
-    leader_lost: Option<BoxFuture<'static, ()>>,
-}
+pub(super) struct Ending(Seldom<RequestError>);
 
 impl Ending {
     pub(super) fn new(gate: &Gate, wants_leader: bool) -> Ending {
         let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
         let damages = context.damage.times();
-        let leaving = async move {
+        Ending(Seldom::new(async move {
             tokio::select! {
                 biased;
                 () = context.life.draining() => RequestError::Stopped,
                 () = context.damage.found_since(damages) => RequestError::MemberDamaged,
+                // On the heap, where it is wanted: there may be a million streams.
+                () = async { Box::pin(consensus.leader_lost()).await }, if wants_leader => RequestError::NoLeader,
             }
-        };
-        Ending {
-            leaving: leaving.boxed(),
-            leader_lost: wants_leader.then(|| async move { consensus.leader_lost().await }.boxed()),
-        }
+        }))
     }
 
     /// Resolves once, when the stream must end. Safe to drop and call again before that.
-    pub(super) async fn reached(&mut self) -> RequestError {
-        match &mut self.leader_lost {
-            Some(leader_lost) => tokio::select! {
-                biased;
-                why = &mut self.leaving => why,
-                () = leader_lost => RequestError::NoLeader,
-            },
-            None => (&mut self.leaving).await,
-        }
+    pub(super) fn reached(&mut self) -> impl Future<Output = RequestError> {
+        &mut self.0
     }
 }

@@ -1,27 +1,27 @@
 //! The Watch service: one stream, any number of watchers.
 //!
-//! A client that only stops asking (a half-close) keeps its events, as with etcd; an error on its side, a member
+//! A client that only stops asking (a half-close) keeps its events, as with etcd; a malformed request, a member
 //! that stops, and, if the client wants a leader, three election timeouts without one end the stream.
 
 use std::sync::Arc;
 
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_proto::etcdserverpb::watch_server::Watch;
 use futures_core::Stream;
 use futures_util::{FutureExt, StreamExt};
 use pb::watch_request::RequestUnion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
 
-use super::Parts;
 use super::access::{Client, Judged};
-use super::intake::{Intake, WatchRequests};
 use super::rpc::{self, Answers, Ending, Gate, Method, Source};
+use super::{Asker, Parts};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::error::RequestError;
+use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
+use crate::watch::response::Response;
 use crate::watch::stream::WatchStream;
 
 const SERVICE: &str = "etcdserverpb.Watch";
@@ -53,23 +53,15 @@ impl WatchService {
     fn stream(&self) -> WatchStream {
         WatchStream::new(&self.context, &self.shared, &self.consensus, &self.hub)
     }
-}
 
-#[tonic::async_trait]
-impl Watch for WatchService {
-    type WatchStream = Answers<pb::WatchResponse>;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    pub(super) async fn open(&self, asker: &Asker, requests: impl Requests) -> Result<Answers<Response>, Status> {
         let method = Method::bidi_stream(SERVICE, "Watch");
-        rpc::streaming(&self.gate, method, request, |requests, client, ending| async move {
+        rpc::streaming_for(&self.gate, method, asker, StreamOfRequests, |_, client, ending| async move {
             let Ok(seat) = self.seats.clone().try_acquire_owned() else {
                 self.context.metrics.limits.watch_streams.reached.inc();
                 return Err(RequestError::TooManyWatchStreams.into());
             };
-            let requests = Some(Intake::<WatchRequests>::new(rpc::counted(&self.gate, method, requests)));
+            let requests = Some(rpc::counted(&self.gate, method, requests));
             Ok(WatchSource { requests, ending, stream: self.stream(), gate: self.gate.clone(), client, _seat: seat })
         })
         .await
@@ -88,14 +80,14 @@ struct WatchSource<R> {
 }
 
 /// What a client asks, one after the other.
-trait Requests: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static {}
+pub(super) trait Requests: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static {}
 
 impl<R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static> Requests for R {}
 
 impl<R: Requests> Source for WatchSource<R> {
-    type Answer = pb::WatchResponse;
+    type Answer = Response;
 
-    async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
+    async fn next(&mut self) -> Result<Option<Response>, Status> {
         loop {
             if let Some(response) = self.stream.take_response() {
                 return Ok(Some(response));
@@ -104,7 +96,7 @@ impl<R: Requests> Source for WatchSource<R> {
             if self.stream.requests_turn()
                 && let Some(request) = next_request(&mut self.requests).now_or_never()
             {
-                self.take(request).await?;
+                Box::pin(self.take(request)).await?;
                 continue;
             }
             if self.stream.advance().await? {
@@ -114,7 +106,7 @@ impl<R: Requests> Source for WatchSource<R> {
             tokio::select! {
                 biased;
                 ended = ending.reached() => return Err(ended.into()),
-                request = next_request(requests) => self.take(request).await?,
+                request = next_request(requests) => Box::pin(self.take(request)).await?,
                 () = stream.woken() => {}
             }
         }
@@ -130,7 +122,7 @@ impl<R> WatchSource<R> {
                 // Nobody can say now. The client goes on elsewhere.
                 Err(error) => return Err(error.into()),
             },
-            Some(Err(_)) => return Err(RequestError::WatchCanceled.into()),
+            Some(Err(status)) => return Err(status),
             None => self.requests = None,
         }
         Ok(())

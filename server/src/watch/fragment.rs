@@ -4,36 +4,36 @@
 
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
-use prost::encoding::{encoded_len_varint, key_len};
+use prost::encoding::{decode_key, decode_varint};
 
-/// Field number of the events in a watch response.
-const EVENTS_FIELD: u32 = 11;
+use super::response::Response;
 
 /// `response` in pieces of fewer than `limit_bytes` each.
-pub(crate) fn fragments(response: pb::WatchResponse, limit_bytes: usize) -> Vec<pb::WatchResponse> {
-    if response.events.len() < 2 || response.encoded_len() < limit_bytes {
+pub(crate) fn fragments(mut response: Response, limit_bytes: usize) -> Vec<Response> {
+    if response.head.len() + response.events.len() < limit_bytes {
         return vec![response];
     }
-    let pb::WatchResponse { events, .. } = response;
-    let empty = pb::WatchResponse { fragment: true, events: Vec::new(), ..response };
-    let empty_bytes = empty.encoded_len();
-
-    let mut pieces = Vec::new();
-    let mut piece = empty.clone();
-    let mut piece_bytes = empty_bytes;
-    for event in events {
-        let len = event.encoded_len();
-        let event_bytes = key_len(EVENTS_FIELD) + encoded_len_varint(len as u64) + len;
-        if !piece.events.is_empty() && limit_bytes <= piece_bytes + event_bytes {
-            pieces.push(std::mem::replace(&mut piece, empty.clone()));
-            piece_bytes = empty_bytes;
+    let more_follows = pb::WatchResponse { fragment: true, ..Default::default() }.encode_to_vec();
+    let head = [&response.head[..], &more_follows].concat();
+    let (mut pieces, mut piece_bytes) = (Vec::new(), 0);
+    while piece_bytes < response.events.len() {
+        let event_bytes = first_field_bytes(&response.events[piece_bytes..]);
+        if 0 < piece_bytes && limit_bytes <= head.len() + piece_bytes + event_bytes {
+            pieces.push(Response {
+                head: head.clone(),
+                events: response.events.split_to(std::mem::take(&mut piece_bytes)),
+            });
         }
-        piece.events.push(event);
         piece_bytes += event_bytes;
     }
-    piece.fragment = false;
-    pieces.push(piece);
+    pieces.push(response);
     pieces
+}
+
+fn first_field_bytes(fields: &[u8]) -> usize {
+    let mut rest = fields;
+    let len = decode_key(&mut rest).and_then(|_| decode_varint(&mut rest)).expect("our own encoding");
+    fields.len() - rest.len() + len as usize
 }
 
 #[cfg(test)]
@@ -67,7 +67,9 @@ mod tests {
     #[track_caller]
     fn check(values: &[usize], limit_bytes: usize, expected: &[&[usize]]) {
         let whole = response(values);
-        let pieces = fragments(whole.clone(), limit_bytes);
+        let head = pb::WatchResponse { events: Vec::new(), ..whole.clone() }.encode_to_vec();
+        let encoded = Response { head, events: crate::watch::response::encode(&whole.events) };
+        let pieces = Vec::from_iter(fragments(encoded, limit_bytes).iter().map(Response::decoded));
         let sizes = |piece: &pb::WatchResponse| -> Vec<usize> {
             piece.events.iter().map(|e| e.kv.as_ref().unwrap().value.len()).collect()
         };

@@ -10,22 +10,30 @@
 //! here takes a look at the state while it holds the hub.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
 
 use evenkeel_mvcc::{Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, Store, WatchSpec, WatcherId, Watchers};
 use evenkeel_raft::{Mutant, Mutants};
-use tokio::sync::{Notify, Semaphore};
+use futures_util::task::AtomicWaker;
+use tokio::sync::Semaphore;
 
+use super::response::Encodings;
 use crate::config::WatchLimits;
 use crate::config::care::Capacity;
 use crate::env::{Clock, block_in_place, lock};
 
 /// Work on more watchers than this keeps no other task from its thread.
 const MANY: usize = 16_384;
+/// One pull ends with so many watchers, or with the one whose events bring it to so many bytes.
+const PULLED_MAX: usize = 64;
+const PULLED_BYTES_MAX: usize = 32 << 10;
 
 /// Where the apply task publishes events, and streams pull them.
 pub struct Hub {
     inner: Mutex<Inner>,
+    pub(super) encodings: Encodings,
     large_slices: Arc<Semaphore>,
     limits: WatchLimits,
     capacity: Capacity,
@@ -48,7 +56,39 @@ struct Stream {
     watchers: BTreeSet<WatcherId>,
     /// Exactly those of `watchers` that are not synced.
     ready: VecDeque<WatcherId>,
-    wake: Arc<Notify>,
+    signal: Arc<Signal>,
+}
+
+impl Stream {
+    fn push(&mut self, watcher: WatcherId) {
+        self.ready.push_back(watcher);
+        if !self.signal.is_ready() {
+            self.signal.is_ready.store(true, Ordering::Release);
+            self.signal.waker.wake();
+        }
+    }
+}
+
+/// Tells a stream, without the hub's lock, that it may have something to pull.
+#[derive(Default)]
+pub struct Signal {
+    is_ready: AtomicBool,
+    waker: AtomicWaker,
+}
+
+impl Signal {
+    /// Whether a pull is worth it.
+    pub fn is_ready(&self) -> bool {
+        self.is_ready.load(Ordering::Acquire)
+    }
+
+    /// Ready once it is.
+    pub fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
+        if !self.is_ready() {
+            self.waker.register(cx.waker());
+        }
+        if self.is_ready() { Poll::Ready(()) } else { Poll::Pending }
+    }
 }
 
 /// What a watcher gets.
@@ -111,7 +151,7 @@ impl Hub {
             next_stream: 0,
         };
         let large_slices = Arc::new(Semaphore::new(limits.large_slices));
-        Hub { inner: Mutex::new(inner), large_slices, limits, capacity, clock }
+        Hub { inner: Mutex::new(inner), encodings: Encodings::default(), large_slices, limits, capacity, clock }
     }
 
     /// How much is kept and looked at.
@@ -146,15 +186,15 @@ impl Hub {
         inner.wake(ready);
     }
 
-    /// Adds a stream. What comes back resolves when the stream may have something to pull.
-    pub fn open(&self) -> (StreamId, Arc<Notify>) {
+    /// Adds a stream.
+    pub fn open(&self) -> (StreamId, Arc<Signal>) {
         let mut inner = self.inner();
         let id = StreamId(inner.next_stream);
         inner.next_stream += 1;
         let stream = Stream::default();
-        let wake = Arc::clone(&stream.wake);
+        let signal = Arc::clone(&stream.signal);
         inner.streams.insert(id, stream);
-        (id, wake)
+        (id, signal)
     }
 
     /// How much is watched.
@@ -197,7 +237,7 @@ impl Hub {
         stream_watchers.watchers.insert(watcher);
         inner.owners.insert(watcher, stream);
         if !inner.watchers.synced(watcher) {
-            stream_watchers.ready.push_back(watcher);
+            stream_watchers.push(watcher);
         }
         Ok((watcher, inner.watchers.head()))
     }
@@ -207,12 +247,9 @@ impl Hub {
         self.inner().cancel(stream, watcher);
     }
 
-    /// Takes what is waiting for one of the stream's watchers, each in its turn. `view` gives the newest state.
-    pub fn pull(&self, stream: StreamId, view: impl Fn() -> Store, mutants: Mutants) -> Option<(WatcherId, Delivery)> {
+    /// Takes what is waiting for some of the stream's watchers, each in its turn. `view` gives the newest state.
+    pub fn pull(&self, stream: StreamId, view: impl Fn() -> Store, mutants: Mutants) -> Vec<(WatcherId, Delivery)> {
         loop {
-            if self.inner().streams.get(&stream)?.ready.is_empty() {
-                return None;
-            }
             let store = view();
             let mut inner = self.inner();
             // Something may have been published in between; then that is in the next view.
@@ -269,8 +306,7 @@ impl Inner {
         for watcher in ready {
             let owner = self.owners[&watcher];
             let stream = self.streams.get_mut(&owner).expect("a watcher's stream is open");
-            stream.ready.push_back(watcher);
-            stream.wake.notify_one();
+            stream.push(watcher);
         }
     }
 
@@ -282,41 +318,49 @@ impl Inner {
         stream.ready.retain(|ready| *ready != watcher);
     }
 
-    fn pull(
-        &mut self,
-        id: StreamId,
-        store: &Store,
-        batch: PullLimit,
-        mutants: Mutants,
-    ) -> Option<(WatcherId, Delivery)> {
-        while let Some(watcher) = self.streams.get_mut(&id)?.ready.pop_front() {
-            let pull = match self.watchers.pull_recent(watcher, store, batch) {
-                Ok(pull) => pull,
+    fn pull(&mut self, id: StreamId, store: &Store, limit: PullLimit, mutants: Mutants) -> Vec<(WatcherId, Delivery)> {
+        let Some(stream) = self.streams.get_mut(&id) else { return Vec::new() };
+        // No watcher twice: what it is given may end it.
+        let turns = stream.ready.len().min(PULLED_MAX);
+        let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
+        for _ in 0..turns {
+            let watcher = stream.ready.pop_front().expect("counted");
+            match self.watchers.pull_recent(watcher, store, limit) {
                 Err(missed) => {
                     let spec = self.watchers.spec(watcher).expect("it was asked for").clone();
-                    self.streams.get_mut(&id)?.ready.push_back(watcher);
-                    return Some((watcher, Delivery::Missed(spec, missed)));
+                    stream.ready.push_back(watcher);
+                    pulled.push((watcher, Delivery::Missed(spec, missed)));
+                    break;
                 }
-            };
-            match pull {
-                Pull::Batch(batch) => {
-                    // There may be more, and only an empty pull makes it synced. After the others.
-                    self.streams.get_mut(&id)?.ready.push_back(watcher);
-                    return Some((watcher, Delivery::Batch(batch)));
+                Ok(Pull::Batch(batch)) => {
+                    // Only an empty pull makes it synced.
+                    let mut rest = || self.watchers.pull_recent(watcher, store, limit);
+                    if batch.next <= batch.head || !matches!(rest(), Ok(Pull::UpToDate { .. })) {
+                        stream.ready.push_back(watcher);
+                    }
+                    let events = batch.revisions.iter().flat_map(|revision| revision.events());
+                    bytes += events.map(|event| event.size_bytes(true)).sum::<usize>();
+                    pulled.push((watcher, Delivery::Batch(batch)));
                 }
-                Pull::UpToDate { .. } => {}
-                Pull::Compacted { compact_revision } if mutants.on(Mutant::WatchStarvedLoss) => {
+                Ok(Pull::UpToDate { .. }) => {}
+                Ok(Pull::Compacted { compact_revision }) if mutants.on(Mutant::WatchStarvedLoss) => {
                     self.watchers.skip(watcher, compact_revision);
-                    self.streams.get_mut(&id)?.ready.push_back(watcher);
+                    stream.ready.push_back(watcher);
                 }
-                Pull::Compacted { compact_revision } => {
-                    self.cancel(id, watcher);
-                    return Some((watcher, Delivery::Compacted { compact_revision }));
+                Ok(Pull::Compacted { compact_revision }) => {
+                    self.watchers.cancel(watcher);
+                    self.owners.remove(&watcher);
+                    stream.watchers.remove(&watcher);
+                    pulled.push((watcher, Delivery::Compacted { compact_revision }));
                 }
-                Pull::Gone => unreachable!("a cancelled watcher leaves the queue"),
+                Ok(Pull::Gone) => unreachable!("a cancelled watcher leaves the queue"),
+            }
+            if PULLED_BYTES_MAX <= bytes {
+                break;
             }
         }
-        None
+        stream.signal.is_ready.store(!stream.ready.is_empty(), Ordering::Release);
+        pulled
     }
 }
 

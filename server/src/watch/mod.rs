@@ -8,5 +8,6 @@
 pub mod catch_up;
 pub mod fragment;
 pub mod hub;
+pub mod response;
 mod right;
 pub mod stream;

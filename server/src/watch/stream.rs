@@ -8,20 +8,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{Interval, Revision, WatchSpec, WatcherId};
+use evenkeel_mvcc::{Batch, Interval, Revision, WatchSpec, WatcherId};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::Mutant;
 use futures_core::future::BoxFuture;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
-use tokio::sync::Notify;
 
 use super::catch_up::{CatchUp, Turn};
 use super::fragment::fragments;
-use super::hub::{Delivery, Hub, Progress, StreamId, TooManyWatchers};
+use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
+use super::response::Response;
 use super::right::{self, Right};
 use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::consensus::Consensus;
@@ -29,7 +30,6 @@ use crate::env::random::Drawn;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
-use crate::state::to_wire;
 
 /// The id in answers that concern no watcher, or all of them.
 const NO_WATCH: i64 = -1;
@@ -51,6 +51,14 @@ enum Delivered {
     Nothing,
 }
 
+/// The response to a batch, which the next watcher may get as well.
+struct Made {
+    batch: Batch,
+    prev_kv: bool,
+    events: u64,
+    response: Response,
+}
+
 /// One of the stream's watchers.
 struct Watching {
     id: i64,
@@ -69,20 +77,21 @@ pub struct WatchStream {
     consensus: Arc<Consensus>,
     hub: Arc<Hub>,
     hub_stream: StreamId,
-    wake: Arc<Notify>,
+    signal: Arc<Signal>,
     by_id: BTreeMap<i64, WatcherId>,
-    watching: BTreeMap<WatcherId, Watching>,
+    watching: BTreeMap<WatcherId, Box<Watching>>,
     next_auto_id: i64,
-    /// Responses that belong together, on their way out: those to one request, the pieces of one batch, or one
+    /// Responses that belong together, on their way out: those to one request, those of one pull, or one
     /// round of progress.
-    outbox: VecDeque<pb::WatchResponse>,
+    outbox: VecDeque<Response>,
     requests_turn: bool,
     /// Of its watchers that are far behind.
     catch_up: CatchUp,
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
-    progress_timer: BoxFuture<'static, ()>,
+    /// From the first watcher on that wants it.
+    progress_timer: Option<BoxFuture<'static, ()>>,
 }
 
 impl Drop for WatchStream {
@@ -99,12 +108,12 @@ impl WatchStream {
         consensus: &Arc<Consensus>,
         hub: &Arc<Hub>,
     ) -> WatchStream {
-        let (hub_stream, wake) = hub.open();
+        let (hub_stream, signal) = hub.open();
         let interval = context.config.watch_progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
         let progress_interval = interval + jitter(interval, context.env.seed ^ hub_stream.0);
         WatchStream {
             hub_stream,
-            wake,
+            signal,
             by_id: BTreeMap::new(),
             watching: BTreeMap::new(),
             next_auto_id: 0,
@@ -113,7 +122,7 @@ impl WatchStream {
             catch_up: CatchUp::new(hub.large_slices()),
             progress_asked: false,
             progress_interval,
-            progress_timer: context.timer(progress_interval),
+            progress_timer: None,
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
@@ -128,7 +137,7 @@ impl WatchStream {
     }
 
     /// The next response that is ready to leave.
-    pub fn take_response(&mut self) -> Option<pb::WatchResponse> {
+    pub fn take_response(&mut self) -> Option<Response> {
         self.outbox.pop_front()
     }
 
@@ -144,12 +153,15 @@ impl WatchStream {
     }
 
     /// Resolves when there may be events, or progress to tell. Safe to drop.
-    pub async fn woken(&mut self) {
-        tokio::select! {
-            biased;
-            () = self.wake.notified() => {}
-            () = &mut self.progress_timer => self.progress_due(),
-        }
+    pub fn woken(&mut self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|cx| match (self.signal.poll_ready(cx), &mut self.progress_timer) {
+            (Poll::Pending, Some(timer)) => timer.as_mut().poll(cx).map(|()| self.progress_due()),
+            (signalled, _) => signalled,
+        })
+    }
+
+    fn say(&mut self, response: pb::WatchResponse) {
+        self.outbox.push_back(response.into());
     }
 
     fn header(&self, revision: Revision) -> Option<pb::ResponseHeader> {
@@ -200,9 +212,12 @@ impl WatchStream {
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         self.by_id.insert(id, watcher);
         let right = Right::new(caller, &request);
-        self.watching.insert(watcher, Watching { id, watcher, right, prev_kv, fragment, progress });
+        self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress }));
+        if progress.is_some() {
+            self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
+        }
         let header = self.header(revision);
-        self.outbox.push_back(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
+        self.say(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
     }
 
     /// The smallest id not chosen before and not used by the client.
@@ -220,7 +235,7 @@ impl WatchStream {
     }
 
     fn refuse(&mut self, reason: &str) {
-        self.outbox.push_back(pb::WatchResponse {
+        self.say(pb::WatchResponse {
             header: self.header(self.hub.head()),
             watch_id: NO_WATCH,
             created: true,
@@ -236,31 +251,32 @@ impl WatchStream {
         self.catch_up.forget(watcher);
         self.hub.cancel(self.hub_stream, watcher);
         let header = self.header(self.hub.head());
-        self.outbox.push_back(pb::WatchResponse {
-            header,
-            watch_id: id,
-            canceled: true,
-            cancel_reason,
-            ..Default::default()
-        });
+        self.say(pb::WatchResponse { header, watch_id: id, canceled: true, cancel_reason, ..Default::default() });
     }
 
     /// Puts out what comes next without waiting for anything but its values.
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
-        if let Some((watcher, delivery)) =
-            self.hub.pull(self.hub_stream, || self.shared.view(), self.context.config.mutants)
-        {
-            match delivery {
-                Delivery::Batch(batch) => self.events(watcher, &batch).await?,
-                Delivery::Missed(spec, missed) => {
-                    let view = || self.shared.view();
-                    match self.catch_up.turn(&self.hub, watcher, (spec, missed), view) {
-                        Turn::Done(Some(batch)) => self.events(watcher, &batch).await?,
-                        Turn::Done(None) => {}
-                        Turn::Pause => return Ok(Delivered::Pause),
+        if self.signal.is_ready() {
+            let mut last = None;
+            for (watcher, delivery) in
+                self.hub.pull(self.hub_stream, || self.shared.view(), self.context.config.mutants)
+            {
+                let batch = match delivery {
+                    Delivery::Batch(batch) => batch,
+                    // The last of its pull.
+                    Delivery::Missed(spec, missed) => {
+                        match self.catch_up.turn(&self.hub, watcher, (spec, missed), || self.shared.view()) {
+                            Turn::Done(Some(batch)) => batch,
+                            Turn::Done(None) => continue,
+                            Turn::Pause => return Ok(Delivered::Pause),
+                        }
                     }
-                }
-                Delivery::Compacted { compact_revision } => self.compacted(watcher, compact_revision),
+                    Delivery::Compacted { compact_revision } => {
+                        self.compacted(watcher, compact_revision);
+                        continue;
+                    }
+                };
+                self.events(watcher, batch, &mut last).await?;
             }
             return Ok(Delivered::Something);
         }
@@ -276,7 +292,7 @@ impl WatchStream {
         Ok(if self.outbox.is_empty() { Delivered::Nothing } else { Delivered::Something })
     }
 
-    async fn events(&mut self, watcher: WatcherId, batch: &evenkeel_mvcc::Batch) -> Result<(), RequestError> {
+    async fn events(&mut self, watcher: WatcherId, batch: Batch, last: &mut Option<Made>) -> Result<(), RequestError> {
         let watching = self.watching.get_mut(&watcher).expect("the hub knows the stream's watchers only");
         if let Err(error) = watching.right.holds(self.shared.published())
             && !self.context.config.mutants.on(Mutant::WatchOutlivesRight)
@@ -288,24 +304,30 @@ impl WatchStream {
             self.cancel(id, right::reason(error));
             return Ok(());
         }
-        let events: Vec<_> = batch.revisions.iter().flat_map(|revision| revision.events()).collect();
-        let events = match to_wire::events(&events, watching.prev_kv, &self.shared).await {
-            // Compaction passed while the events were on their way here.
-            Err(RequestError::Compacted) => {
-                let compacted = self.shared.view().compacted();
-                self.hub.cancel(self.hub_stream, watcher);
-                self.compacted(watcher, compacted);
-                return Ok(());
+        let prev_kv = watching.prev_kv;
+        let made = match last {
+            Some(made) if made.prev_kv == prev_kv && made.batch.is_shared_with(&batch) => made,
+            _ => {
+                let events = match self.hub.encodings.of(&batch, prev_kv, &self.shared).await {
+                    // Compaction passed while the events were on their way here.
+                    Err(RequestError::Compacted) => {
+                        self.hub.cancel(self.hub_stream, watcher);
+                        self.compacted(watcher, self.shared.view().compacted());
+                        return Ok(());
+                    }
+                    encoded => encoded?,
+                };
+                // Who resumes behind the header's revision must not miss what did not fit into this batch.
+                let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
+                let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };
+                let events = batch.revisions.iter().map(|revision| revision.places().count() as u64).sum();
+                last.insert(Made { batch, prev_kv, events, response })
             }
-            composed => composed?,
         };
-        self.context.metrics.events.inc_by(events.len() as u64);
+        self.context.metrics.events.inc_by(made.events);
         watching.progress = watching.progress.map(|_| false);
-        let (watch_id, fragment) = (watching.id, watching.fragment);
-        // Who resumes behind the header's revision must not miss what did not fit into this batch.
-        let seen = batch.head.min(Revision(batch.next.0 - 1));
-        let response = pb::WatchResponse { header: self.header(seen), watch_id, events, ..Default::default() };
-        if fragment {
+        let response = made.response.to(watching.id);
+        if watching.fragment {
             let config = &self.context.config;
             let usual_bytes = || config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
             let limit_bytes = config.watch_fragment_bytes.unwrap_or_else(usual_bytes);
@@ -320,7 +342,7 @@ impl WatchStream {
         let watching = self.watching.remove(&watcher).expect("the hub knows the stream's watchers only");
         self.catch_up.forget(watcher);
         self.by_id.remove(&watching.id);
-        self.outbox.push_back(pb::WatchResponse {
+        self.say(pb::WatchResponse {
             header: self.header(Revision(0)),
             watch_id: watching.id,
             canceled: true,
@@ -331,12 +353,12 @@ impl WatchStream {
 
     fn progress(&mut self, watch_id: i64, revision: Revision) {
         let header = self.header(revision);
-        self.outbox.push_back(pb::WatchResponse { header, watch_id, ..Default::default() });
+        self.say(pb::WatchResponse { header, watch_id, ..Default::default() });
     }
 
     /// Tells the progress of watchers that heard nothing since the last time.
     fn progress_due(&mut self) {
-        self.progress_timer = self.context.timer(self.progress_interval);
+        self.progress_timer = Some(self.context.timer(self.progress_interval));
         let mut quiet = Vec::new();
         for watching in self.watching.values_mut() {
             if let Some(due) = &mut watching.progress

@@ -27,6 +27,15 @@ pub struct Batch {
     pub head: Revision,
 }
 
+impl Batch {
+    /// Whether both hand out the very same events, so that one encoding serves them.
+    pub fn is_shared_with(&self, other: &Batch) -> bool {
+        let same = |(a, b): (&BatchRevision, &BatchRevision)| Arc::ptr_eq(&a.source, &b.source) && a.wanted == b.wanted;
+        (self.next, self.head, self.revisions.len()) == (other.next, other.head, other.revisions.len())
+            && self.revisions.iter().zip(&other.revisions).all(same)
+    }
+}
+
 /// The events of one revision that one watcher wants.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchRevision {
@@ -53,9 +62,13 @@ impl BatchRevision {
 
     /// The events the watcher wants, in order.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
-        let all = self.is_whole().then(|| self.source.events.iter());
-        let some = self.wanted.iter().flatten().map(|at| &self.source.events[*at as usize]);
-        all.into_iter().flatten().chain(some)
+        self.places().map(|at| &self.source.events[at])
+    }
+
+    /// Where those stand in `source`.
+    pub fn places(&self) -> impl Iterator<Item = usize> {
+        let all = 0..if self.is_whole() { self.source.events.len() } else { 0 };
+        all.chain(self.wanted.iter().flatten().map(|at| *at as usize))
     }
 }
 
@@ -87,18 +100,19 @@ pub(super) fn from_log(
     let mut meter = Meter::new(limit);
     let mut batch = Vec::new();
     for source in log.since(cursor) {
-        let wanted: Vec<u32> =
-            (0u32..).zip(&source.events).filter(|(_, event)| spec.wants(event)).map(|(at, _)| at).collect();
-        if wanted.is_empty() {
+        let wanted = || (0u32..).zip(&source.events).filter(|(_, event)| spec.wants(event));
+        let before = meter.events;
+        for (_, event) in wanted() {
+            meter.events += 1;
+            meter.bytes = meter.bytes.saturating_add(event.size_bytes(spec.prev_kv));
+        }
+        if meter.events == before {
             continue;
         }
-        meter.events += wanted.len();
-        meter.bytes +=
-            wanted.iter().map(|at| source.events[*at as usize].size_bytes(spec.prev_kv)).fold(0, usize::saturating_add);
         if meter.is_over() && !batch.is_empty() {
             return (batch, source.revision.0);
         }
-        let wanted = (wanted.len() < source.events.len()).then_some(wanted);
+        let wanted = (meter.events - before < source.events.len()).then(|| wanted().map(|(at, _)| at).collect());
         batch.push(BatchRevision { source: without_compacted_prev(source, compacted), wanted });
     }
     (batch, log.head().max(cursor - 1) + 1)

@@ -48,6 +48,10 @@ limits!(
     leases,
     long_reads,
     client_connections,
+    calls_in_flight,
+    calls_per_connection,
+    bytes_in_flight,
+    bytes_per_connection,
     apply_backlog,
     waiting_reads
 );

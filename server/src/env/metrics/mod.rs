@@ -130,6 +130,8 @@ families! {
         proposals_applied: IntGauge = gauge("etcd_server_proposals_applied_total");
     "The current number of pending proposals to commit."
         proposals_pending: IntGauge = gauge("etcd_server_proposals_pending");
+    "Connections of clients that this member has ended, by the reason."
+        connections_closed: IntCounterVec = counters("evenkeel_connections_closed_total", &["reason"]);
     "The total number of failed proposals seen."
         proposals_failed: IntCounter = counter("etcd_server_proposals_failed_total");
     "The total number of slow apply requests (likely overloaded from slow disk)."
@@ -254,6 +256,10 @@ impl Metrics {
         limits.watch_streams.set(capacity.watch_streams);
         limits.leases.set(capacity.leases);
         limits.long_reads.set(capacity.long_reads);
+        limits.calls_in_flight.set(capacity.calls_in_flight);
+        limits.calls_per_connection.set(capacity.calls_per_connection);
+        limits.bytes_in_flight.set(capacity.bytes_in_flight);
+        limits.bytes_per_connection.set(capacity.bytes_per_connection);
         limits.apply_backlog.set(config.limits.apply_backlog);
         limits.waiting_reads.set(config.limits.waiting_reads);
         metrics

@@ -1,6 +1,4 @@
 //! Calls by service, method and code, under the names of go-grpc-prometheus.
-//!
-//! Handlers count, not a transport layer: layers do not exist in simulation.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, RwLock};
@@ -87,7 +85,7 @@ impl Methods {
             known.entry((service, name)).or_insert_with(|| Arc::new(self.method([kind, service, name]))).clone()
         });
         method.started.inc();
-        RpcGuard { method, code: Code::Cancelled }
+        RpcGuard { method, code: None }
     }
 
     fn method(&self, labels: [&str; 3]) -> Method {
@@ -142,7 +140,7 @@ impl Methods {
 /// One call under way. Dropped without [`RpcGuard::done`], it counts as cancelled by its client.
 pub struct RpcGuard {
     method: Arc<Method>,
-    code: Code,
+    code: Option<Code>,
 }
 
 impl RpcGuard {
@@ -161,15 +159,15 @@ impl RpcGuard {
         self.method.handling.iter().for_each(|handling| handling.observe(time.as_secs_f64()));
     }
 
-    /// The call ends with this code.
+    /// The call ends with this code, unless it has ended.
     pub fn done(&mut self, code: Code) {
-        self.code = code;
+        self.code.get_or_insert(code);
     }
 }
 
 impl Drop for RpcGuard {
     fn drop(&mut self) {
-        self.method.handled(self.code).inc();
+        self.method.handled(self.code.unwrap_or(Code::Cancelled)).inc();
     }
 }
 

@@ -49,7 +49,10 @@ impl Metrics {
         if let Some(version) = &facts.cluster_version {
             self.cluster_version.with_label_values(&[minor(version)]).set(1);
         }
-        TextEncoder::new().encode_to_string(&self.registry.gather()).unwrap_or_default()
+        let families = self.registry.gather();
+        self.limits.calls_per_connection.used.set(0);
+        self.limits.bytes_per_connection.used.set(0);
+        TextEncoder::new().encode_to_string(&families).unwrap_or_default()
     }
 
     fn show_zeros(&self) {

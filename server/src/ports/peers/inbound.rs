@@ -5,26 +5,35 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use evenkeel_http2::Headers;
 use evenkeel_proto::peer::peer_server::{Peer, PeerServer};
 use evenkeel_proto::peer::{Frame, StreamEnd};
 use evenkeel_raft::NodeId;
 use futures_core::future::BoxFuture;
-use hyper::body::Incoming;
 use hyper::{Request, Response};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
-use tonic::body::Body;
 use tonic::{Status, Streaming};
 
 use crate::env::Inbound;
+use crate::env::clock::RealClock;
 use crate::env::metrics::{PeerIn, PeerMetrics};
 use crate::env::queue::Sender;
+use crate::ports::connection::{Pages, Router, Site, Visitor};
+use crate::ports::generated;
 use crate::ports::http::Surface;
-use crate::ports::listen::{Answer, Stranger, is_grpc, plain, through};
+use crate::ports::listen::{Stranger, plain};
+use crate::service::call::Route;
 use crate::service::inspect::Inspect;
 
 /// A batch of entries, or one record of the largest size, with room to spare.
 const FRAME_BYTES_MAX: usize = 512 << 20;
+/// Streams open at once on one connection of a member; it uses one.
+const STREAMS_MAX: u32 = 64;
+/// A silent member is asked whether it lives, so that its dead connections do not stay.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// What a member may send on a stream without waiting.
+const WINDOW_BYTES: u32 = 4 << 20;
 /// One refusal is logged this often.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -142,35 +151,38 @@ impl Peer for Receiver {
     }
 }
 
-/// What the peer port answers.
-#[derive(Clone)]
-pub(super) struct PeerPort {
-    streams: PeerServer<Receiver>,
-    inspect: Arc<OnceLock<Arc<dyn Inspect>>>,
+/// What the peer port serves.
+pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> Site {
+    let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(PeerPages(inspect))));
+    site.router = Some(Box::new(PeerServer::new(receiver).max_decoding_message_size(FRAME_BYTES_MAX)));
+    site.message_bytes_max = FRAME_BYTES_MAX;
+    site.limits.streams = STREAMS_MAX;
+    site.limits.stream_window = WINDOW_BYTES;
+    site.limits.ping_interval = Some(PING_INTERVAL);
+    site
 }
 
-impl PeerPort {
-    pub(super) fn new(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> PeerPort {
-        PeerPort { streams: PeerServer::new(receiver).max_decoding_message_size(FRAME_BYTES_MAX), inspect }
+struct PeerPages(Arc<OnceLock<Arc<dyn Inspect>>>);
+
+impl Pages for PeerPages {
+    fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
+        let inspect = Arc::clone(&self.0);
+        Box::pin(async move { plain(request, inspect.get().map(|inspect| &**inspect), Surface::Peer).await })
     }
 }
 
-impl Answer for PeerPort {
-    fn answer(&self, request: Request<Incoming>) -> BoxFuture<'static, Response<Body>> {
-        if !is_grpc(&request) {
-            let inspect = Arc::clone(&self.inspect);
-            Box::pin(async move { plain(request, inspect.get().map(|inspect| &**inspect), Surface::Peer).await })
-        } else if let Some(call) = request.uri().path().strip_prefix("/evenkeel.peer.Peer/") {
-            if call == "Stream"
-                && let Some(stranger) = request.extensions().get::<Stranger>()
-            {
-                stranger.is_member();
+impl Router for PeerServer<Receiver> {
+    fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route {
+        match path.strip_prefix(b"/evenkeel.peer.Peer/") {
+            Some(b"Stream") => {
+                visitor.known.get().into_iter().for_each(Stranger::is_member);
+                generated::streaming(self.clone(), headers, visitor)
             }
-            through(self.streams.clone(), request)
-        } else {
+            Some(_) => generated::unary(self.clone(), headers, visitor),
             // A client that was given the wrong port deserves a hint.
-            let text = "this port is for members of the cluster: use the client URL";
-            Box::pin(async move { Status::unimplemented(text).into_http() })
+            None => {
+                Route::Refused(Status::unimplemented("this port is for members of the cluster: use the client URL"))
+            }
         }
     }
 }

@@ -9,7 +9,6 @@ use std::future::Future;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_raft::NodeId;
@@ -18,7 +17,6 @@ use tokio::sync::watch;
 use super::listen;
 use super::socket::{BindError, Port};
 use super::tls::Tls;
-use super::tuning::Tuning;
 use crate::config::Config;
 use crate::env::files::{self, Guests};
 use crate::env::metrics::PeerMetrics;
@@ -26,13 +24,8 @@ use crate::env::queue::Sender;
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 use crate::service::inspect::Inspect;
 
-use inbound::{Own, PeerPort, Receiver};
+use inbound::{Own, Receiver};
 use link::Link;
-
-/// Streams open at once on one connection of a member; it uses one.
-const STREAMS_MAX: u32 = 64;
-/// A silent member is asked whether it lives, so that its dead connections do not stay.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The network of one process with one member. Its ports are taken when it is made, and served from
 /// [`Network::start`] on.
@@ -94,14 +87,9 @@ impl RealNetwork {
             return;
         }
         let receiver = Receiver::new(Arc::clone(&self.own), self.metrics.clone(), self.stop.subscribe());
-        let port = PeerPort::new(receiver, Arc::clone(&self.inspect));
-        let tuning = Tuning {
-            streams_max: Some(STREAMS_MAX),
-            ping_interval: Some(PING_INTERVAL),
-            ..Tuning::new(Guests::Members)
-        };
+        let site = Arc::new(inbound::site(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
-            tokio::spawn(listen::serve(listener, port.clone(), tuning.clone(), self.stop.subscribe()));
+            tokio::spawn(listen::serve(listener, site.clone(), Guests::Members, None, self.stop.subscribe()));
         }
     }
 

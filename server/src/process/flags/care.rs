@@ -31,6 +31,10 @@ pub(super) fn capacity(values: &Values) -> Result<Capacity, Refusal> {
         leases: most("max-leases")?,
         long_reads: most("max-long-reads")?,
         client_connections: most("max-client-connections")?,
+        calls_in_flight: most("max-calls-in-flight")?,
+        calls_per_connection: most("max-calls-per-connection")?,
+        bytes_in_flight: most("max-bytes-in-flight")?,
+        bytes_per_connection: most("max-bytes-per-connection")?,
     })
 }
 

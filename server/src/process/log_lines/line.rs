@@ -87,6 +87,11 @@ impl Visit for Fields {
         self.add(field, json!(value));
     }
 
+    /// Nothing else has this type: a moment, in nanoseconds since 1970.
+    fn record_i128(&mut self, field: &Field, value: i128) {
+        self.add(field, timestamp(Duration::from_nanos(value as u64), &ZONE).into());
+    }
+
     fn record_bool(&mut self, field: &Field, value: bool) {
         self.add(field, json!(value));
     }

@@ -94,7 +94,7 @@ impl AuthService {
                 self.versions.raise_format(format::USERS).await?;
             }
         }
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &request).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
         Ok(Some(self.consensus.header(reply.revision)))
     }
 }

@@ -48,7 +48,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     let revoke = |id| leases.lease_revoke(Request::new(pb::LeaseRevokeRequest { id }));
     revoke(-7).await.unwrap();
     assert_eq!(revoke(-7).await.unwrap_err().message(), "etcdserver: requested lease not found");
-    let gone = rig.services.kv.answer_range(rig::range("k", ""), Caller::Nobody).await.unwrap();
+    let gone = rig.services.kv.answer_range(rig::range("k", ""), Caller::Nobody, &Default::default()).await.unwrap();
     assert_eq!(gone.count, 0);
     let listed = leases.list().await.unwrap().leases;
     assert!(listed.iter().any(|lease| lease.id == 8) && listed.iter().all(|lease| lease.id != -7), "{listed:?}");
@@ -91,10 +91,6 @@ async fn a_client_that_repeats_itself_gets_every_answer_for_one_renewal() {
         (1..=count).for_each(|id| asking.ask(pb::LeaseKeepAliveRequest { id }));
     }
     drop(asking);
-    // All of it is taken in before anybody wants an answer.
-    while !alive.requests.as_ref().expect("open").has_ended() {
-        tokio::task::yield_now().await;
-    }
     for id in 1..=count {
         for _ in 0..times {
             assert_eq!(rig::next(&mut alive).await.unwrap().expect("an answer").id, id);

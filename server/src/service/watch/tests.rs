@@ -43,7 +43,7 @@ impl Client {
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        rig::next(&mut self.source).await.expect("no error").expect("no end")
+        rig::next(&mut self.source).await.expect("no error").expect("no end").decoded()
     }
 
     /// The next events as text: `put a=1@2`, `delete a@3`.
@@ -104,7 +104,7 @@ async fn a_watch_from_the_past_gets_whole_revisions_at_once() {
     let rig = Rig::start().await;
     let op = |key: &str| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(rig::put(key, "x"))) };
     let txn = pb::TxnRequest { success: vec![op("b"), op("a")], ..Default::default() };
-    rig.services.kv.answer_txn(txn, Caller::Nobody).await.expect("a transaction");
+    rig.services.kv.answer_txn(txn, Caller::Nobody, &Default::default()).await.expect("a transaction");
     put(&rig, "c", "y").await;
     let mut client = Client::of(&rig);
     client.create(pb::WatchCreateRequest { start_revision: 1, ..watch("a", "\0") }).await;
@@ -242,11 +242,11 @@ async fn a_half_closed_stream_still_gets_events_and_a_broken_one_ends() {
     broken.create(watch("a", "")).await;
     broken.asking.fail();
     let status = rig::next(&mut broken.source).await.unwrap_err();
-    assert_eq!((status.code(), status.message()), (tonic::Code::Cancelled, "etcdserver: watch canceled"));
+    assert_eq!((status.code(), status.message()), (tonic::Code::Unknown, "reset"));
     let Client { asking, mut source } = half_closed;
     drop(asking);
     put(&rig, "a", "1").await;
-    assert_eq!(rig::next(&mut source).await.unwrap().unwrap().events.len(), 1);
+    assert_eq!(rig::next(&mut source).await.unwrap().unwrap().decoded().events.len(), 1);
     drop((broken.source, source));
     assert_eq!(rig.hub.figures(), Default::default(), "streams take their watchers with them");
     rig.stop();

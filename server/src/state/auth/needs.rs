@@ -121,7 +121,10 @@ impl Needs for pb::AuthRoleGetRequest {
 }
 
 // To open them takes nothing. Each watcher and each renewal is asked about.
-always!(Open: tonic::Streaming<pb::WatchRequest>, tonic::Streaming<pb::LeaseKeepAliveRequest>);
+always!(Open: StreamOfRequests);
+
+/// What opens a stream whose requests are judged one by one.
+pub struct StreamOfRequests;
 
 /// An entry: what is not named here is for root and the members alone.
 impl Needs for pb::InternalRaftRequest {

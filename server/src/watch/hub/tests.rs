@@ -16,13 +16,14 @@ impl Values for NoValues {
 struct Rig {
     store: Store,
     hub: Hub,
+    pulled: std::cell::RefCell<VecDeque<(WatcherId, Delivery)>>,
 }
 
 impl Rig {
     fn new() -> Rig {
         let store = Store::new();
         let hub = Hub::new(&store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new()));
-        Rig { store, hub }
+        Rig { store, hub, pulled: Default::default() }
     }
 
     fn apply(&mut self, command: Command) {
@@ -62,7 +63,11 @@ impl Rig {
     fn pull(&self, stream: StreamId) -> Option<(WatcherId, Vec<i64>)> {
         let mut catch_up = CatchUp::new(self.hub.large_slices());
         let (watcher, delivery) = loop {
-            let (watcher, delivery) = self.hub.pull(stream, || self.store.clone(), Mutants::NONE)?;
+            let mut pulled = self.pulled.borrow_mut();
+            if pulled.is_empty() {
+                pulled.extend(self.hub.pull(stream, || self.store.clone(), Mutants::NONE));
+            }
+            let (watcher, delivery) = pulled.pop_front()?;
             let Delivery::Missed(spec, missed) = delivery else { break (watcher, delivery) };
             if let Turn::Done(Some(batch)) = catch_up.turn(&self.hub, watcher, (spec, missed), || self.store.clone()) {
                 break (watcher, Delivery::Batch(batch));
@@ -76,13 +81,6 @@ impl Rig {
     }
 }
 
-/// Whether the stream was woken since the last time.
-fn woken(wake: &Notify) -> bool {
-    let mut notified = std::pin::pin!(wake.notified());
-    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-    notified.as_mut().poll(&mut context).is_ready()
-}
-
 #[test]
 fn only_the_stream_that_wants_an_event_is_woken() {
     let mut rig = Rig::new();
@@ -90,8 +88,8 @@ fn only_the_stream_that_wants_an_event_is_woken() {
     let a = rig.watch(one, "a", 0);
     rig.watch(two, "b", 0);
     rig.put("a");
-    assert!(woken(&wake_one));
-    assert!(!woken(&wake_two));
+    assert!(wake_one.is_ready());
+    assert!(!wake_two.is_ready());
     assert_eq!(rig.pull(one), Some((a, vec![2])));
     assert_eq!(rig.pull(one), None);
     assert_eq!(rig.pull(two), None);
@@ -179,10 +177,11 @@ fn a_snapshot_is_caught_up_with_from_history() {
     let watcher = rig.watch(stream, "a", 0);
     rig.put("a");
     while rig.pull(stream).is_some() {}
-    woken(&wake);
+    assert!(!wake.is_ready());
 
     let mut ahead = Rig {
         store: rig.store.clone(),
+        pulled: Default::default(),
         hub: Hub::new(&rig.store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new())),
     };
     ahead.put("a");
@@ -190,7 +189,7 @@ fn a_snapshot_is_caught_up_with_from_history() {
     ahead.put("a");
     rig.store = ahead.store;
     rig.hub.reset(&rig.store, Mutants::NONE);
-    assert!(woken(&wake));
+    assert!(wake.is_ready());
     assert_eq!(rig.pull(stream), Some((watcher, vec![3, 5])));
     assert_eq!(rig.pull(stream), None);
 }
@@ -203,7 +202,7 @@ fn a_view_older_than_what_was_published_is_taken_again() {
     let old = rig.store.clone();
     rig.put("a");
     let views = std::cell::RefCell::new(vec![rig.store.clone(), old]);
-    let pulled = rig.hub.pull(stream, || views.borrow_mut().pop().expect("two looks are enough"), Mutants::NONE);
+    let pulled = rig.hub.pull(stream, || views.borrow_mut().pop().expect("two looks are enough"), Mutants::NONE).pop();
     assert_eq!(pulled.map(|(id, _)| id), Some(watcher));
     assert!(views.borrow().is_empty());
 }
@@ -219,7 +218,7 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let mut catch_up = CatchUp::new(rig.hub.large_slices());
     let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
     while let Some((watcher, Delivery::Missed(spec, missed))) =
-        rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE)
+        rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop()
     {
         let turn = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone());
         let Turn::Done(Some(batch)) = turn else { continue };
@@ -249,7 +248,8 @@ fn only_some_streams_keep_a_large_part_of_history() {
         let (stream, _) = rig.hub.open();
         rig.hub.create(stream, spec.clone()).expect("there is room");
         let mut catch_up = CatchUp::new(rig.hub.large_slices());
-        let Some((watcher, Delivery::Missed(spec, missed))) = rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE)
+        let Some((watcher, Delivery::Missed(spec, missed))) =
+            rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop()
         else {
             panic!("it is behind")
         };
@@ -274,6 +274,6 @@ fn large_keys_do_not_stay_in_memory_for_watchers() {
     (0..40).for_each(|_| rig.put(&key));
     let (stream, _) = rig.hub.open();
     rig.watch(stream, &key, 2);
-    let (_, delivery) = rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).expect("there is history");
+    let (_, delivery) = rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop().expect("there is history");
     assert!(matches!(delivery, Delivery::Missed(..)), "the first of 40 MiB are looked for in the store");
 }

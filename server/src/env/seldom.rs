@@ -1,0 +1,47 @@
+//! A future that is asked often and has news seldom, such as the end of a stream that carries millions of events.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_core::future::BoxFuture;
+
+/// Polls its future only when that has asked for it, or when somebody else waits now.
+pub struct Seldom<T> {
+    future: BoxFuture<'static, T>,
+    bell: Option<Arc<Bell>>,
+}
+
+struct Bell {
+    has_rung: AtomicBool,
+    waiter: Waker,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.has_rung.store(true, Ordering::Release);
+        self.waiter.wake_by_ref();
+    }
+}
+
+impl<T> Seldom<T> {
+    /// Resolves as `future` does.
+    pub fn new(future: impl Future<Output = T> + Send + 'static) -> Seldom<T> {
+        Seldom { future: Box::pin(future), bell: None }
+    }
+}
+
+impl<T> Future for Seldom<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        let is_silent = |bell: &Bell| !bell.has_rung.load(Ordering::Acquire) && bell.waiter.will_wake(cx.waker());
+        if self.bell.as_deref().is_some_and(is_silent) {
+            return Poll::Pending;
+        }
+        let bell = Arc::new(Bell { has_rung: AtomicBool::new(false), waiter: cx.waker().clone() });
+        self.bell = Some(bell.clone());
+        self.future.as_mut().poll(&mut Context::from_waker(&bell.into()))
+    }
+}

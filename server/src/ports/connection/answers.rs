@@ -1,0 +1,115 @@
+//! What a client gets: headers, messages and a status, or a page.
+//!
+//! A client that compresses with gzip is answered so; others are not, whatever they would accept: answers are small, and
+//! time is dearer.
+
+use bytes::Bytes;
+use evenkeel_http2::{Connection, StreamId, grpc};
+use tonic::Status;
+use tonic::codegen::http::Response;
+
+use crate::env::{Clock, block_in_place};
+use crate::service::call::Encoded;
+
+/// A larger message is not copied to its neighbours.
+const GATHERED_BYTES_MAX: usize = 16 << 10;
+/// To compress more takes milliseconds.
+const QUICKLY_PACKED_BYTES: usize = 64 << 10;
+
+type Field = (&'static [u8], &'static [u8]);
+
+const OK: Field = (b":status", b"200");
+const GRPC: Field = (b"content-type", b"application/grpc");
+const GZIP: Field = (b"grpc-encoding", b"gzip");
+
+/// The server's half of a call.
+pub(super) struct Answering {
+    stream: StreamId,
+    is_gzip: bool,
+    has_begun: bool,
+}
+
+impl Answering {
+    pub(super) fn new(stream: StreamId, is_gzip: bool) -> Answering {
+        Answering { stream, is_gzip, has_begun: false }
+    }
+
+    /// Its headers are out.
+    pub(super) fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    pub(super) fn begin(&mut self, http2: &mut Connection) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            http2.send_headers(self.stream, if self.is_gzip { &[OK, GRPC, GZIP] } else { &[OK, GRPC] }, false);
+        }
+    }
+
+    /// Sends a message, or adds it to those `gathered`. Says how long it is.
+    pub(super) fn message(
+        &mut self,
+        http2: &mut Connection,
+        gathered: &mut Vec<u8>,
+        message: Encoded,
+        clock: &dyn Clock,
+    ) -> usize {
+        self.begin(http2);
+        let Encoded { mut own, mut shared } = message;
+        let unpacked = own.len() + shared.len();
+        if self.is_gzip {
+            own.extend_from_slice(&std::mem::take(&mut shared));
+            own = block_in_place(clock, QUICKLY_PACKED_BYTES < own.len(), || grpc::gzip(&own));
+        }
+        let len = own.len() + shared.len();
+        let prefix = grpc::prefix(len, self.is_gzip);
+        gathered.extend_from_slice(&prefix);
+        if len <= GATHERED_BYTES_MAX {
+            gathered.extend_from_slice(&own);
+            gathered.extend_from_slice(&shared);
+        } else {
+            self.flush(http2, gathered);
+            for part in [Bytes::from(own), shared].into_iter().filter(|part| !part.is_empty()) {
+                http2.send_data(self.stream, part, false);
+            }
+        }
+        prefix.len() + unpacked
+    }
+
+    pub(super) fn flush(&self, http2: &mut Connection, gathered: &mut Vec<u8>) {
+        if !gathered.is_empty() {
+            http2.send_slice(self.stream, gathered);
+            gathered.clear();
+        }
+    }
+
+    /// Ends the call: well, unless it has `failed`.
+    pub(super) fn end(&mut self, http2: &mut Connection, gathered: &mut Vec<u8>, failed: Option<&Status>) {
+        self.flush(http2, gathered);
+        if let Some(status) = failed {
+            return self.reject(http2, "200", status);
+        }
+        self.begin(http2);
+        http2.send_headers(self.stream, &[(b"grpc-status", b"0")], true);
+    }
+
+    pub(super) fn reject(&self, http2: &mut Connection, http_status: &str, status: &Status) {
+        let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
+        let fields = [
+            (OK.0, http_status.as_bytes()),
+            GRPC,
+            (b"grpc-status", code.as_bytes()),
+            (b"grpc-message", text.as_bytes()),
+        ];
+        http2.send_headers(self.stream, &fields[if self.has_begun { 2 } else { 0 }..], true);
+    }
+
+    pub(super) fn page(&self, http2: &mut Connection, page: Response<String>) {
+        let (head, body) = page.into_parts();
+        let mut fields = vec![(OK.0, head.status.as_str().as_bytes())];
+        fields.extend(head.headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())));
+        http2.send_headers(self.stream, &fields, body.is_empty());
+        if !body.is_empty() {
+            http2.send_data(self.stream, body.into(), true);
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! The calls of one connection, from their headers to their last answer.
+//!
+//! A call is a record with a future, polled when it was woken. A unary call that has begun is polled whatever its client
+//! does, for it may hold something that others wait for. An open stream is pulled: only while its client takes what it gave.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use evenkeel_http2::{Connection, Error, StreamId};
+use tonic::Status;
+
+use super::answers::Answering;
+use super::in_flight::InFlight;
+use super::ready::Ready;
+use super::requests::Asking;
+use super::{Site, Visitor};
+use crate::service::call::{Piece, Work};
+
+/// Calls that begin in one turn; as many go on, and as many streams are pulled.
+const CALLS_PER_TURN: usize = 512;
+/// What streams may give ahead of what the socket has taken.
+const PULLED_BYTES_MAX: usize = 192 << 10;
+/// What one stream gives before it is the next one's turn.
+const STREAM_TURN_BYTES: usize = 32 << 10;
+/// No call begins while more answers than these wait for their client, and take all the room for answers.
+const UNSENT_ANSWERS_MAX: usize = 64;
+
+pub(super) struct Call {
+    pub(super) asking: Asking,
+    pub(super) answering: Answering,
+    pub(super) work: Option<Work>,
+    pub(super) waker: Waker,
+    pub(super) deadline: Option<Duration>,
+    /// It counts among those in flight.
+    pub(super) is_running: bool,
+    /// It stands in `woken` or `pulled`.
+    pub(super) is_listed: bool,
+}
+
+pub(super) struct Calls {
+    pub(super) http2: Connection,
+    pub(super) site: Arc<Site>,
+    pub(super) visitor: Visitor,
+    pub(super) in_flight: InFlight,
+    pub(super) ready: Arc<Ready>,
+    pub(super) open: BTreeMap<StreamId, Box<Call>>,
+    /// Requests that wait for a window.
+    pub(super) large: BTreeSet<StreamId>,
+    /// Whole requests that have not begun.
+    pub(super) waiting: BTreeSet<StreamId>,
+    pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
+    /// Calls that are over, with the bytes that their client had no room for.
+    unsent: BTreeMap<StreamId, usize>,
+    woken: VecDeque<StreamId>,
+    /// Open streams that may have something to give.
+    pulled: VecDeque<StreamId>,
+    pulled_bytes: usize,
+    /// Small messages of one stream, to leave in one frame.
+    gathered: Vec<u8>,
+}
+
+impl Calls {
+    pub(super) fn new(site: &Arc<Site>, visitor: Visitor) -> Calls {
+        Calls {
+            http2: Connection::server(site.limits.clone(), site.clock.monotonic()),
+            site: site.clone(),
+            visitor,
+            in_flight: InFlight::new(site),
+            ready: Arc::default(),
+            open: BTreeMap::new(),
+            large: BTreeSet::new(),
+            waiting: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            unsent: BTreeMap::new(),
+            woken: VecDeque::new(),
+            pulled: VecDeque::new(),
+            pulled_bytes: 0,
+            gathered: Vec::new(),
+        }
+    }
+
+    pub(super) fn visitor(&self) -> &Visitor {
+        &self.visitor
+    }
+
+    pub(super) fn next_tick(&self) -> Option<Duration> {
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.http2.next_tick()).min()
+    }
+
+    pub(super) fn tick(&mut self, now: Duration) -> Result<(), Error> {
+        while let Some(&(_, stream)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
+            self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded"));
+        }
+        self.http2.tick(now)
+    }
+
+    /// Lets calls go on, and new ones begin.
+    pub(super) fn advance(&mut self) {
+        self.ready.take().into_iter().for_each(|stream| self.wake(stream));
+        for _ in 0..self.woken.len().min(CALLS_PER_TURN) {
+            let stream = self.woken.pop_front().expect("counted");
+            self.poll(stream);
+        }
+        for _ in 0..CALLS_PER_TURN {
+            let Some(stream) = self.may_begin().then(|| self.waiting.pop_first()).flatten() else { break };
+            let call = self.open.get_mut(&stream).expect("who waits is open");
+            (call.work, call.is_running) = (Some(call.asking.begin()), true);
+            self.in_flight.running += 1;
+            self.poll(stream);
+        }
+        for _ in 0..CALLS_PER_TURN {
+            let Some(stream) = self.may_pull().then(|| self.pulled.pop_front()).flatten() else { break };
+            self.poll(stream);
+        }
+        self.let_large_in();
+    }
+
+    /// If not, `task` is woken when a call can.
+    pub(super) fn can_advance(&self, task: &Waker) -> bool {
+        !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.ready.any(task)
+    }
+
+    fn may_begin(&self) -> bool {
+        let is_read = self.unsent.len() <= UNSENT_ANSWERS_MAX || self.in_flight.takes_answers();
+        !self.waiting.is_empty() && is_read && self.in_flight.takes_call(self.unsent.len())
+    }
+
+    fn may_pull(&self) -> bool {
+        !self.pulled.is_empty() && self.pulled_bytes < PULLED_BYTES_MAX
+    }
+
+    /// The socket has taken so much. True when that was all.
+    pub(super) fn sent(&mut self, bytes: usize) -> bool {
+        self.http2.sent(bytes);
+        let is_all = self.http2.output().is_empty();
+        self.pulled_bytes = if is_all { 0 } else { self.pulled_bytes.saturating_sub(bytes) };
+        while let Some(stream) = self.http2.next_drained() {
+            self.forget_unsent(stream);
+            self.wake(stream);
+        }
+        self.in_flight.settle(self.http2.queued_in_all());
+        self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
+        is_all
+    }
+
+    pub(super) fn wake(&mut self, stream: StreamId) {
+        let Some(call) = self.open.get_mut(&stream) else { return };
+        if !std::mem::replace(&mut call.is_listed, true) {
+            if call.answering.has_begun() { &mut self.pulled } else { &mut self.woken }.push_back(stream);
+        }
+    }
+
+    fn poll(&mut self, stream: StreamId) {
+        let Some(call) = self.open.get_mut(&stream) else { return };
+        let Call { work, waker, answering, asking, is_listed, is_running, .. } = &mut **call;
+        let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.site.clock);
+        *is_listed = false;
+        let Some(work) = work.as_mut().filter(|_| http2.queued_in_all() == 0 || http2.queued(stream) == 0) else {
+            return;
+        };
+        let mut given = 0;
+        let is_over = loop {
+            let Poll::Ready(piece) = work.as_mut().poll_next(&mut Context::from_waker(waker)) else { break false };
+            self.in_flight.running -= usize::from(std::mem::take(is_running));
+            match piece {
+                Some(Piece::Opened) => {
+                    answering.begin(http2);
+                    asking.opened(&mut self.in_flight);
+                }
+                Some(Piece::Message(message)) => given += answering.message(http2, gathered, message, clock),
+                Some(Piece::Last(message)) => {
+                    answering.message(http2, gathered, message, clock);
+                    answering.end(http2, gathered, None);
+                    break true;
+                }
+                Some(Piece::Page(page)) => {
+                    answering.page(http2, *page);
+                    break true;
+                }
+                Some(Piece::Failed(status)) => {
+                    answering.end(http2, gathered, Some(&status));
+                    break true;
+                }
+                None => {
+                    answering.end(http2, gathered, None);
+                    break true;
+                }
+            }
+            if STREAM_TURN_BYTES <= given {
+                *is_listed = true;
+                self.pulled.push_back(stream);
+                break false;
+            }
+        };
+        self.pulled_bytes += given;
+        if is_over {
+            return self.finish(stream);
+        }
+        answering.flush(http2, gathered);
+        asking.renew_window(http2, stream, &mut self.in_flight, &self.site);
+    }
+
+    /// Ends a call that its handler has not ended.
+    pub(super) fn refuse(&mut self, stream: StreamId, status: &Status) {
+        let call = self.open.get_mut(&stream).expect("only an open call is refused");
+        call.answering.end(&mut self.http2, &mut self.gathered, Some(status));
+        self.finish(stream);
+    }
+
+    /// All is said. What a stream leaves unsent is in nobody's way: its client may never read it.
+    fn finish(&mut self, stream: StreamId) {
+        let is_stream = self.forget(stream).is_some_and(|call| call.asking.is_stream());
+        let bytes = if is_stream || self.http2.queued_in_all() == 0 { 0 } else { self.http2.queued(stream) };
+        if 0 < bytes {
+            self.unsent.insert(stream, bytes);
+            self.in_flight.unsent_bytes += bytes;
+            self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
+        }
+    }
+
+    pub(super) fn forget(&mut self, stream: StreamId) -> Option<Box<Call>> {
+        self.forget_unsent(stream);
+        let mut call = self.open.remove(&stream)?;
+        call.asking.release(&mut self.in_flight);
+        self.in_flight.running -= usize::from(call.is_running);
+        call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
+        if call.work.is_none() {
+            self.waiting.remove(&stream);
+            self.large.remove(&stream);
+        }
+        for listed in [&mut self.woken, &mut self.pulled] {
+            if CALLS_PER_TURN + 2 * self.open.len() < listed.len() {
+                listed.retain(|stream| self.open.contains_key(stream));
+            }
+        }
+        Some(call)
+    }
+
+    fn forget_unsent(&mut self, stream: StreamId) {
+        self.in_flight.unsent_bytes -= self.unsent.remove(&stream).unwrap_or(0);
+    }
+}
+
+impl Drop for Calls {
+    fn drop(&mut self) {
+        let open = std::mem::take(&mut self.open);
+        crate::env::block_in_place(&*self.site.clock, CALLS_PER_TURN < open.len(), || drop(open));
+    }
+}

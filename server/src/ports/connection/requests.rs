@@ -1,0 +1,327 @@
+//! What a client sends: headers become calls, frames become messages, and windows open as far as there is room.
+//!
+//! A stream's window is small. A larger request says its length first, and then gets a window for all of it or waits: with a
+//! part each, many large requests could fill the room and none be whole. Refusals have the texts of gRPC for Go.
+
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use evenkeel_http2::grpc::{self, Deframer, Refusal};
+use evenkeel_http2::{Connection, Error, Event, Headers, StreamId};
+use futures_util::{FutureExt, stream};
+use tonic::Status;
+
+use super::answers::Answering;
+use super::calls::{Call, Calls};
+use super::in_flight::InFlight;
+use super::{Site, request_of};
+use crate::service::Asker;
+use crate::service::call::{Piece, Requests, Route, Work};
+
+/// What a call is taken to cost beside its headers and its request.
+const CALL_BYTES: usize = 512;
+/// A stream that is open has so many bytes of headers for nothing: streams have limits of their own.
+const OPEN_STREAM_BYTES: usize = 8 << 10;
+/// A long-lived stream may ask so much ahead of its answers.
+const AHEAD_BYTES: usize = 2 << 20;
+/// Messages that a stream takes before others get their turn.
+const MESSAGES_PER_TURN: usize = 1_024;
+/// A value of a client's is quoted up to here.
+const QUOTED_BYTES_MAX: usize = 256;
+
+/// The client's half of a call.
+pub(super) struct Asking {
+    body: Body,
+    /// What the client may still send.
+    window: usize,
+    head_bytes: usize,
+    body_bytes: usize,
+    large_bytes: usize,
+}
+
+enum Body {
+    Unary {
+        frames: Deframer,
+        message: Option<Bytes>,
+        begin: Box<dyn FnOnce(Bytes) -> Work + Send>,
+    },
+    Stream(Arc<Mutex<Inbox>>),
+    /// Nobody looks at it, and the answer waits for its end.
+    Ignored(Work),
+    Taken,
+}
+
+/// What a stream's handler has not taken yet. It needs no waker: the connection wakes the call when it adds to it.
+struct Inbox {
+    frames: Deframer,
+    has_ended: bool,
+    /// The handler waits for the rest of a message.
+    is_starved: bool,
+}
+
+impl Asking {
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.body, Body::Stream(_))
+    }
+
+    /// Hands a whole request to its handler.
+    pub(super) fn begin(&mut self) -> Work {
+        match std::mem::replace(&mut self.body, Body::Taken) {
+            Body::Unary { message: Some(message), begin, .. } => begin(message),
+            Body::Ignored(work) => work,
+            _ => unreachable!("only whole requests wait"),
+        }
+    }
+
+    /// It has become a long-lived stream.
+    pub(super) fn opened(&mut self, in_flight: &mut InFlight) {
+        let free = self.head_bytes.min(OPEN_STREAM_BYTES);
+        self.head_bytes -= free;
+        in_flight.held_bytes -= free;
+        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
+    }
+
+    pub(super) fn release(&mut self, in_flight: &mut InFlight) {
+        in_flight.held_bytes -= std::mem::take(&mut self.head_bytes) + std::mem::take(&mut self.body_bytes);
+        in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
+    }
+
+    fn holds(&mut self, body_bytes: usize, in_flight: &mut InFlight) {
+        in_flight.held_bytes = in_flight.held_bytes - std::mem::replace(&mut self.body_bytes, body_bytes) + body_bytes;
+    }
+
+    /// Gives a stream back the room of what its handler has taken.
+    pub(super) fn renew_window(
+        &mut self,
+        http2: &mut Connection,
+        stream: StreamId,
+        in_flight: &mut InFlight,
+        site: &Site,
+    ) {
+        let (Body::Stream(inbox), 1..) = (&self.body, self.body_bytes) else { return };
+        let inbox = inbox.lock().expect("not poisoned");
+        let (buffered, usual) = (inbox.frames.buffered(), site.limits.stream_window as usize);
+        let missing = if inbox.is_starved { inbox.frames.missing() } else { 0 };
+        drop(inbox);
+        self.holds(buffered, in_flight);
+        let room = usual.max(AHEAD_BYTES).saturating_sub(buffered).max(missing);
+        if self.window < usual / 2 && self.window < room {
+            http2.grant(stream, room - std::mem::replace(&mut self.window, room));
+        }
+    }
+}
+
+impl Calls {
+    /// Takes all whole frames out of `input`.
+    pub(super) fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Result<(), Error> {
+        while let Some(event) = self.http2.receive(input, now)? {
+            let (stream, data, end) = match event {
+                Event::Headers { stream, end } => {
+                    // Trailers have no method.
+                    if self.http2.headers().get(":method").is_some() {
+                        self.open(stream, now);
+                    }
+                    (stream, Bytes::new(), end)
+                }
+                Event::Data { stream, data, end } => (stream, data, end),
+                Event::Reset { stream, .. } => {
+                    self.forget(stream);
+                    continue;
+                }
+                _ => continue,
+            };
+            if let Err(status) = self.take(stream, data, end) {
+                self.refuse(stream, &status);
+            }
+        }
+        Ok(())
+    }
+
+    fn open(&mut self, stream: StreamId, now: Duration) {
+        let (headers, site) = (self.http2.headers(), &self.site);
+        let subtype = headers.get("content-type").and_then(|kind| kind.strip_prefix(b"application/grpc"));
+        let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
+        let (terms, body, work) = match site.router.as_ref().filter(|_| is_grpc) {
+            None => {
+                let page = site.page(request_of(headers, &self.visitor)).map(|page| Piece::Page(Box::new(page)));
+                (Terms::default(), Body::Ignored(Box::pin(page.into_stream())), None)
+            }
+            Some(router) => {
+                let terms = match Terms::of(headers, now) {
+                    Ok(terms) => terms,
+                    Err((http, status)) => return Answering::new(stream, false).reject(&mut self.http2, http, &status),
+                };
+                let frames = Deframer::new(site.message_bytes_max, terms.is_gzip);
+                self.visitor.asker.hear(Asker::METADATA.map(|name| headers.get(name)), terms.deadline);
+                match router.route(headers.get(":path").unwrap_or_default(), headers, &self.visitor) {
+                    Route::Unary(begin) => (terms, Body::Unary { frames, message: None, begin }, None),
+                    Route::Stream(begin) => {
+                        let inbox = Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false }));
+                        (terms, Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
+                    }
+                    Route::Refused(status) => {
+                        return Answering::new(stream, false).reject(&mut self.http2, "200", &status);
+                    }
+                }
+            }
+        };
+        let head_bytes = CALL_BYTES + headers.size();
+        self.in_flight.held_bytes += head_bytes;
+        let deadline = terms.deadline;
+        self.deadlines.extend(deadline.map(|at| (at, stream)));
+        let call = Call {
+            asking: Asking {
+                body,
+                window: site.limits.stream_window as usize,
+                head_bytes,
+                body_bytes: 0,
+                large_bytes: 0,
+            },
+            answering: Answering::new(stream, terms.is_gzip),
+            work,
+            waker: self.ready.waker(stream),
+            deadline,
+            is_running: false,
+            is_listed: false,
+        };
+        self.open.insert(stream, Box::new(call));
+    }
+
+    fn take(&mut self, stream: StreamId, data: Bytes, end: bool) -> Result<(), Status> {
+        let Some(call) = self.open.get_mut(&stream) else { return Ok(()) };
+        let (asking, in_flight) = (&mut call.asking, &mut self.in_flight);
+        // What was let in goes on, and so does a stream that keeps up with its requests.
+        let is_in = 0 < asking.large_bytes
+            || matches!(asking.body, Body::Taken)
+            || call.answering.has_begun() && asking.body_bytes + data.len() < OPEN_STREAM_BYTES;
+        if !is_in && in_flight.is_full_beside(asking.head_bytes + asking.body_bytes) {
+            in_flight.bytes_reached();
+            return Err(Status::resource_exhausted("evenkeel: too many bytes in flight on this connection"));
+        }
+        asking.window = asking.window.saturating_sub(data.len());
+        let must_wait = !in_flight.takes_call(self.waiting.len());
+        let mut is_whole = end;
+        match &mut asking.body {
+            Body::Taken => return Ok(()),
+            Body::Ignored(_) => self.http2.grant(stream, data.len()),
+            Body::Stream(inbox) => {
+                let mut inbox = inbox.lock().expect("not poisoned");
+                let held = asking.body_bytes + data.len();
+                inbox.frames.push(data);
+                (inbox.has_ended, inbox.is_starved) = (end, false);
+                drop(inbox);
+                asking.holds(held, in_flight);
+                asking.renew_window(&mut self.http2, stream, in_flight, &self.site);
+                self.wake(stream);
+                return Ok(());
+            }
+            Body::Unary { message: Some(_), .. } => return Ok(()),
+            // As with Go, it begins with its first message, whatever follows.
+            Body::Unary { frames, message, .. } => {
+                frames.push(data);
+                // A slice that stays would keep all that was read with it.
+                let stays = must_wait && asking.large_bytes == 0;
+                *message = frames
+                    .next_message()
+                    .map_err(refused)?
+                    .map(|whole| if stays { Bytes::copy_from_slice(&whole) } else { whole });
+                let missing = if message.is_some() { 0 } else { frames.missing() };
+                if end && message.is_none() {
+                    return Err(Status::unknown(if missing == 0 { "EOF" } else { "unexpected EOF" }));
+                }
+                if asking.window < missing && self.large.insert(stream) && !in_flight.takes_large(missing) {
+                    in_flight.bytes_reached();
+                }
+                is_whole = message.is_some();
+                let held = frames.buffered() + message.as_ref().map_or(0, Bytes::len);
+                asking.holds(held, in_flight);
+            }
+        }
+        if is_whole {
+            self.large.remove(&stream);
+            self.waiting.insert(stream);
+            must_wait.then(|| in_flight.calls_reached());
+        }
+        Ok(())
+    }
+
+    /// Opens the windows of large requests, the oldest first.
+    pub(super) fn let_large_in(&mut self) {
+        while let Some(&stream) = self.large.first() {
+            let asking = &mut self.open.get_mut(&stream).expect("who waits is open").asking;
+            let Body::Unary { frames, .. } = &asking.body else { unreachable!("only a unary call waits for a window") };
+            let bytes = frames.buffered() + frames.missing();
+            if !self.in_flight.takes_large(bytes) {
+                return;
+            }
+            self.large.pop_first();
+            self.in_flight.large_bytes += bytes;
+            asking.large_bytes += bytes;
+            asking.window += bytes;
+            self.http2.grant(stream, bytes);
+        }
+    }
+}
+
+/// What the headers of a gRPC call demand.
+#[derive(Default)]
+struct Terms {
+    is_gzip: bool,
+    deadline: Option<Duration>,
+}
+
+impl Terms {
+    /// A refusal has an HTTP status too.
+    fn of(headers: &Headers, now: Duration) -> Result<Terms, (&'static str, Status)> {
+        let quoted =
+            |value: &[u8]| format!("{:?}", String::from_utf8_lossy(&value[..value.len().min(QUOTED_BYTES_MAX)]));
+        let mut terms = Terms::default();
+        for field in headers.iter() {
+            match field {
+                (b":method", b"POST") | (b"grpc-encoding", b"" | b"identity") => {}
+                (b":method", method) => {
+                    let text = format!("Received a HEADERS frame with :method {} which should be POST", quoted(method));
+                    return Err(("405", Status::internal(text)));
+                }
+                (b"grpc-encoding", b"gzip") => terms.is_gzip = true,
+                (b"grpc-encoding", unknown) => {
+                    let text = format!("grpc: Decompressor is not installed for grpc-encoding {}", quoted(unknown));
+                    return Err(("200", Status::unimplemented(text)));
+                }
+                (b"grpc-timeout", timeout) => {
+                    let malformed =
+                        || ("400", Status::internal(format!("malformed grpc-timeout: {}", quoted(timeout))));
+                    terms.deadline = Some(now + grpc::parse_timeout(timeout).ok_or_else(malformed)?);
+                }
+                _ => {}
+            }
+        }
+        Ok(terms)
+    }
+}
+
+fn requests(inbox: Arc<Mutex<Inbox>>) -> Requests {
+    let mut taken = 0;
+    Box::pin(stream::poll_fn(move |cx| {
+        if MESSAGES_PER_TURN <= taken {
+            taken = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let mut inbox = inbox.lock().expect("not poisoned");
+        let next = inbox.frames.next_message().map_err(refused).transpose();
+        inbox.is_starved = next.is_none();
+        taken = if inbox.is_starved { 0 } else { taken + 1 };
+        match next {
+            None if !inbox.has_ended => Poll::Pending,
+            None if 0 < inbox.frames.missing() => Poll::Ready(Some(Err(Status::internal("unexpected EOF")))),
+            next => Poll::Ready(next),
+        }
+    }))
+}
+
+fn refused(refusal: Refusal) -> Status {
+    Status::new(refusal.code.into(), refusal.message)
+}

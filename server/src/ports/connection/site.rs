@@ -1,0 +1,185 @@
+//! What a port serves, and by which rules: the same for all its connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use evenkeel_http2::{Error, Headers, Limits};
+use futures_core::future::BoxFuture;
+use tonic::codegen::http::header::HOST;
+use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Response, Uri};
+
+use crate::config::care::Capacity;
+use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
+use crate::env::{Clock, Context};
+use crate::ports::routes::ClientRoutes;
+use crate::service::call::Route;
+use crate::service::{Asker, Services};
+
+/// Streams of one client's connection, when no flag says less.
+const CLIENT_STREAMS_MAX: u32 = 1 << 21;
+/// Of any other connection.
+const STREAMS_MAX: u32 = 128;
+/// What gRPC for Go does when nothing else was asked for.
+const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
+const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// And the most often that it pings.
+const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// Finds who answers a gRPC call.
+pub trait Router: Send + Sync {
+    /// By its path and metadata.
+    fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route;
+}
+
+/// Answers what is no gRPC call, in either version of HTTP.
+pub trait Pages: Send + Sync {
+    /// The answer to one request.
+    fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>>;
+}
+
+/// What a port serves.
+pub struct Site {
+    /// None where no gRPC is served.
+    pub router: Option<Box<dyn Router>>,
+    /// None where nothing else is.
+    pub pages: Option<Arc<dyn Pages>>,
+    /// Of HTTP/2.
+    pub limits: Limits,
+    /// Of one message, unpacked.
+    pub message_bytes_max: usize,
+    pub(super) capacity: Capacity,
+    pub(super) clock: Arc<dyn Clock>,
+    /// Of the member whose clients come here.
+    pub(super) context: Option<Arc<Context>>,
+    /// The second in which the end of a connection was last logged.
+    logged_at: AtomicU64,
+}
+
+impl Site {
+    /// Serves plain HTTP, if that.
+    pub fn new(clock: Arc<dyn Clock>, pages: Option<Arc<dyn Pages>>) -> Site {
+        Site {
+            router: None,
+            pages,
+            limits: Limits {
+                streams: STREAMS_MAX,
+                ping_interval: None,
+                ping_timeout: USUAL_PING_TIMEOUT,
+                ..Limits::default()
+            },
+            message_bytes_max: 0,
+            capacity: Capacity::USUAL,
+            clock,
+            context: None,
+            logged_at: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    /// Serves the calls of clients, as the flags want it.
+    pub fn for_clients(services: Services) -> Site {
+        let context = services.context().clone();
+        Site {
+            router: Some(Box::new(ClientRoutes::new(services))),
+            limits: client_limits(&context.config),
+            message_bytes_max: context.config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
+            capacity: context.config.capacity,
+            context: Some(context.clone()),
+            ..Site::new(context.env.clock.clone(), None)
+        }
+    }
+
+    /// The answer to what is no gRPC call.
+    pub fn page(&self, request: Option<Request<()>>) -> BoxFuture<'static, Response<String>> {
+        let (status, why) = match (&self.pages, request) {
+            (Some(pages), Some(request)) => return pages.page(request),
+            (Some(_), None) => (400, "the method or the path is malformed\n"),
+            (None, _) => (415, "only gRPC is served here: ask at --listen-client-http-urls\n"),
+        };
+        let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
+        Box::pin(std::future::ready(response.body(why.to_owned()).expect("a valid header")))
+    }
+
+    /// Counts every connection that we end, and logs one a second.
+    pub(super) fn tell_closed(&self, visitor: &Visitor, error: &Error) {
+        if let Some(context) = &self.context {
+            context.metrics.connections_closed.with_label_values(&[error.name()]).inc();
+        }
+        let second = self.clock.monotonic().as_secs();
+        if self.logged_at.swap(second, Ordering::Relaxed) != second {
+            let remote_addr = visitor.known.get::<SocketAddr>().map(tracing::field::display);
+            tracing::warn!(remote_addr, %error, "closed a connection");
+        }
+    }
+}
+
+/// Zero is what it is to etcd: any number of streams; and the usual pings, whichever of their two times it is.
+fn client_limits(config: &Config) -> Limits {
+    let (interval, timeout) = (config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
+    let usual = interval.is_zero() || timeout.is_zero();
+    Limits {
+        streams: match config.max_concurrent_streams {
+            0 | u32::MAX => CLIENT_STREAMS_MAX,
+            streams => streams,
+        },
+        ping_interval: Some(if usual { USUAL_PING_INTERVAL } else { interval.max(PING_INTERVAL_MIN) }),
+        ping_timeout: if usual { USUAL_PING_TIMEOUT } else { timeout },
+        ..Limits::default()
+    }
+}
+
+/// The other end of one connection.
+pub struct Visitor {
+    /// What the port has learnt of it.
+    pub known: Extensions,
+    /// As of its newest call.
+    pub asker: Asker,
+}
+
+impl Visitor {
+    pub(super) fn new(known: Extensions) -> Visitor {
+        Visitor { asker: Asker::new(&known), known }
+    }
+}
+
+/// A request as libraries want it; none when its method or path is malformed. Fields that they cannot hold are left out.
+pub fn request_of(headers: &Headers, visitor: &Visitor) -> Option<Request<()>> {
+    let mut request = Request::new(());
+    *request.method_mut() = Method::from_bytes(headers.get(":method")?).ok()?;
+    *request.uri_mut() = Uri::try_from(headers.get(":path")?).ok()?;
+    *request.extensions_mut() = visitor.known.clone();
+    request.extensions_mut().insert(visitor.asker.clone());
+    for (name, value) in headers.iter() {
+        let name = if name == b":authority" { Ok(HOST) } else { HeaderName::from_bytes(name) };
+        if let (Ok(name), Ok(value)) = (name, HeaderValue::from_bytes(value)) {
+            let _ = request.headers_mut().try_append(name, value);
+        }
+    }
+    Some(request)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zeros_mean_to_clients_what_they_mean_with_etcd() {
+        let hours = Duration::from_secs(7_200);
+        let second = Duration::from_secs(1);
+        let check = |streams, interval, timeout, expected| {
+            let config = Config {
+                max_concurrent_streams: streams,
+                grpc_keepalive_interval: interval,
+                grpc_keepalive_timeout: timeout,
+                ..Config::default()
+            };
+            let Limits { streams, ping_interval, ping_timeout, .. } = client_limits(&config);
+            assert_eq!((streams, ping_interval.unwrap(), ping_timeout), expected);
+        };
+        check(0, 9 * second, 3 * second, (CLIENT_STREAMS_MAX, 9 * second, 3 * second));
+        check(1, Duration::ZERO, 3 * second, (1, hours, 20 * second));
+        check(u32::MAX, 9 * second, Duration::ZERO, (CLIENT_STREAMS_MAX, hours, 20 * second));
+        check(u32::MAX - 1, second / 9, second / 9, (u32::MAX - 1, second, second / 9));
+    }
+}

@@ -1,0 +1,88 @@
+//! The way to tonic's generated services, for calls that are rare. They see whole, unpacked messages: sizes, compression and
+//! deadlines are the connection's business.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use evenkeel_http2::Headers;
+use evenkeel_http2::grpc::{self, Deframer};
+use futures_core::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, stream};
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+use tonic::body::Body;
+use tonic::codegen::Service;
+use tonic::codegen::http::{HeaderMap, Request, Response};
+use tonic::{Code, Status};
+
+use super::connection::{Visitor, request_of};
+use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart};
+
+type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
+
+/// A server that tonic has generated. Those are always ready.
+pub trait Generated: Service<Request<Body>, Future = Responding> + Send + 'static {}
+
+impl<S: Service<Request<Body>, Future = Responding> + Send + 'static> Generated for S {}
+
+/// A call with one request. It gets a task, for it may hash or copy the whole store.
+pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
+    let Some(head) = request_of(headers, visitor) else { return malformed() };
+    Route::Unary(Box::new(move |message| {
+        apart(call(&mut |request| server.call(request), head, Box::pin(stream::iter([Ok(message)]))))
+    }))
+}
+
+/// A call with any number of requests.
+pub fn streaming(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
+    let Some(head) = request_of(headers, visitor) else { return malformed() };
+    Route::Stream(Box::new(move |requests| call(&mut |request| server.call(request), head, requests)))
+}
+
+fn malformed() -> Route {
+    Route::Refused(Status::unimplemented("malformed method name"))
+}
+
+/// As gRPC for Go says it.
+pub fn unknown_method(path: &str) -> Status {
+    let (service, method) = path.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
+    Status::unimplemented(format!("unknown method {method} for service {service}"))
+}
+
+fn call(server: &mut dyn FnMut(Request<Body>) -> Responding, mut head: Request<()>, requests: Requests) -> Work {
+    for done_with in ["grpc-encoding", "host"] {
+        head.headers_mut().remove(done_with);
+    }
+    let uri = head.uri().clone();
+    let framed =
+        |message: Bytes| Frame::data(Bytes::from([&grpc::prefix(message.len(), false)[..], &message].concat()));
+    let body = Body::new(StreamBody::new(requests.map(move |message| message.map(framed))));
+    let pieces = server(head.map(|()| body)).map(move |Ok(response)| match failure(response.headers()) {
+        Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => {
+            stream::iter([Piece::Failed(unknown_method(uri.path()))]).boxed()
+        }
+        Some(status) => stream::iter([Piece::Failed(status)]).boxed(),
+        None => stream::iter([Piece::Opened]).chain(answers(response.into_body())).boxed(),
+    });
+    Box::pin(pieces.flatten_stream())
+}
+
+fn answers(body: Body) -> impl stream::Stream<Item = Piece> {
+    stream::unfold((body, Deframer::new(u32::MAX as usize, false)), |(mut body, mut frames)| async move {
+        let piece = loop {
+            if let Some(shared) = frames.next_message().expect("our own messages") {
+                break Piece::Message(Encoded { own: Vec::new(), shared });
+            }
+            match body.frame().await?.map(Frame::into_data) {
+                Ok(Ok(data)) => frames.push(data),
+                Ok(Err(trailers)) => break Piece::Failed(failure(trailers.trailers_ref()?)?),
+                Err(status) => break Piece::Failed(status),
+            }
+        };
+        Some((piece, (body, frames)))
+    })
+}
+
+fn failure(headers: &HeaderMap) -> Option<Status> {
+    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
+}

@@ -1,0 +1,78 @@
+//! HTTP/1.0 and 1.1, for probes, scrapes and load balancers; and how they are told from HTTP/2 on the same port.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use evenkeel_http2::PREFACE;
+use futures_util::FutureExt;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::http::Extensions;
+use hyper::server::conn::http1::Builder;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::AsyncReadExt;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::connection::{GRACE, Site};
+use super::socket::Stream;
+
+/// A client must have sent the head of its first request by then.
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// And of each further one: scrapes come every few minutes, and keep their connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// A first line that is longer is none of HTTP/2.
+const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
+
+/// Reads the first line, and perhaps more. None when it does not come.
+pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
+    let mut input = BytesMut::with_capacity(FIRST_LINE_BYTES_MAX);
+    let reading = async {
+        while input.len() < FIRST_LINE_BYTES_MAX && !input.iter().any(u8::is_ascii_control) {
+            io.read_buf(&mut input).await.ok().filter(|bytes| 0 < *bytes)?;
+        }
+        Some(())
+    };
+    timeout(HEADER_TIMEOUT, reading).await.ok()??;
+    Some(input)
+}
+
+/// Whether a connection that begins so is for this module. A line of text that names no version is a wrong preface.
+pub(super) fn is_spoken(input: &[u8]) -> bool {
+    let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
+    let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
+    names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
+}
+
+/// Serves a connection of which `input` was read already.
+pub(super) async fn serve(
+    io: Stream,
+    input: BytesMut,
+    known: Extensions,
+    site: Arc<Site>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let has_asked = AtomicBool::new(false);
+    let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
+        request.extensions_mut().extend(known.clone());
+        site.page(Some(request.map(drop))).map(Ok::<_, Infallible>)
+    });
+    let (reader, writer) = tokio::io::split(io);
+    let io = TokioIo::new(tokio::io::join(std::io::Cursor::new(input).chain(reader), writer));
+    let mut builder = Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true);
+    let mut connection = pin!(builder.serve_connection(io, service));
+    // An error here is a client that broke off or spoke something else: its own affair.
+    tokio::select! {
+        biased;
+        _ = connection.as_mut() => return,
+        false = sleep(HEADER_TIMEOUT).map(|()| has_asked.load(Ordering::Relaxed)) => return,
+        _ = stop.wait_for(|stop| *stop) => connection.as_mut().graceful_shutdown(),
+    }
+    let _ = timeout(GRACE, connection).await;
+}

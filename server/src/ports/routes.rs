@@ -1,0 +1,60 @@
+//! Which service answers a client's call. Any `:authority` will do: Go clients send odd ones.
+
+use std::sync::Arc;
+
+use evenkeel_http2::Headers;
+use evenkeel_proto::etcdserverpb::auth_server::AuthServer;
+use evenkeel_proto::etcdserverpb::cluster_server::ClusterServer;
+use evenkeel_proto::etcdserverpb::kv_server::KvServer;
+use evenkeel_proto::etcdserverpb::lease_server::LeaseServer;
+use evenkeel_proto::etcdserverpb::maintenance_server::MaintenanceServer;
+use evenkeel_proto::health::health_server::HealthServer;
+use tonic::Status;
+
+use super::connection::{Router, Visitor};
+use super::generated;
+use crate::service::call::Route;
+use crate::service::{Services, short_way};
+
+/// No method has a longer path, and no more of one is quoted.
+const PATH_BYTES_MAX: usize = 256;
+
+pub(super) struct ClientRoutes(Arc<Services>);
+
+impl ClientRoutes {
+    pub(super) fn new(services: Services) -> ClientRoutes {
+        ClientRoutes(Arc::new(services))
+    }
+}
+
+impl Router for ClientRoutes {
+    fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route {
+        if let Some(route) = short_way::route(&self.0, path, visitor.asker.clone()) {
+            return route;
+        }
+        let path = String::from_utf8_lossy(&path[..path.len().min(PATH_BYTES_MAX)]);
+        let Some((service, _)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
+            return Route::Refused(Status::unimplemented(format!("malformed method name: {path:?}")));
+        };
+        // The connection has seen to the size.
+        macro_rules! to {
+            ($server:ident, $service:ident) => {
+                generated::unary(
+                    $server::new(self.0.$service.clone()).max_decoding_message_size(usize::MAX),
+                    headers,
+                    visitor,
+                )
+            };
+        }
+        match service {
+            "etcdserverpb.KV" => to!(KvServer, kv),
+            "etcdserverpb.Lease" => to!(LeaseServer, lease),
+            "etcdserverpb.Maintenance" => to!(MaintenanceServer, maintenance),
+            "etcdserverpb.Cluster" => to!(ClusterServer, cluster),
+            "etcdserverpb.Auth" => to!(AuthServer, auth),
+            "grpc.health.v1.Health" => to!(HealthServer, health),
+            "etcdserverpb.Watch" => Route::Refused(generated::unknown_method(&path)),
+            _ => Route::Refused(Status::unimplemented(format!("unknown service {service}"))),
+        }
+    }
+}

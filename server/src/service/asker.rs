@@ -1,0 +1,116 @@
+//! Who makes a call: what it says of itself in its metadata, and what the port knows of its connection.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tonic::{Extensions, Request};
+
+use super::Origin;
+
+/// Reads of one key that one connection has worked on at a time.
+const READS_MAX: usize = 256;
+/// A read of several keys counts as so many.
+const LIST_WEIGHT: u32 = 16;
+
+/// The values of [`Asker::METADATA`].
+type Said<'a> = [Option<&'a [u8]>; 5];
+
+/// Of one call.
+#[derive(Clone)]
+pub struct Asker {
+    /// Shared by the calls of a connection, as long as they say the same.
+    said: Arc<[Option<Bytes>; 5]>,
+    certified: Option<Arc<str>>,
+    pub(super) remote: Option<SocketAddr>,
+    /// When its connection will end the call.
+    pub(super) deadline: Option<Duration>,
+    /// Of its connection.
+    pub outlet: Arc<Outlet>,
+}
+
+impl Asker {
+    /// All metadata that mean something here.
+    pub const METADATA: [&str; 5] = ["token", "authorization", "hasleader", "client-api-version", "grpcgateway-accept"];
+
+    /// Has said nothing yet, on a connection of which this is `known`.
+    pub fn new(known: &Extensions) -> Asker {
+        Asker {
+            said: Arc::default(),
+            certified: known.get::<Origin>().and_then(|origin| origin.name.clone()),
+            remote: known.get().copied(),
+            deadline: None,
+            outlet: Arc::default(),
+        }
+    }
+
+    /// Takes what the next call says.
+    pub fn hear(&mut self, said: Said<'_>, deadline: Option<Duration>) {
+        self.deadline = deadline;
+        if !self.said.iter().map(Option::as_deref).eq(said) {
+            self.said = Arc::new(said.map(|value| value.map(Bytes::copy_from_slice)));
+        }
+    }
+
+    /// Of a call to a generated service, which may have come without a connection.
+    pub(super) fn of<Q>(request: &Request<Q>) -> Asker {
+        request.extensions().get().cloned().unwrap_or_else(|| {
+            let mut asker = Asker::new(request.extensions());
+            asker.hear(Asker::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())), None);
+            asker
+        })
+    }
+
+    pub(super) fn token(&self) -> Option<&Bytes> {
+        let [token, authorization, ..] = &*self.said;
+        token.as_ref().or(authorization.as_ref())
+    }
+
+    /// It wants no answers from a member without a leader.
+    pub(super) fn wants_leader(&self) -> bool {
+        let [_, _, has_leader, ..] = &*self.said;
+        has_leader.as_deref() == Some(b"true")
+    }
+
+    pub(super) fn api_version(&self) -> Option<&[u8]> {
+        let [.., version, _] = &*self.said;
+        version.as_deref()
+    }
+
+    /// The name in its certificate, unless that is a JSON gateway's, which calls for somebody else.
+    pub(super) fn certified(&self) -> Option<&Arc<str>> {
+        let [.., gateway] = &*self.said;
+        self.certified.as_ref().filter(|_| gateway.is_none())
+    }
+}
+
+/// Whether a connection has room for answers. A short request may have a huge one, so reads wait here before they look at
+/// the store, while they hold nothing that others need.
+pub struct Outlet {
+    is_open: watch::Sender<bool>,
+    reads: Semaphore,
+}
+
+impl Default for Outlet {
+    fn default() -> Outlet {
+        Outlet { is_open: watch::Sender::new(true), reads: Semaphore::new(READS_MAX) }
+    }
+}
+
+impl Outlet {
+    /// The connection says so.
+    pub fn set_open(&self, is_open: bool) {
+        self.is_open.send_if_modified(|was| std::mem::replace(was, is_open) != is_open);
+    }
+
+    /// The right to make the answer to a read.
+    pub(super) async fn room(&self, is_list: bool) -> SemaphorePermit<'_> {
+        let permit = self.reads.acquire_many(if is_list { LIST_WEIGHT } else { 1 }).await.expect("it is never closed");
+        if !*self.is_open.borrow() {
+            let _ = self.is_open.subscribe().wait_for(|is_open| *is_open).await.is_ok();
+        }
+        permit
+    }
+}

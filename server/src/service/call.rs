@@ -1,0 +1,74 @@
+//! A call as its connection sees it: encoded messages in, encoded messages out.
+
+use bytes::Bytes;
+use futures_core::stream::BoxStream;
+use futures_util::{StreamExt, stream};
+use tokio::sync::mpsc;
+use tonic::Status;
+use tonic::codegen::http::Response;
+
+/// How a call begins.
+pub enum Route {
+    /// With its one request.
+    Unary(Box<dyn FnOnce(Bytes) -> Work + Send>),
+    /// At once.
+    Stream(Box<dyn FnOnce(Requests) -> Work + Send>),
+    /// Not at all.
+    Refused(Status),
+}
+
+/// What the client of a stream asks. Only the call's [`Work`] may wait for it, in the connection's task.
+pub type Requests = BoxStream<'static, Result<Bytes, Status>>;
+
+/// A call under way. It has ended well when it has no more to give, and is dropped when its client gives up.
+pub type Work = BoxStream<'static, Piece>;
+
+/// What a call gives.
+pub enum Piece {
+    /// It is taken, and answers will follow. Some clients ask nothing until they hear so.
+    Opened,
+    /// An answer.
+    Message(Encoded),
+    /// An answer, and the end.
+    Last(Encoded),
+    /// The end.
+    Failed(Status),
+    /// The whole answer to what is no gRPC call.
+    Page(Box<Response<String>>),
+}
+
+/// One message, in two parts that follow each other.
+pub struct Encoded {
+    /// Fields that were encoded for this client.
+    pub own: Vec<u8>,
+    /// Fields that others may get too.
+    pub shared: Bytes,
+}
+
+impl Encoded {
+    /// All of it for this client.
+    pub fn of(message: &impl prost::Message) -> Encoded {
+        Encoded { own: message.encode_to_vec(), shared: Bytes::new() }
+    }
+}
+
+/// The same work in a task of its own, so that the other calls of its connection do not wait for it. One piece is made ahead.
+pub fn apart(mut work: Work) -> Work {
+    let (give, mut take) = mpsc::channel(1);
+    tokio::spawn(async move {
+        while let Ok(room) = give.reserve().await {
+            let piece = tokio::select! {
+                biased;
+                () = give.closed() => return,
+                piece = work.next() => piece,
+            };
+            let goes_on = matches!(piece, Some(Piece::Opened | Piece::Message(_)));
+            room.send(piece);
+            if !goes_on {
+                return;
+            }
+        }
+    });
+    let panicked = || Some(Piece::Failed(Status::internal("evenkeel: the call has panicked")));
+    Box::pin(stream::poll_fn(move |cx| take.poll_recv(cx).map(|piece| piece.unwrap_or_else(panicked))))
+}
