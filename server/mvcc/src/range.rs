@@ -11,7 +11,7 @@
 use crate::command::{RangeQuery, RangeResult, SortOrder, SortTarget};
 use crate::error::Error;
 use crate::history::Row;
-use crate::interval::Interval;
+use crate::interval::{End, Interval};
 use crate::revision::{LeaseId, Revision};
 use crate::store::Store;
 use crate::value::{self, ValueRef, Values};
@@ -70,6 +70,9 @@ impl Store {
 
     /// The first rows of an interval at a readable revision, and whether these are all.
     fn rows(&self, interval: &Interval, main: i64, most: usize) -> (Vec<Row>, bool) {
+        if interval.end == End::Single {
+            return (Vec::from_iter(self.row(&interval.start, main)), true);
+        }
         let mut rows = Vec::new();
         let scan = self.keys.scan(Some(&*interval.start), interval.upper(), |keys| 0 < keys.live || main < keys.newest);
         for (key, history) in scan {

@@ -186,8 +186,10 @@ impl Watchers {
     /// Takes what is waiting for a watcher: whole revisions, oldest first, at least one when there is any, and no more
     /// than `limit` if that is possible without splitting one. `store` is the current store.
     pub fn pull(&mut self, id: WatcherId, store: &Store, limit: PullLimit) -> Pull {
+        let head = self.log.head();
+        assert!(head <= store.revision, "the store has what was published: {head} and {}", store.revision);
         loop {
-            let Missed { from, to } = match self.pull_recent(id, store, limit) {
+            let Missed { from, to } = match self.pull_recent(id, store.compacted(), limit) {
                 Ok(pull) => return pull,
                 Err(missed) => missed,
             };
@@ -204,19 +206,18 @@ impl Watchers {
 
     /// As [`Watchers::pull`], but only from the ring: whoever shares the watchers with others looks through history
     /// without them, and then says how far with [`Watchers::advance`].
-    pub fn pull_recent(&mut self, id: WatcherId, store: &Store, limit: PullLimit) -> Result<Pull, Missed> {
+    pub fn pull_recent(&mut self, id: WatcherId, compacted: Revision, limit: PullLimit) -> Result<Pull, Missed> {
         let head = self.log.head();
-        assert!(head <= store.revision, "the store has what was published: {head} and {}", store.revision);
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(Pull::Gone) };
         if watcher.behind {
             let in_ring = self.log.first() <= watcher.cursor;
-            if watcher.cursor < store.compacted && !(watcher.live && in_ring) {
-                return Ok(Pull::Compacted { compact_revision: store.compacted() });
+            if watcher.cursor < compacted.0 && !(watcher.live && in_ring) {
+                return Ok(Pull::Compacted { compact_revision: compacted });
             }
             if !in_ring {
                 return Err(Missed { from: Revision(watcher.cursor), to: Revision(self.log.first() - 1) });
             }
-            let (revisions, next) = batch::from_log(&self.log, &watcher.spec, watcher.cursor, limit, store.compacted);
+            let (revisions, next) = batch::from_log(&self.log, &watcher.spec, watcher.cursor, limit, compacted.0);
             assert!(watcher.cursor <= next, "a cursor never goes back");
             watcher.cursor = next;
             if !revisions.is_empty() {

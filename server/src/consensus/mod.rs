@@ -53,6 +53,8 @@ pub struct Consensus {
     transferring: watch::Sender<Option<NodeId>>,
     /// Milliseconds of [`Context::now`].
     leaderless_since: AtomicU64,
+    /// Of `standing`, without its lock: every answer names it.
+    term: AtomicU64,
     committed: AtomicU64,
     last_index: AtomicU64,
 }
@@ -74,6 +76,7 @@ impl Consensus {
             standing: watch::Sender::default(),
             transferring: watch::Sender::default(),
             leaderless_since: AtomicU64::new(0),
+            term: AtomicU64::new(0),
             committed: AtomicU64::new(shared.applied_index().0),
             last_index: AtomicU64::new(shared.applied_index().0),
         };

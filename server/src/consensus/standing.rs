@@ -63,7 +63,7 @@ impl Consensus {
             cluster_id: self.context.ids.cluster,
             member_id: self.context.ids.member,
             revision,
-            raft_term: self.standing().term.0,
+            raft_term: self.term.load(Ordering::Acquire),
         }
     }
 
@@ -127,6 +127,7 @@ impl Consensus {
         if standing.leader.is_none() && self.standing.borrow().leader.is_some() {
             self.leaderless_since.store(self.context.now().as_millis() as u64, Ordering::Relaxed);
         }
+        self.term.store(standing.term.0, Ordering::Release);
         let before = self.standing.send_replace(standing);
         self.context.metrics.standing(
             standing.role == Role::Leader,

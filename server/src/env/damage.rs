@@ -1,6 +1,6 @@
 //! What a member knows of damage to its own data, for all parts that act on it. `integrity` finds it out.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
@@ -9,14 +9,14 @@ use tokio::sync::watch;
 pub struct Damage {
     known: watch::Sender<Known>,
     awaits_state: AtomicBool,
+    /// How often it has begun to withhold its data. Outside the lock: every call and every event asks.
+    times: AtomicU64,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Known {
     values: Values,
     differs: bool,
-    /// How often it has begun to withhold its data.
-    times: u64,
 }
 
 /// The values on a member's disk.
@@ -55,17 +55,17 @@ impl Damage {
 
     /// Clients get none of its data, and it leads only if nobody else can.
     pub fn withholds(&self) -> bool {
-        self.known.borrow().withholds()
+        0 < self.times() && self.known.borrow().withholds()
     }
 
     /// Another number whenever it begins to withhold: a stream from before must not go on after a repair.
     pub fn times(&self) -> u64 {
-        self.known.borrow().times
+        self.times.load(Ordering::Acquire)
     }
 
     /// Resolves when [`Damage::times`] is another number than this.
     pub async fn found_since(&self, times: u64) {
-        let _ = self.known.subscribe().wait_for(|known| known.times != times).await;
+        let _ = self.known.subscribe().wait_for(|_| self.times() != times).await;
     }
 
     /// Says whether its state differs.
@@ -93,7 +93,7 @@ impl Damage {
             let withheld = known.withholds();
             change(known);
             let begins = !withheld && known.withholds();
-            known.times += u64::from(begins);
+            self.times.fetch_add(u64::from(begins), Ordering::Release);
             begins
         });
     }

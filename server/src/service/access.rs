@@ -102,7 +102,7 @@ impl Access {
         request: &impl Needs,
         judged: Judged,
     ) -> Result<(), RequestError> {
-        if self.concerns(client) { self.allow(client, &request.needs(), judged).await } else { Ok(()) }
+        if self.concerns(client) { Box::pin(self.allow(client, &request.needs(), judged)).await } else { Ok(()) }
     }
 
     /// Whether `client` may do `operation`.

@@ -78,7 +78,7 @@ impl LeaseService {
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {
-        Some(self.consensus.header(self.shared.view().revision().0))
+        Some(self.consensus.header(self.shared.published().revision()))
     }
 
     pub(super) async fn grant(

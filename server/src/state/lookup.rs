@@ -103,7 +103,7 @@ pub async fn range(
     loop {
         match store.range(query, &memory) {
             Ok(answer) => return Ok(answer),
-            Err(absent) => memory.read(absent, sorted(store, query)).await?,
+            Err(absent) => Box::pin(memory.read(absent, sorted(store, query))).await?,
         }
     }
 }

@@ -22,6 +22,7 @@ pub struct Published {
     used_bytes: AtomicU64,
     leases: AtomicU64,
     revision: AtomicI64,
+    compacted: AtomicI64,
     /// Major and minor, 32 bits each; 0 is none, for no version is 0.0.
     version: AtomicU64,
     changed: watch::Sender<()>,
@@ -52,6 +53,7 @@ impl Published {
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
         self.leases.store(state.store.lease_count() as u64, Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
+        self.compacted.store(state.store.compacted().0, Ordering::Release);
         self.version.store(state.cluster().version.map_or(0, packed), Ordering::Release);
         let mark = state.auth().map_or(0, |auth| auth.revision() << 1 | u64::from(auth.is_enabled()));
         if mark != self.auth_mark.load(Ordering::Relaxed) {
@@ -111,6 +113,11 @@ impl Published {
     /// The store's revision.
     pub fn revision(&self) -> i64 {
         self.revision.load(Ordering::Acquire)
+    }
+
+    /// The revision of its last compaction.
+    pub fn compacted(&self) -> i64 {
+        self.compacted.load(Ordering::Acquire)
     }
 
     /// The agreed API version.

@@ -62,16 +62,21 @@ impl Fetch for Shared {
         if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
             return Ok(values);
         }
-        let places: Vec<ValueRef> = shown.iter().map(|shown| *shown.at).collect();
-        let mut values = Vec::with_capacity(shown.len());
-        for (shown, found) in shown.iter().zip(self.values().read(&places, Purpose::Serve).await) {
-            values.push(match found {
-                Ok(value) => value,
-                Err(error) => find_again(self, shown, &error).await?,
-            });
-        }
-        Ok(values)
+        // On the heap: every call would carry room for it.
+        Box::pin(from_disk(self, shown)).await
     }
+}
+
+async fn from_disk(shared: &Shared, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+    let places: Vec<ValueRef> = shown.iter().map(|shown| *shown.at).collect();
+    let mut values = Vec::with_capacity(shown.len());
+    for (shown, found) in shown.iter().zip(shared.values().read(&places, Purpose::Serve).await) {
+        values.push(match found {
+            Ok(value) => value,
+            Err(error) => find_again(shared, shown, &error).await?,
+        });
+    }
+    Ok(values)
 }
 
 /// A pinned state does not pin the log: while it was looked at, the value may have been moved, or dropped by a compaction.

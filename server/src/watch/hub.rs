@@ -247,16 +247,15 @@ impl Hub {
         self.inner().cancel(stream, watcher);
     }
 
-    /// Takes what is waiting for some of the stream's watchers, each in its turn. `view` gives the newest state.
-    pub fn pull(&self, stream: StreamId, view: impl Fn() -> Store, mutants: Mutants) -> Vec<(WatcherId, Delivery)> {
-        loop {
-            let store = view();
-            let mut inner = self.inner();
-            // Something may have been published in between; then that is in the next view.
-            if inner.watchers.head() <= store.revision() {
-                return inner.pull(stream, &store, self.limits.batch, mutants);
-            }
-        }
+    /// Takes what is waiting for some of the stream's watchers, each in its turn. `compacted` waits for nothing.
+    pub fn pull(
+        &self,
+        stream: StreamId,
+        compacted: impl Fn() -> Revision,
+        mutants: Mutants,
+    ) -> Vec<(WatcherId, Delivery)> {
+        // Asked under the lock: so it is as new as what was published.
+        self.inner().pull(stream, compacted(), self.limits.batch, mutants)
     }
 
     /// Notes what a watcher was given from the history: see [`Watchers::advance`].
@@ -318,14 +317,20 @@ impl Inner {
         stream.ready.retain(|ready| *ready != watcher);
     }
 
-    fn pull(&mut self, id: StreamId, store: &Store, limit: PullLimit, mutants: Mutants) -> Vec<(WatcherId, Delivery)> {
+    fn pull(
+        &mut self,
+        id: StreamId,
+        compacted: Revision,
+        limit: PullLimit,
+        mutants: Mutants,
+    ) -> Vec<(WatcherId, Delivery)> {
         let Some(stream) = self.streams.get_mut(&id) else { return Vec::new() };
         // No watcher twice: what it is given may end it.
         let turns = stream.ready.len().min(PULLED_MAX);
         let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
         for _ in 0..turns {
             let watcher = stream.ready.pop_front().expect("counted");
-            match self.watchers.pull_recent(watcher, store, limit) {
+            match self.watchers.pull_recent(watcher, compacted, limit) {
                 Err(missed) => {
                     let spec = self.watchers.spec(watcher).expect("it was asked for").clone();
                     stream.ready.push_back(watcher);
@@ -334,7 +339,7 @@ impl Inner {
                 }
                 Ok(Pull::Batch(batch)) => {
                     // Only an empty pull makes it synced.
-                    let mut rest = || self.watchers.pull_recent(watcher, store, limit);
+                    let mut rest = || self.watchers.pull_recent(watcher, compacted, limit);
                     if batch.next <= batch.head || !matches!(rest(), Ok(Pull::UpToDate { .. })) {
                         stream.ready.push_back(watcher);
                     }

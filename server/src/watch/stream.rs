@@ -258,9 +258,11 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
         if self.signal.is_ready() {
             let mut last = None;
-            for (watcher, delivery) in
-                self.hub.pull(self.hub_stream, || self.shared.view(), self.context.config.mutants)
-            {
+            for (watcher, delivery) in self.hub.pull(
+                self.hub_stream,
+                || Revision(self.shared.published().compacted()),
+                self.context.config.mutants,
+            ) {
                 let batch = match delivery {
                     Delivery::Batch(batch) => batch,
                     // The last of its pull.

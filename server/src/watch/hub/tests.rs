@@ -65,7 +65,7 @@ impl Rig {
         let (watcher, delivery) = loop {
             let mut pulled = self.pulled.borrow_mut();
             if pulled.is_empty() {
-                pulled.extend(self.hub.pull(stream, || self.store.clone(), Mutants::NONE));
+                pulled.extend(self.hub.pull(stream, || self.store.compacted(), Mutants::NONE));
             }
             let (watcher, delivery) = pulled.pop_front()?;
             let Delivery::Missed(spec, missed) = delivery else { break (watcher, delivery) };
@@ -195,19 +195,6 @@ fn a_snapshot_is_caught_up_with_from_history() {
 }
 
 #[test]
-fn a_view_older_than_what_was_published_is_taken_again() {
-    let mut rig = Rig::new();
-    let (stream, _) = rig.hub.open();
-    let watcher = rig.watch(stream, "a", 0);
-    let old = rig.store.clone();
-    rig.put("a");
-    let views = std::cell::RefCell::new(vec![rig.store.clone(), old]);
-    let pulled = rig.hub.pull(stream, || views.borrow_mut().pop().expect("two looks are enough"), Mutants::NONE).pop();
-    assert_eq!(pulled.map(|(id, _)| id), Some(watcher));
-    assert!(views.borrow().is_empty());
-}
-
-#[test]
 fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let mut rig = Rig::new();
     (0..2_500).for_each(|key| rig.put(&format!("{:04}", key % 1_250)));
@@ -218,7 +205,7 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let mut catch_up = CatchUp::new(rig.hub.large_slices());
     let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
     while let Some((watcher, Delivery::Missed(spec, missed))) =
-        rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop()
+        rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
     {
         let turn = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone());
         let Turn::Done(Some(batch)) = turn else { continue };
@@ -249,7 +236,7 @@ fn only_some_streams_keep_a_large_part_of_history() {
         rig.hub.create(stream, spec.clone()).expect("there is room");
         let mut catch_up = CatchUp::new(rig.hub.large_slices());
         let Some((watcher, Delivery::Missed(spec, missed))) =
-            rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop()
+            rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
         else {
             panic!("it is behind")
         };
@@ -274,6 +261,6 @@ fn large_keys_do_not_stay_in_memory_for_watchers() {
     (0..40).for_each(|_| rig.put(&key));
     let (stream, _) = rig.hub.open();
     rig.watch(stream, &key, 2);
-    let (_, delivery) = rig.hub.pull(stream, || rig.store.clone(), Mutants::NONE).pop().expect("there is history");
+    let (_, delivery) = rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop().expect("there is history");
     assert!(matches!(delivery, Delivery::Missed(..)), "the first of 40 MiB are looked for in the store");
 }
