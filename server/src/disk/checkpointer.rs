@@ -10,6 +10,7 @@
 //! never meets it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,6 +28,10 @@ use crate::state::State;
 
 /// A checkpoint that is wanted to free segments comes after this part of the usual distance.
 const EARLIER_MAX: u64 = 8;
+/// A checkpoint writes the whole index. In a burst of writes that would happen several times a second: so within this time of
+/// the last one, a count in this range is stretched to its end. A lower count is meant as it is.
+const BURST: Duration = Duration::from_secs(5);
+const BURST_COUNTS: Range<u64> = 10_000..100_000;
 /// On a full disk a checkpoint is tried this often.
 const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -35,6 +40,8 @@ pub struct Checkpointer {
     /// Weak: the log task ends when the driver is gone, and must not wait for the task that applies.
     log: WeakLog,
     last: Index,
+    /// When that one was begun, if by this process.
+    began: Option<Duration>,
     /// Payload bytes applied since.
     bytes: u64,
     running: Option<JoinHandle<()>>,
@@ -43,7 +50,7 @@ pub struct Checkpointer {
 impl Checkpointer {
     /// A checkpointer whose newest checkpoint holds the state after `last`.
     pub fn new(log: &Log, last: Index) -> Checkpointer {
-        Checkpointer { log: log.downgrade(), last, bytes: 0, running: None }
+        Checkpointer { log: log.downgrade(), last, began: None, bytes: 0, running: None }
     }
 
     /// A snapshot has replaced the state, and came with a checkpoint of its own. What was here before may go, and what
@@ -60,7 +67,8 @@ impl Checkpointer {
     pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
-        let many = self.last.0.saturating_add(config.snapshot_count) <= index.0;
+        let age = self.began.map(|began| stored.context.since(began));
+        let many = self.last.0.saturating_add(distance(config.snapshot_count, age)) <= index.0;
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
@@ -71,6 +79,7 @@ impl Checkpointer {
             return;
         }
         (self.last, self.bytes) = (index, 0);
+        self.began = Some(stored.context.now());
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
         self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
@@ -91,6 +100,12 @@ impl Drop for Checkpointer {
             running.abort();
         }
     }
+}
+
+/// Entries from a checkpoint of this age to the next.
+fn distance(snapshot_count: u64, age: Option<Duration>) -> u64 {
+    let is_burst = age.is_some_and(|age| age < BURST) && BURST_COUNTS.contains(&snapshot_count);
+    if is_burst { BURST_COUNTS.end } else { snapshot_count }
 }
 
 async fn take(stored: Arc<Stored>, log: WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
@@ -143,5 +158,16 @@ async fn misname(stored: &Stored, state: &mut State) {
         if stored.context.config.mutants.bites(Mutant::CiAhead, || (index, term) != state.store.applied()) {
             state.store.misname(index, term);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_burst_stretches_the_distance_and_never_a_short_one() {
+        let at = |seconds| [100, 10_000, 500_000].map(|count| distance(count, Some(Duration::from_secs(seconds))));
+        assert_eq!([at(1), at(5)], [[100, 100_000, 500_000], [100, 10_000, 500_000]]);
     }
 }
