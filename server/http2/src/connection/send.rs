@@ -68,10 +68,14 @@ impl Flow {
         if self.has_reopened(initial) {
             self.turns.extend(self.shut.pop_last().map(|(_, stream)| stream));
         }
-        if self.turns.is_empty() {
-            self.turns.shrink_to(IDLE_BUFFER_BYTES / size_of::<StreamId>());
-        }
+        self.trim();
         self.turns.pop_front()
+    }
+
+    fn trim(&mut self) {
+        if (4 * self.turns.len()).max(IDLE_BUFFER_BYTES / size_of::<StreamId>()) < self.turns.capacity() {
+            self.turns.shrink_to(2 * self.turns.len());
+        }
     }
 }
 
@@ -212,6 +216,7 @@ impl Connection {
             self.flow.shut.remove(&(stream.credit, id));
             if 2 * self.streams.len() + GAPS_IGNORED < self.flow.turns.len() {
                 self.flow.turns.retain(|id| self.streams.get(*id).is_some());
+                self.flow.trim();
             }
         }
         true
