@@ -6,6 +6,7 @@
 
 mod checkpoint;
 mod config;
+mod http2;
 mod log;
 pub mod parts;
 mod peer;
@@ -35,12 +36,13 @@ pub struct Target {
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
 /// All of them.
-pub static TARGETS: [Target; 5] = [
+pub static TARGETS: [Target; 6] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
     Target { name: "peer", check: peer::check, seeds: peer::seeds, has_parts: true },
     Target { name: "txn", check: txn::check, seeds: txn::seeds, has_parts: true },
     Target { name: "config", check: config::check, seeds: config::seeds, has_parts: false },
+    Target { name: "http2", check: http2::check, seeds: http2::seeds, has_parts: true },
 ];
 
 /// Puts a file on a disk in memory.
