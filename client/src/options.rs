@@ -110,7 +110,7 @@ impl ConnectOptions {
         Self { ping_interval: None, ..self }
     }
 
-    /// Checks a member every `interval` while it serves a watch, and whenever a call has waited for `patience`. The check may
+    /// Checks a member every `interval` while a watch or read waits there, and whenever a call has waited for `patience`. The check may
     /// take `patience` as well. Default: 5 s and 1 s.
     pub fn with_health_check(self, interval: Duration, patience: Duration) -> Self {
         Self { check_interval: interval, patience, ..self }

@@ -10,12 +10,12 @@ mod driver;
 mod exchange;
 mod state;
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 pub(crate) use driver::Driver;
 pub use exchange::Sender;
 pub(crate) use exchange::{Attempt, Exchange, Shape};
-use state::State;
+use state::{Locked, State};
 use tokio::sync::Notify;
 
 use crate::address::Address;
@@ -74,8 +74,8 @@ impl Link {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        crate::locked(&self.state)
+    fn state(&self) -> Locked<'_> {
+        Locked::new(&self.state)
     }
 
     /// None if it takes no calls.
@@ -93,6 +93,7 @@ impl Link {
         let mut state = self.state();
         if state.health < health {
             state.health = health;
+            drop(state);
             self.worsened.notify_one();
         }
     }
@@ -104,9 +105,9 @@ impl Link {
         }
     }
 
-    /// Whether anybody listens here who would not notice that the member is stuck.
+    /// Whether anybody waits here who could go elsewhere if the member were stuck.
     pub fn has_listeners(&self) -> bool {
-        self.state().calls.values().any(|call| call.is_movable && !call.is_unary)
+        self.state().calls.values().any(|call| call.is_movable && call.end.is_none())
     }
 
     /// Ends the calls that can go on elsewhere.

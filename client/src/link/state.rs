@@ -1,6 +1,8 @@
 //! The calls on a connection, and what frames and time do to them. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
+use std::sync::{Mutex, MutexGuard};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ pub(super) struct State {
     pub calls: BTreeMap<StreamId, Pending>,
     alarms: BTreeSet<(Duration, StreamId)>,
     pub driver: Option<Waker>,
+    woken: Vec<Waker>,
 }
 
 /// What has come for a call.
@@ -39,22 +42,58 @@ pub(super) struct Pending {
     pub caller: Option<Waker>,
 }
 
-fn wake(waker: &mut Option<Waker>) {
-    if let Some(waker) = waker.take() {
-        waker.wake();
+/// The state under its lock. Tasks are woken only when that is free: each would take it at once, and a runtime that shuts down
+/// may even drop them in place of waking.
+pub(super) struct Locked<'a> {
+    // Dropped in this order.
+    state: MutexGuard<'a, State>,
+    woken: Woken,
+}
+
+struct Woken(Vec<Waker>);
+
+impl Locked<'_> {
+    pub fn new(state: &Mutex<State>) -> Locked<'_> {
+        Locked { state: crate::locked(state), woken: Woken(Vec::new()) }
+    }
+}
+
+impl Deref for Locked<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for Locked<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
+    }
+}
+
+impl Drop for Locked<'_> {
+    fn drop(&mut self) {
+        std::mem::swap(&mut self.woken.0, &mut self.state.woken);
+    }
+}
+
+impl Drop for Woken {
+    fn drop(&mut self) {
+        self.0.drain(..).for_each(Waker::wake);
     }
 }
 
 impl State {
     pub fn new(core: Connection) -> State {
         let (calls, alarms) = Default::default();
-        State { core, phase: Phase::Greeting, health: Health::Well, calls, alarms, driver: None }
+        State { core, phase: Phase::Greeting, health: Health::Well, calls, alarms, driver: None, woken: Vec::new() }
     }
 
     /// Wakes the driver, if it has anything to do.
     pub fn flush(&mut self) {
         if self.phase == Phase::Draining || !self.core.output().is_empty() {
-            wake(&mut self.driver);
+            self.woken.extend(self.driver.take());
         }
     }
 
@@ -93,7 +132,7 @@ impl State {
     pub fn end(&mut self, stream: StreamId, end: Result<()>) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| call.end.is_none()) else { return };
         call.end = Some(end);
-        wake(&mut call.caller);
+        self.woken.extend(call.caller.take());
         self.set_alarm(stream, NEVER);
         self.core.reset(stream, ErrorCode::Cancel);
     }
@@ -136,7 +175,7 @@ impl State {
                 let Some(call) = self.calls.get_mut(&stream).filter(|call| call.end.is_none()) else { return };
                 call.data.extend_from_slice(&data);
                 call.is_answered = true;
-                wake(&mut call.caller);
+                self.woken.extend(call.caller.take());
                 if end {
                     self.end(stream, Err(Error::garbled("the answer ends without a status")));
                 }
