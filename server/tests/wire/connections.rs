@@ -1,15 +1,6 @@
 //! Clients' connections to real processes: what must not end one, and more of them than there are descriptors for.
-#![cfg(not(madsim))]
-#![allow(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "starts a real process with a limit of its own"
-)]
-
-mod support;
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
@@ -22,12 +13,14 @@ use evenkeel_proto::etcdserverpb::watch_client::WatchClient;
 use futures_util::future::join_all;
 use futures_util::stream::{self, Stream};
 use pb::watch_request::RequestUnion;
-use support::{Cluster, Node, PATIENCE, READY, free_port};
 use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
-use tonic::codec::CompressionEncoding::Gzip;
+use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Streaming};
+
+use crate::pages::http;
+use crate::support::{Cluster, Node, PATIENCE, READY, free_port};
+use crate::tcp;
 
 async fn connect(node: &Node) -> Channel {
     let endpoint = Endpoint::from_shared(node.endpoint.clone()).expect("a URL").buffer_size(100_000);
@@ -123,25 +116,6 @@ async fn renewals_repeated_without_a_leader_do_not_end_the_watch_beside_them() {
 }
 
 #[tokio::test]
-async fn a_client_that_compresses_is_answered_so_and_a_bomb_does_not_unfold() {
-    let cluster = Cluster::serving(1);
-    let channel = connect(&cluster.nodes[0]).await;
-    let mut plain = KvClient::new(channel.clone()).accept_compressed(Gzip);
-    let mut gzip = KvClient::new(channel).accept_compressed(Gzip).send_compressed(Gzip);
-    let put = |bytes| pb::PutRequest { key: "k".into(), value: vec![b'x'; bytes].into(), ..Default::default() };
-    let encoding = |answer: &tonic::metadata::MetadataMap| {
-        answer.get("grpc-encoding").map(|name| name.to_str().unwrap().to_owned())
-    };
-    assert_eq!(encoding(gzip.put(put(1 << 20)).await.expect("a put").metadata()).as_deref(), Some("gzip"));
-    let read = plain.range(range("k")).await.expect("a read");
-    assert_eq!(encoding(read.metadata()), None, "who does not compress has time and no need");
-    assert_eq!(read.into_inner().kvs[0].value.len(), 1 << 20);
-    let refused = gzip.put(put(200 << 20)).await.expect_err("too large");
-    let text = "grpc: received message after decompression larger than max 2097152";
-    assert_eq!((refused.code(), refused.message()), (Code::ResourceExhausted, text));
-}
-
-#[tokio::test]
 async fn a_new_member_has_a_size_to_divide_by() {
     let cluster = Cluster::serving(1);
     let mut maintenance = MaintenanceClient::new(connect(&cluster.nodes[0]).await);
@@ -152,41 +126,6 @@ async fn a_new_member_has_a_size_to_divide_by() {
         let line = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         assert!(line.is_some_and(|size| 0 < size.parse::<u64>().expect("a number")), "{name}: {answer}");
     }
-}
-
-fn tcp(endpoint: &str) -> TcpStream {
-    let stream = TcpStream::connect(endpoint.strip_prefix("http://").expect("http")).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
-    stream
-}
-
-/// Asks one thing and leaves the connection open.
-fn http(stream: &mut TcpStream, request: &str) -> String {
-    stream.write_all(format!("{request} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).expect("sent");
-    let mut stream = BufReader::new(stream);
-    let (mut head, mut length) = (String::new(), 0);
-    while !head.ends_with("\r\n\r\n") {
-        let from = head.len();
-        assert!(0 < stream.read_line(&mut head).expect("an answer"), "{head}");
-        let line = head[from..].to_ascii_lowercase();
-        length =
-            line.strip_prefix("content-length: ").map_or(length, |length| length.trim().parse().expect("a length"));
-    }
-    let mut body = vec![0; if request.starts_with("HEAD") { 0 } else { length }];
-    stream.read_exact(&mut body).expect("the body");
-    assert!(stream.buffer().is_empty(), "more than was announced");
-    head + &String::from_utf8_lossy(&body)
-}
-
-#[test]
-fn the_head_is_answered_without_a_body() {
-    let cluster = Cluster::serving(1);
-    let mut stream = tcp(&cluster.nodes[0].endpoint);
-    for path in ["/health", "/metrics", "/readyz"] {
-        let answer = http(&mut stream, &format!("HEAD {path}"));
-        assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\n"), "{answer}");
-    }
-    assert!(http(&mut stream, "GET /health").ends_with(r#"{"health":"true","reason":""}"#));
 }
 
 /// A process with a limit of open files, and what it logs.

@@ -1,0 +1,55 @@
+//! The wire of real processes: odd calls, plain HTTP, the life of a connection, clients that misbehave, and what is counted.
+//!
+//! What is asked of [`ours_and_etcd`] is asked of the reference too, so the expected answers are its answers.
+#![cfg(not(madsim))]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "real processes, sockets and time")]
+
+mod accounts;
+mod calls;
+mod connections;
+#[path = "../../examples/load/real/frames.rs"]
+mod frames;
+mod lifetime;
+mod pages;
+mod pressure;
+mod raw;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::net::TcpStream;
+use std::path::PathBuf;
+
+use support::{Cluster, PATIENCE, reference};
+
+fn member(program: Option<PathBuf>, flags: &str) -> Cluster {
+    let mut cluster = Cluster::new(1);
+    let node = &mut cluster.nodes[0];
+    flags.split_whitespace().for_each(|flag| node.add(flag));
+    if let Some(program) = program {
+        node.program = program;
+        // It waits for an election even when it is alone.
+        node.add("--heartbeat-interval=10");
+        node.add("--election-timeout=100");
+    }
+    eprintln!("asking {}", node.program.display());
+    cluster.start();
+    cluster
+}
+
+/// One member that serves with these flags.
+fn ours(flags: &str) -> Cluster {
+    member(None, flags)
+}
+
+/// The reference comes first: when it fails, the test is wrong.
+fn ours_and_etcd(flags: &str) -> impl Iterator<Item = Cluster> {
+    reference("etcd").map(Some).into_iter().chain([None]).map(move |program| member(program, flags))
+}
+
+fn tcp(endpoint: &str) -> TcpStream {
+    let stream = TcpStream::connect(endpoint.strip_prefix("http://").expect("http")).expect("the port is open");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
+    stream.set_write_timeout(Some(PATIENCE)).expect("a time limit");
+    stream.set_nodelay(true).expect("an option of TCP");
+    stream
+}

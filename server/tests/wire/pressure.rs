@@ -1,0 +1,109 @@
+//! Clients that flood, read nothing, or ask for much at once. Only the first lose their connection, and none stops another.
+
+use std::io::Write;
+
+use evenkeel_proto::etcdserverpb as pb;
+use futures_util::future::join_all;
+use pb::kv_client::KvClient;
+
+use crate::accounts::counts;
+use crate::frames::{self, DATA, END_STREAM, Flood, HEADERS, WIDE, frame};
+use crate::ours;
+use crate::raw::{Client, Socket, path, put, request};
+use crate::support::{Cluster, PATIENCE};
+
+const MIB: usize = 1 << 20;
+
+/// A writer, a reader and a watcher are served.
+fn goes_on(bystander: &mut Client) {
+    let watch = bystander.watch();
+    assert_eq!(bystander.call("KV/Put", &[], &put(MIB)).status(), "200 0");
+    assert_eq!(bystander.next::<pb::WatchResponse>(watch).0.events.len(), 1);
+    assert!(MIB < bystander.ok("KV/Range", "key: 'k'").body.len());
+}
+
+fn peak_mebibytes(cluster: &Cluster) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.nodes[0].pid())).expect("it runs");
+    status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap().parse::<usize>().unwrap() >> 10
+}
+
+#[test]
+fn a_flood_loses_its_connection_and_nobody_else_does() {
+    /// Five times what any limit allows.
+    const BURSTS_MAX: u32 = 1_000;
+    let cluster = ours("");
+    let mut bystander = Client::to(&cluster);
+    for (flood, reason) in [
+        (Flood::Continuations, "continuation_flood"),
+        (Flood::Pings, "ping_flood"),
+        (Flood::Settings, "settings_flood"),
+        (Flood::EmptyFrames, "empty_frame_flood"),
+        (Flood::Resets, "reset_flood"),
+    ] {
+        let socket = Socket::to(&cluster, WIDE);
+        let mut writer = socket.0.try_clone().expect("a descriptor");
+        let reader = std::thread::spawn(|| socket.count());
+        let is_cut = (0..BURSTS_MAX).any(|turn| reader.is_finished() || writer.write_all(&flood.burst(turn)).is_err());
+        assert!(is_cut, "{flood:?}");
+        reader.join().expect("the connection ends");
+        counts(&cluster, &[(&format!("evenkeel_connections_closed_total {reason}"), 1)]);
+        goes_on(&mut bystander);
+    }
+}
+
+#[test]
+fn a_client_that_reads_nothing_costs_bounded_memory_and_stops_nobody() {
+    /// Each has an answer of at least 1 MiB.
+    const CALLS: u32 = 1_000;
+    const GROWTH_MEBIBYTES_MAX: usize = 400;
+    let mut too_dear = Vec::new();
+    for (name, text, flags) in [
+        ("KV/Range", "key: 'k'", END_STREAM),
+        ("KV/Range", "key: 'a' range_end: 'z'", END_STREAM),
+        ("KV/Txn", "success { request_range { key: 'k' } }", END_STREAM),
+        ("Watch/Watch", "create_request { key: 'k' start_revision: 1 }", 0),
+    ] {
+        // Its windows stay shut, or its socket fills.
+        for window in [0, WIDE] {
+            let cluster = ours("");
+            goes_on(&mut Client::to(&cluster));
+            let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, window));
+            let (path, request) = (path(name), request(name, text));
+            let call =
+                |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, flags, stream, &request)];
+            deaf.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
+            deaf.until(HEADERS);
+            goes_on(&mut Client::to(&cluster));
+            comes_to_rest(&cluster);
+            let growth = peak_mebibytes(&cluster) - before;
+            if GROWTH_MEBIBYTES_MAX < growth {
+                too_dear.push(format!("{name} {text}, window {window}: {growth} MiB"));
+            }
+        }
+    }
+    assert!(too_dear.is_empty(), "{too_dear:#?}");
+}
+
+/// Waits until the member answers a good many reads without growing.
+fn comes_to_rest(cluster: &Cluster) {
+    let (mut client, mut peak) = (Client::to(cluster), 0);
+    while std::mem::replace(&mut peak, peak_mebibytes(cluster)) < peak {
+        (0..50).for_each(|_| _ = client.ok("KV/Range", "key: 'none'"));
+    }
+}
+
+#[tokio::test]
+async fn three_hundred_large_puts_and_gets_at_once_on_one_connection_all_succeed() {
+    const CALLS: usize = 300;
+    let cluster = ours("");
+    let kv = KvClient::connect(cluster.nodes[0].endpoint.clone()).await.expect("it serves");
+    let bytes: bytes::Bytes = (0..MIB + CALLS).map(|at| (at % 251) as u8).collect();
+    let put_and_get = async |number: usize| {
+        let (mut kv, key, value) = (kv.clone(), number.to_string(), bytes.slice(number..number + MIB));
+        let put = pb::PutRequest { key: key.clone().into(), value: value.clone(), ..Default::default() };
+        kv.put(put).await.expect("a put");
+        let read = kv.range(pb::RangeRequest { key: key.into(), ..Default::default() }).await.expect("a get");
+        assert!(read.get_ref().kvs[0].value == value, "another value for {number}");
+    };
+    tokio::time::timeout(2 * PATIENCE, join_all((0..CALLS).map(put_and_get))).await.expect("none is stuck");
+}
