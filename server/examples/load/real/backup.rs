@@ -65,7 +65,7 @@ pub async fn bench(options: &Options, versions: u64) -> Result<(), Failure> {
 
 async fn fill(cluster: &Cluster, versions: u64, keys: u64) -> Result<(i64, u32), Failure> {
     let writers = (0..WRITERS).map(async |writer| {
-        let mut kv = cluster.connect(1).await?.remove(0);
+        let mut kv = cluster.kv().await?;
         for first in (writer * PUTS_AT_ONCE..versions).step_by((WRITERS * PUTS_AT_ONCE) as usize) {
             let op = |number| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(number, keys))) };
             kv.txn(pb::TxnRequest {
@@ -89,7 +89,7 @@ async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Failure> {
 async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -> Result<String, Failure> {
     let _ = std::fs::remove_file(file);
     tokio::time::sleep(SETTLING).await;
-    let (mut kv, before, began) = (cluster.connect(1).await?.remove(0), cluster.mebibytes("RssAnon")?, Instant::now());
+    let (mut kv, before, began) = (cluster.kv().await?, cluster.mebibytes("RssAnon")?, Instant::now());
     let (mut most, mut puts, mut slowest) = (before, 0, Duration::ZERO);
     let meanwhile = async {
         loop {

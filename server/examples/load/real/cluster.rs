@@ -14,6 +14,7 @@ use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Channel;
 
+use super::link::Link;
 use super::{Failure, Options};
 
 /// For a cluster to serve.
@@ -94,18 +95,19 @@ impl Cluster {
         Ok(dial(&self.endpoints[0], self.tls.as_ref(), |it| it).await?)
     }
 
-    /// So many connections, to the members in turn, and at least one to each.
-    pub async fn channels(&self, connections: usize) -> Result<Vec<Channel>, Failure> {
-        let mut channels = Vec::new();
-        for endpoint in self.endpoints.iter().cycle().take(connections.max(self.endpoints.len())) {
-            channels.push(dial(endpoint, self.tls.as_ref(), |it| it).await?);
-        }
-        Ok(channels)
+    pub async fn kv(&self) -> Result<Kv, Failure> {
+        Ok(KvClient::with_interceptor(self.channel().await?, self.token.clone()))
     }
 
-    pub async fn connect(&self, connections: usize) -> Result<Vec<Kv>, Failure> {
-        let client = |channel| KvClient::with_interceptor(channel, self.token.clone());
-        Ok(self.channels(connections).await?.into_iter().map(client).collect())
+    pub async fn link(&self, member: usize) -> Result<Link, Failure> {
+        let token = self.token.0.as_ref().map(|token| token.to_str()).transpose()?;
+        Link::to(&self.endpoints[member], self.tls.as_ref(), token).await
+    }
+
+    /// So many connections, to the members in turn, and at least one to each.
+    pub async fn links(&self, connections: usize) -> Result<Vec<Link>, Failure> {
+        let members = self.endpoints.len();
+        futures_util::future::try_join_all((0..connections.max(members)).map(|at| self.link(at % members))).await
     }
 
     /// The first member's memory, by its name in /proc.

@@ -6,23 +6,22 @@ use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::stream;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
-use pb::watch_client::WatchClient;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::cluster::Cluster;
+use super::link::{PUT, RANGE, Watch};
 use super::measure::{CONNECTIONS_MAX, key};
+use super::watchers::create;
 use super::{Failure, Options};
 
 const PUTS_AT_ONCE: u64 = 100;
 const LISTERS: usize = 8;
 const WATCHERS_PER_STREAM: u64 = 10_000;
-const STREAMS_PER_CONNECTION: usize = 1_000;
-/// Of the count, one in so many: a stream takes this program as much memory as it takes the server.
-const STREAMS_SHARE: u64 = 10;
+const STREAMS_PER_CONNECTION: usize = 2_000;
 const GRANTS_AT_ONCE: usize = 1_000;
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(10);
 
@@ -65,7 +64,7 @@ pub async fn bench(options: &Options, count: u64) -> Result<(), Failure> {
         match chosen {
             Phase::Keys => keys(cluster, seen, count).await?,
             Phase::Watchers => watchers(count.div_ceil(WATCHERS_PER_STREAM), WATCHERS_PER_STREAM).await?,
-            Phase::Streams => watchers(count / STREAMS_SHARE, 1).await?,
+            Phase::Streams => watchers(count, 1).await?,
             Phase::Leases => phase(cluster, seen, format!("{count} leases are granted"), grant(cluster, count)).await?,
         }
     }
@@ -147,63 +146,49 @@ async fn lead(cluster: &Cluster, member: usize) -> Result<(), Failure> {
 }
 
 async fn fill(cluster: &Cluster, count: u64) -> Result<(), Failure> {
-    let mut kv = KvClient::new(cluster.channel().await?);
+    let link = cluster.link(0).await?;
     for first in (0..count).step_by(PUTS_AT_ONCE as usize) {
         let put = |number| pb::PutRequest { key: key(number), value: vec![b'v'; 100].into(), ..Default::default() };
         let op = |number| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(number))) };
-        kv.txn(pb::TxnRequest {
-            success: (first..count.min(first + PUTS_AT_ONCE)).map(op).collect(),
-            ..Default::default()
-        })
-        .await?;
+        let success = (first..count.min(first + PUTS_AT_ONCE)).map(op).collect();
+        link.call::<()>("/etcdserverpb.KV/Txn", pb::TxnRequest { success, ..Default::default() }).await?;
     }
     Ok(())
 }
 
 async fn list(cluster: &Cluster, count: u64) -> Result<(), Failure> {
-    let mut kv = KvClient::new(cluster.channel().await?).max_decoding_message_size(usize::MAX);
-    let all = kv.range(pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() }).await?;
-    if all.get_ref().kvs.len() as u64 == count { Ok(()) } else { Err("a list lacks keys".into()) }
+    let request = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
+    let all: pb::RangeResponse = cluster.link(0).await?.call(RANGE, request).await?;
+    if all.kvs.len() as u64 == count { Ok(()) } else { Err("a list lacks keys".into()) }
 }
 
-type Watch = tonic::Streaming<pb::WatchResponse>;
-
 async fn watch(cluster: &Cluster, streams: u64, each: u64) -> Result<Vec<Watch>, Failure> {
-    let create = pb::WatchCreateRequest { key: "watched".into(), ..Default::default() };
-    let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
-    let open = async |channel: Channel| {
-        let requests = stream::repeat(request.clone()).take(each as usize);
-        let mut watch = WatchClient::new(channel).watch(requests).await?.into_inner();
-        hear(&mut watch, each).await.map(|()| watch)
-    };
+    let request = create(pb::WatchCreateRequest { key: "watched".into(), ..Default::default() });
     let (mut watches, together) = (Vec::new(), if each == 1 { STREAMS_PER_CONNECTION } else { 1 });
     while watches.len() < streams as usize {
-        let channels = vec![cluster.channel().await?; together.min(streams as usize - watches.len())];
-        watches.extend(stream::iter(channels).map(&open).buffer_unordered(50).try_collect::<Vec<_>>().await?);
+        let (link, streams) = (cluster.link(0).await?, together.min(streams as usize - watches.len()));
+        watches.extend(try_join_all((0..streams).map(|_| link.watch(&request, each as usize))).await?);
     }
     Ok(watches)
 }
 
-async fn hear(watch: &mut Watch, responses: u64) -> Result<(), Failure> {
-    for _ in 0..responses {
-        watch.message().await?.filter(|response| !response.canceled).ok_or("a watcher was cancelled")?;
+async fn tell_all(cluster: &Cluster, mut watches: Vec<Watch>, each: u64) -> Result<(), Failure> {
+    cluster.link(0).await?.call::<()>(PUT, pb::PutRequest { key: "watched".into(), ..Default::default() }).await?;
+    for watch in &mut watches {
+        for _ in 0..each {
+            watch.next().await?.events.first().ok_or("a response without the event")?;
+        }
     }
     Ok(())
 }
 
-async fn tell_all(cluster: &Cluster, mut watches: Vec<Watch>, each: u64) -> Result<(), Failure> {
-    KvClient::new(cluster.channel().await?).put(pb::PutRequest { key: "watched".into(), ..Default::default() }).await?;
-    try_join_all(watches.iter_mut().map(|watch| hear(watch, each))).await.map(drop)
-}
-
-/// Tasks on several connections: one task on one connection is slower than the servers.
 async fn grant(cluster: &Cluster, count: u64) -> Result<(), Failure> {
-    let channels = try_join_all((0..CONNECTIONS_MAX).map(|_| cluster.channel())).await?;
+    let links = try_join_all((0..CONNECTIONS_MAX).map(|_| cluster.link(0))).await?;
     let mut clients = tokio::task::JoinSet::new();
-    for (first, mut leases) in (0..GRANTS_AT_ONCE as u64).zip(channels.into_iter().map(LeaseClient::new).cycle()) {
+    for (first, link) in (0..GRANTS_AT_ONCE as u64).zip(links.into_iter().cycle()) {
         clients.spawn(async move {
             for _ in (first..count).step_by(GRANTS_AT_ONCE) {
-                leases.lease_grant(pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await?;
+                link.call::<()>("/etcdserverpb.Lease/LeaseGrant", pb::LeaseGrantRequest { ttl: 3_600, id: 0 }).await?;
             }
             Ok(())
         });

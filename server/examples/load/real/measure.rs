@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use evenkeel_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::task::JoinSet;
 
-use super::cluster::{Cluster, Kv, TICK_MICROS, process_ticks};
+use super::cluster::{Cluster, TICK_MICROS, process_ticks};
+use super::link::{Link, PUT, RANGE};
 use super::{Failure, Operation, PAGE_KEYS};
 
 /// Bytes of a value; keys have 8.
@@ -74,12 +75,12 @@ fn machine_ticks() -> Result<(u64, u64), Failure> {
 
 /// One client: asks until `end`; returns (when answered, microseconds) of each answer.
 async fn client(
-    mut kv: Kv,
+    link: Link,
     operation: Operation,
     keys: u64,
     mut random: u64,
     end: Instant,
-) -> Result<Vec<(Instant, u32)>, tonic::Status> {
+) -> Result<Vec<(Instant, u32)>, Failure> {
     let mut answers = Vec::new();
     let value = bytes::Bytes::from(vec![b'v'; VALUE_BYTES]);
     loop {
@@ -93,14 +94,14 @@ async fn client(
         }
         match operation {
             Operation::Put => {
-                kv.put(PutRequest { key, value: value.clone(), ..PutRequest::default() }).await?;
+                link.call::<()>(PUT, PutRequest { key, value: value.clone(), ..PutRequest::default() }).await?;
             }
             Operation::Get => {
-                kv.range(RangeRequest { key, ..RangeRequest::default() }).await?;
+                link.call::<()>(RANGE, RangeRequest { key, ..RangeRequest::default() }).await?;
             }
             Operation::List => {
                 let range_end = self::key(number + PAGE_KEYS);
-                kv.range(RangeRequest { key, range_end, ..RangeRequest::default() }).await?;
+                link.call::<()>(RANGE, RangeRequest { key, range_end, ..RangeRequest::default() }).await?;
             }
         }
         let answered = Instant::now();
@@ -114,17 +115,17 @@ pub fn key(number: u64) -> bytes::Bytes {
 
 /// Puts every key once.
 pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Failure> {
-    let connections = cluster.connect(4).await?;
+    let connections = cluster.links(4).await?;
     let mut clients = JoinSet::new();
     const CLIENTS: u64 = 64;
     for index in 0..CLIENTS {
-        let mut kv = connections[index as usize % connections.len()].clone();
+        let link = connections[index as usize % connections.len()].clone();
         clients.spawn(async move {
             for number in (index..keys).step_by(CLIENTS as usize) {
                 let value = vec![b'v'; VALUE_BYTES].into();
-                kv.put(PutRequest { key: key(number), value, ..PutRequest::default() }).await?;
+                link.call::<()>(PUT, PutRequest { key: key(number), value, ..PutRequest::default() }).await?;
             }
-            Ok::<_, tonic::Status>(())
+            Ok::<_, Failure>(())
         });
     }
     while let Some(client) = clients.join_next().await {
@@ -140,13 +141,13 @@ pub async fn measure(
     keys: u64,
     duration: Duration,
 ) -> Result<Sample, Failure> {
-    let connections = cluster.connect(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await?;
+    let connections = cluster.links(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await?;
     let begin = Instant::now() + WARM_UP;
     let end = begin + duration;
     let mut running = JoinSet::new();
     for index in 0..clients {
-        let kv = connections[index % connections.len()].clone();
-        running.spawn(client(kv, operation, keys, index as u64, end));
+        let link = connections[index % connections.len()].clone();
+        running.spawn(client(link, operation, keys, index as u64, end));
     }
     tokio::time::sleep_until(begin.into()).await;
     let before = Meters::read(cluster)?;

@@ -5,6 +5,7 @@ mod cluster;
 mod crowd;
 mod floods;
 mod frames;
+mod link;
 mod measure;
 mod table;
 mod watchers;

@@ -3,20 +3,20 @@
 //! Every watcher must get every version in order, and a measurement ends when the last one has. The writer stays within
 //! `--ahead` puts of the slowest watcher: who lags gets many events in one response, which is cheaper. With 1 nobody lags.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
-use futures_util::{StreamExt, stream};
-use pb::watch_client::WatchClient;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Failure;
-use super::cluster::{Cluster, Kv};
+use super::cluster::Cluster;
+use super::link::{Link, PUT, Watch};
 use super::measure::{CONNECTIONS_MAX, Meters, Sample, VALUE_BYTES, WARM_UP};
 
 const KEY: &str = "9watched";
@@ -59,9 +59,10 @@ pub async fn measure(
     ahead: usize,
     duration: Duration,
 ) -> Result<Sample, Failure> {
-    let mut kv = cluster.connect(1).await?.swap_remove(0);
+    let writer = cluster.link(0).await?;
     // Versions count from 1 again.
-    let deleted = kv.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
+    let deleted =
+        cluster.kv().await?.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
     let start_revision = deleted.into_inner().header.unwrap_or_default().revision + 1;
     let request = create(pb::WatchCreateRequest { key: KEY.into(), start_revision, ..Default::default() });
     let heard = Arc::new(Heard {
@@ -72,50 +73,45 @@ pub async fn measure(
         latencies: Mutex::default(),
     });
     let (each, mut listeners) = (watchers / streams, JoinSet::new());
-    for channel in cluster.channels(CONNECTIONS_MAX).await?.into_iter().cycle().take(streams) {
-        let requests = stream::repeat(request.clone()).take(each).chain(stream::pending());
-        let mut client = WatchClient::with_interceptor(channel, cluster.token.clone());
-        let mut watch = client.watch(requests).await?.into_inner();
-        for _ in 0..each {
-            watch.message().await?.filter(|it| it.created && !it.canceled).ok_or("a watcher was refused")?;
-        }
-        listeners.spawn(listen(watch, each, heard.clone()));
+    for link in cluster.links(CONNECTIONS_MAX).await?.iter().cycle().take(streams) {
+        listeners.spawn(listen(link.watch(&request, each).await?, each, heard.clone()));
     }
     let take = || {
         let latencies = std::mem::take(&mut *heard.latencies.lock().expect("not poisoned"));
         (heard.responses.swap(0, Ordering::Relaxed), latencies)
     };
     let measured = async {
-        write(&mut kv, &heard, WARM_UP).await?;
+        write(&writer, &heard, WARM_UP).await?;
         take();
         let before = Meters::read(cluster)?;
-        let events = watchers * write(&mut kv, &heard, duration).await?;
+        let events = watchers * write(&writer, &heard, duration).await?;
         let (after, (responses, latencies)) = (Meters::read(cluster)?, take());
         Ok(Sample { per_response: events as f64 / responses as f64, ..after.since(&before, events, latencies)? })
     };
     tokio::select! {
         biased;
-        Some(ended) = listeners.join_next() => ended?.and(Err("a watch has ended".into())),
+        Some(ended) = listeners.join_next() => ended?.map(|never| match never {}),
         sample = measured => sample,
     }
 }
 
 /// Puts for so long, and waits until everybody has heard of all. Returns how many puts that were.
-async fn write(kv: &mut Kv, heard: &Heard, duration: Duration) -> Result<usize, Failure> {
+async fn write(link: &Link, heard: &Heard, duration: Duration) -> Result<usize, Failure> {
     let room = async |puts| timeout(PATIENCE, heard.room.acquire_many(puts)).await.map_err(|_| "events are missing");
     let (began, mut puts) = (Instant::now(), 0);
     while began.elapsed() < duration {
         room(1).await??.forget();
-        kv.put(pb::PutRequest { key: KEY.into(), value: stamped(), ..Default::default() }).await?;
+        link.call::<()>(PUT, pb::PutRequest { key: KEY.into(), value: stamped(), ..Default::default() }).await?;
         puts += 1;
     }
     drop(room(heard.arrivals.len() as u32).await??);
     Ok(puts)
 }
 
-async fn listen(mut watch: tonic::Streaming<pb::WatchResponse>, each: usize, heard: Arc<Heard>) -> Result<(), Failure> {
+async fn listen(mut watch: Watch, each: usize, heard: Arc<Heard>) -> Result<Infallible, Failure> {
     let mut versions = vec![0; each];
-    while let Some(response) = watch.message().await?.filter(|response| !response.canceled) {
+    loop {
+        let response = watch.next().await?;
         heard.responses.fetch_add(1, Ordering::Relaxed);
         let due = versions.get_mut(response.watch_id as usize).ok_or("a response for nobody")?;
         for kv in response.events.into_iter().filter_map(|event| event.kv) {
@@ -133,5 +129,4 @@ async fn listen(mut watch: tonic::Streaming<pb::WatchResponse>, each: usize, hea
             }
         }
     }
-    Ok(())
 }
