@@ -1,6 +1,5 @@
 //! Between the runner, which knows nothing of clusters, and the world, which knows nothing of processes.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use crate::gallery;
@@ -22,9 +21,6 @@ pub const WORLD: World = World {
 /// A run that takes this much longer than its scenario says never ends.
 const OVERTIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a client's message takes, either way.
-const RPC_LATENCY: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
-
 /// So many of the last events explain a violation.
 const EVENTS_TOLD: usize = 20;
 
@@ -38,7 +34,7 @@ fn relevant(line: &str) -> bool {
 fn run(input: RunInput) -> RunEnd {
     let RunInput { resolved, metrics, decisions, recorder } = input;
     let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
-    let options = RuntimeOptions { seed: resolved.seed, limit, rpc_latency: RPC_LATENCY };
+    let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();
     let ended = runtime::run(options, move || world::run(resolved, metrics, decisions, recorder, Ground));
     let verdict = match ended.broken {

@@ -8,7 +8,7 @@
 //! Harmless changes are planted too ([`Origin::Benign`]): they must never be found. And one that nobody may overlook.
 //!
 //! To add one: a variant of `Mutant` (`server/raft/src/mutant.rs`) with a doc comment, one readable `if mutants.on(…)`
-//! at the place where it acts, and a row here.
+//! at the place where it acts, and a row here. One of the client library has a row in `world/mutants.rs` as well.
 
 use std::collections::BTreeMap;
 
@@ -199,6 +199,30 @@ pub const GALLERY: &[Plant] = &[
         "after a snapshot calls are judged by the users and roles from before it",
     )
     .instead("entries are judged by the state itself; the relative keeps the copy that the services ask"),
+    known(
+        "client-stays-on-partitioned",
+        Mutant::ClientStaysOnPartitioned,
+        "etcd client 3.2",
+        "a client stays with a member that is cut off from the others",
+    ),
+    known(
+        "client-keeps-black-hole",
+        Mutant::ClientKeepsBlackHole,
+        "etcd client 3.3",
+        "a client goes on calling an address from which nothing comes back",
+    ),
+    known(
+        "client-watch-hangs",
+        Mutant::ClientWatchHangs,
+        "etcd client 3.4",
+        "a client's watch stays on a member without a leader",
+    ),
+    known(
+        "client-repeats-write",
+        Mutant::ClientRepeatsWrite,
+        "textbook",
+        "a client sends a write again that may have happened",
+    ),
     own("auth-not-at-apply", Mutant::AuthNotAtApply, "a write is not asked about again when it is applied"),
     own(
         "watch-outlives-right",
@@ -372,9 +396,9 @@ mod tests {
     }
 
     #[test]
-    fn the_known_bugs_are_twenty_five() {
+    fn the_known_bugs_are_twenty_nine() {
         let known = GALLERY.iter().filter(|plant| matches!(plant.origin, Origin::Known { .. })).count();
-        assert_eq!(known, 25);
+        assert_eq!(known, 29);
         assert!(GALLERY[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })), "they come first");
     }
 

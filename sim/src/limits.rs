@@ -12,6 +12,9 @@ const ELSEWHERE: &[Elsewhere] = &[
     ("checkpoint_bytes", "payload bytes applied, after which a checkpoint is due", 256 << 20, 1, |config, value| {
         config.checkpoint_log_bytes = value;
     }),
+    ("calls_per_connection", "calls of one connection that are worked on at a time", 1 << 12, 8, |config, value| {
+        config.capacity.calls_per_connection = value as usize;
+    }),
     ("value_cache", "bytes of values kept in memory", 256 << 10, 0, |config, value| {
         config.value_cache_bytes = value as usize;
     }),

@@ -6,11 +6,10 @@
 
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
-use std::ops::Range;
 use std::time::Duration;
 
+use madsim::Config;
 use madsim::runtime::{Handle, NodeHandle, Runtime};
-use madsim::{Config, net};
 
 use crate::timer::SimTime;
 
@@ -27,8 +26,6 @@ pub struct RuntimeOptions {
     pub seed: u64,
     /// A run that is longer panics.
     pub limit: Duration,
-    /// How long a client's message takes, either way. Nothing is lost between clients and members.
-    pub rpc_latency: Range<Duration>,
 }
 
 /// Runs `world` to its end, on a fresh thread.
@@ -53,11 +50,7 @@ where
 {
     let body = move || {
         salt_maps(options.seed, salt);
-        let config = Config {
-            net: net::Config { packet_loss_rate: 0.0, send_latency: options.rpc_latency },
-            ..Config::default()
-        };
-        let mut runtime = Runtime::with_seed_and_config(options.seed, config);
+        let mut runtime = Runtime::with_seed_and_config(options.seed, Config::default());
         runtime.set_time_limit(options.limit);
         runtime.block_on(async move {
             tokio::spawn(sweep());

@@ -129,10 +129,13 @@ fn another_run_is_told_with_the_place_where_it_parts() {
     let output = sim(&["replay", repro.to_str().expect("a plain path")]);
     assert!(told(&output).contains("another run from event "), "{}", told(&output));
     assert_eq!(output.status.code(), Some(0), "the same failure all the same: {}", told(&output));
+    assert!(!told(&output).contains("cargo install"), "it is of this build: {}", told(&output));
+    file.build.commit = "db28b96".into();
 
     file.run.scenario = file.run.scenario.replacen("mutants = [\"vote-not-durable\"]\n", "", 1);
     std::fs::write(&repro, file.to_toml()).expect("a file");
     let output = sim(&["replay", repro.to_str().expect("a plain path")]);
     assert_eq!(output.status.code(), Some(1), "{}", told(&output));
     assert!(told(&output).contains("does not fail as recorded (ledger)"), "{}", told(&output));
+    assert!(told(&output).contains("cargo install --locked --git URL --rev db28b96 "), "{}", told(&output));
 }

@@ -12,16 +12,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::env::{Clock, Inbound, MessageKind, Peer};
+use evenkeel_client::Duplex;
 use evenkeel_disk_model::{Crash, Keep, Pace};
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::Decisions;
 use evenkeel_sim::clock::SimClock;
 use evenkeel_sim::disk::SimDisk;
 use evenkeel_sim::draw::Draws;
-use evenkeel_sim::net::{NetEvent, Quality, SimNet};
+use evenkeel_sim::net::{End, NetEvent, Quality, Side, SimNet, Trouble};
 use evenkeel_sim::runtime::*;
 use evenkeel_sim::timer::SimTime;
 use evenkeel_storage::{OpenMode, ReadFor};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -29,7 +31,7 @@ fn simulate<T: Send + 'static, Fut: Future<Output = T> + 'static>(
     seed: u64,
     world: impl FnOnce() -> Fut + Send + 'static,
 ) -> T {
-    run(RuntimeOptions { seed, limit: Duration::from_secs(3600), rpc_latency: MS..MS * 2 }, world)
+    run(RuntimeOptions { seed, limit: Duration::from_secs(3600) }, world)
 }
 
 fn draws() -> Draws {
@@ -56,7 +58,7 @@ fn keys_of_a_map() -> Vec<u64> {
 #[test]
 fn a_salt_reorders_maps_and_leaves_the_runs_own_randomness_alone() {
     let look = |salt| {
-        let options = RuntimeOptions { seed: 5, limit: Duration::from_secs(1), rpc_latency: MS..MS * 2 };
+        let options = RuntimeOptions { seed: 5, limit: Duration::from_secs(1) };
         run_salted(options, salt, || async { (keys_of_a_map(), madsim::rand::random::<u64>()) })
     };
     let (plain, salted, other) = (look(0), look(7), look(8));
@@ -182,5 +184,86 @@ fn a_clock_bends_sleeps_also_those_under_way() {
         sleep.await.unwrap();
         assert_eq!((time.now() - start).as_millis(), 150);
         assert_eq!(clock.monotonic().as_millis(), 10 + 50 + 50);
+    });
+}
+
+const MEMBER: NodeId = NodeId(1);
+const URL: &str = "http://n1";
+
+/// A network, a client's end of a connection, and the member's.
+async fn connected() -> (SimNet, Box<dyn Duplex>, Box<dyn Duplex>) {
+    let net = SimNet::start(&draws(), Quality::default(), Box::new(|_| {}));
+    net.add(MEMBER, "n1");
+    let mut port = net.plug(MEMBER).listen(URL).unwrap();
+    let client = net.streams().connector(None, None).connect(URL).await.unwrap();
+    (net, client, port.recv().await.unwrap().io)
+}
+
+/// What comes within a simulated minute.
+async fn heard(end: &mut Box<dyn Duplex>) -> String {
+    match tokio::time::timeout(MS * 60_000, end.read_u8()).await {
+        Ok(Ok(byte)) => char::from(byte).to_string(),
+        Ok(Err(error)) => format!("{:?}", error.kind()),
+        Err(_) => "silence".to_owned(),
+    }
+}
+
+#[test]
+fn bytes_come_in_order_and_in_pieces_and_a_writer_waits_for_its_reader() {
+    simulate(1, || async {
+        let (_net, mut client, mut member) = connected().await;
+        let sent: Bytes = (0..1_000_000).map(|n| (n % 251) as u8).collect();
+        let mut left = sent.clone();
+        let writer = tokio::spawn(async move {
+            let mut sizes = std::collections::BTreeSet::new();
+            while !left.is_empty() {
+                let count = client.write(&left[..left.len().min(20)]).await.unwrap();
+                sizes.insert(left.split_to(count).len());
+            }
+            sizes.len()
+        });
+        SimTime::current().sleep(MS * 1000).await;
+        assert!(!writer.is_finished());
+        let mut read = Vec::new();
+        member.read_to_end(&mut read).await.unwrap();
+        assert!(read == sent);
+        assert_eq!(writer.await.unwrap(), 20);
+    });
+}
+
+#[test]
+fn a_cut_holds_one_way_back_and_a_lost_connection_is_silent_until_it_is_reset() {
+    simulate(1, || async {
+        for (trouble, expected) in [
+            (Trouble::Cut(Side::Client), ["silence", "a", "q", "silence"]),
+            (Trouble::Slow(Side::Member, MS * 90_000..MS * 90_000), ["q", "silence", "silence", "a"]),
+            (Trouble::Lost, ["silence", "silence", "ConnectionReset", "ConnectionReset"]),
+        ] {
+            let (net, mut client, mut member) = connected().await;
+            client.write_all(b"q").await.unwrap();
+            net.streams().trouble(MEMBER, trouble);
+            member.write_all(b"a").await.unwrap();
+            assert_eq!([heard(&mut member).await, heard(&mut client).await], expected[..2]);
+            net.streams().relieve(MEMBER, |_| true);
+            assert_eq!([heard(&mut member).await, heard(&mut client).await], expected[2..]);
+        }
+    });
+}
+
+#[test]
+fn a_killed_process_closes_and_a_machine_without_power_is_silent_until_it_is_back() {
+    simulate(1, || async {
+        for (end, expected) in [(End::Refused, ["a", "UnexpectedEof"]), (End::Silent, ["silence", "ConnectionReset"])] {
+            let (net, mut client, mut member) = connected().await;
+            member.write_all(b"a").await.unwrap();
+            net.unplug(MEMBER, end);
+            drop(member);
+            client.write_all(b"q").await.unwrap();
+            assert_eq!(heard(&mut client).await, expected[0]);
+            let dialled = tokio::time::timeout(MS * 1000, net.streams().connector(None, None).connect(URL)).await;
+            assert_eq!(dialled.ok().map(|told| told.is_err()), (end == End::Refused).then_some(true));
+            net.plug(MEMBER);
+            assert_eq!(heard(&mut client).await, expected[1]);
+        }
     });
 }

@@ -149,6 +149,14 @@ pub enum Mutant {
     BackupWithoutDeletions,
     /// After a snapshot a member goes on judging calls by the users and roles that it had before (etcd 14571).
     AuthCacheStale,
+    /// A client stays with a member that is cut off from the others.
+    ClientStaysOnPartitioned,
+    /// A client goes on calling an address from which nothing comes back.
+    ClientKeepsBlackHole,
+    /// A client's watch stays on a member without a leader.
+    ClientWatchHangs,
+    /// A client sends a write again that may have happened.
+    ClientRepeatsWrite,
 }
 
 /// The bugs switched on in one member. Without the feature there is nothing to switch: it has no size.

@@ -39,7 +39,7 @@ use evenkeel_storage::Disk;
 
 pub use context::{Context, Ids};
 pub use event::{Event, Nobody, Observer};
-pub use network::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub(crate) use points::point;
 
 /// Everything a member may touch outside its own memory.

@@ -1,13 +1,15 @@
-//! The seam for messages between members.
+//! The seam for messages between members, and for the connections of clients where there are no sockets.
 
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_client::{Connector, Duplex};
 use evenkeel_raft::NodeId;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{Sender, Weigh};
 
@@ -117,6 +119,22 @@ pub trait Network: Send + Sync {
     fn resolve(&self, _host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {
         Box::pin(std::future::ready(Vec::new()))
     }
+    /// The connections of clients to `url`, until the receiver is dropped. None where ports are sockets.
+    fn listen(&self, _url: &str) -> Option<mpsc::Receiver<Accepted>> {
+        None
+    }
+    /// How this member reaches another one's port for clients. None where that is by sockets.
+    fn connector(&self) -> Option<Arc<dyn Connector>> {
+        None
+    }
+}
+
+/// A client's connection.
+pub struct Accepted {
+    /// Its bytes.
+    pub io: Box<dyn Duplex>,
+    /// Who the network vouches that it is, as a certificate would.
+    pub name: Option<Arc<str>>,
 }
 
 /// A question without an answer for this long has failed. Longer than a change of membership may take.

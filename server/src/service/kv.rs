@@ -6,7 +6,6 @@ use std::sync::Arc;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{RangeQuery, Response as Applied, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use evenkeel_storage::Purpose;
 use tonic::{Request, Response, Status};
@@ -270,7 +269,7 @@ impl KvService {
 impl Kv for KvService {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         if !request.get_ref().serializable {
-            hand_on!(&self.relay, request, KvClient::range);
+            hand_on!(&self.relay, request);
         }
         let (method, outlet) = (range_method(request.get_ref()), Asker::of(&request).outlet);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &outlet)).await
@@ -288,7 +287,7 @@ impl Kv for KvService {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        hand_on!(&self.relay, request, KvClient::put);
+        hand_on!(&self.relay, request);
         rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller)).await
     }
 
@@ -296,12 +295,12 @@ impl Kv for KvService {
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        hand_on!(&self.relay, request, KvClient::delete_range);
+        hand_on!(&self.relay, request);
         rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| self.answer_delete(request, caller)).await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        hand_on!(&self.relay, request, KvClient::txn);
+        hand_on!(&self.relay, request);
         let outlet = Asker::of(&request).outlet;
         rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, &outlet)).await
     }
@@ -310,7 +309,7 @@ impl Kv for KvService {
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        hand_on!(&self.relay, request, KvClient::compact);
+        hand_on!(&self.relay, request);
         let method = Method::unary(SERVICE, "Compact");
         rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_compact(request, caller)).await
     }

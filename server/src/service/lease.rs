@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use evenkeel_auth::{Caller, Keys, NoLeases, Operation};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_proto::etcdserverpb::lease_client::LeaseClient;
 use evenkeel_proto::etcdserverpb::lease_server::Lease;
 use evenkeel_raft::NodeId;
 use futures_core::Stream;
@@ -234,7 +233,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        hand_on!(&self.relay, request, LeaseClient::lease_grant);
+        hand_on!(&self.relay, request);
         rpc::unary_for(&self.gate, GRANT, request, |request, caller| self.grant(request, caller)).await
     }
 
@@ -242,7 +241,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        hand_on!(&self.relay, request, LeaseClient::lease_revoke);
+        hand_on!(&self.relay, request);
         rpc::unary_for(&self.gate, REVOKE, request, |request, caller| self.revoke(request, caller)).await
     }
 

@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use evenkeel_client::ConnectOptions;
+use evenkeel_client::raw::{Call, Channel};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
-use tonic::metadata::{MetadataMap, MetadataValue};
-use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-use super::Parts;
+use super::{Origin, Parts};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::env::space::Room;
@@ -33,10 +33,36 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A silent connection is asked whether it lives, and given up when it does not answer.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// Each connection has its own way to pack messages.
-const PACKING: [&str; 2] = ["grpc-encoding", "grpc-accept-encoding"];
+/// The metadata that say who calls, and for what. The rest is about the connection.
+const KEPT: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
 /// A leader that could not be reached is tried again after this.
 const RETRY: Duration = Duration::from_secs(10);
+
+/// A request that can be handed on.
+pub(super) trait Relayed: prost::Message {
+    const PATH: &'static str;
+    type Answer: prost::Message + Default;
+}
+
+macro_rules! relayed {
+    ($($path:literal: $request:ident -> $answer:ident,)*) => {
+        $(impl Relayed for pb::$request {
+            const PATH: &'static str = concat!("/etcdserverpb.", $path);
+            type Answer = pb::$answer;
+        })*
+    };
+}
+
+relayed! {
+    "KV/Range": RangeRequest -> RangeResponse,
+    "KV/Put": PutRequest -> PutResponse,
+    "KV/DeleteRange": DeleteRangeRequest -> DeleteRangeResponse,
+    "KV/Txn": TxnRequest -> TxnResponse,
+    "KV/Compact": CompactionRequest -> CompactionResponse,
+    "Lease/LeaseGrant": LeaseGrantRequest -> LeaseGrantResponse,
+    "Lease/LeaseRevoke": LeaseRevokeRequest -> LeaseRevokeResponse,
+    "Auth/Authenticate": AuthenticateRequest -> AuthenticateResponse,
+}
 
 /// The connection to the leader's clients' port.
 pub(super) struct Relay {
@@ -67,22 +93,22 @@ impl Relay {
     }
 }
 
+/// Refused here may mean not yet taken again here.
+fn has_room(relay: &Relay) -> bool {
+    relay.context.space.room() == Room::Enough && !relay.context.space.refuses_writes()
+}
+
 /// Whether calls may have to be handed on at present.
 pub(super) fn is_needed(relay: &Relay) -> bool {
-    let space = &relay.context.space;
-    space.room() != Room::Enough || space.refuses_writes() || space.is_behind() || relay.context.damage.withholds()
+    !has_room(relay) || relay.context.space.is_behind() || relay.context.damage.withholds()
 }
 
 /// Where a call goes, if this member has no room and the leader can be reached.
-pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Option<Channel> {
-    let space = &relay.context.space;
-    // Refused here may mean not yet taken again here.
-    let has_room = space.room() == Room::Enough && !space.refuses_writes();
-    let withholds = relay.context.damage.withholds();
-    if has_room && !space.is_behind() && !withholds || metadata.contains_key(HANDED_ON) {
+pub(super) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Option<Channel> {
+    if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
         return None;
     }
-    if has_room && space.is_behind() && !relay.asks.swap(true, Ordering::Relaxed) {
+    if has_room(relay) && relay.context.space.is_behind() && !relay.asks.swap(true, Ordering::Relaxed) {
         let relay = relay.clone();
         tokio::spawn(async move {
             if relay.consensus.read_barrier().await.is_ok() {
@@ -91,12 +117,16 @@ pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Opt
             relay.asks.store(false, Ordering::Relaxed);
         });
     }
+    // A certificate cannot be shown by somebody else.
+    if request.extensions().get::<Origin>().is_some_and(|origin| origin.name.is_some()) {
+        return None;
+    }
     let leader = relay.consensus.standing().leader.filter(|leader| leader.0 != relay.context.ids.member)?;
     let mut known = relay.known.lock().await;
     if known.leader != Some(leader) || known.channel.is_none() && known.retry_at <= relay.context.now() {
         let channel = tokio::select! {
             biased;
-            channel = connect(relay, leader) => channel,
+            channel = Box::pin(connect(relay, leader)) => channel,
             () = relay.context.timer(CONNECT_MAX) => None,
         };
         *known = Known { leader: Some(leader), channel, retry_at: relay.context.now() + RETRY };
@@ -106,35 +136,36 @@ pub(super) async fn to_leader(relay: &Arc<Relay>, metadata: &MetadataMap) -> Opt
 
 async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
     let urls = relay.shared.members().into_iter().find(|info| info.id == leader.0)?.client_urls;
+    // The wait for an answer ends by this member's clock, with its words.
+    let mut options = ConnectOptions::new()
+        .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
+        .with_timeout(relay.context.request_timeout() * 2);
+    if let Some(connector) = relay.context.env.network.connector() {
+        options = options.with_connector(connector);
+    }
     // In the clear only, and never what may have come through TLS.
     for url in urls.into_iter().filter(|url| url.starts_with("http://") && relay.context.config.client_tls.is_none()) {
-        let Ok(endpoint) = Endpoint::from_shared(url) else { continue };
-        let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
-        if let Ok(channel) = endpoint.connect().await {
+        let channel = Channel::pinned(&url, options.clone());
+        if channel.ready().await.is_ok() {
             return Some(channel);
         }
     }
     None
 }
 
-/// The call as the leader gets it.
-fn marked<T>(mut request: Request<T>) -> Request<T> {
-    let metadata = request.metadata_mut();
-    PACKING.iter().for_each(|name| _ = metadata.remove(*name));
-    metadata.insert(HANDED_ON, MetadataValue::from_static("1"));
-    request
-}
-
 /// The leader's answer, for as long as a caller may wait.
-pub(super) async fn answered<T, A>(
+pub(super) async fn answered<T: Relayed>(
     relay: &Relay,
+    leader: Channel,
     request: Request<T>,
-    ask: impl AsyncFnOnce(Request<T>) -> Result<Response<A>, Status>,
-) -> Result<Response<A>, Status> {
+) -> Result<Response<T::Answer>, Status> {
+    let kept = KEPT.into_iter().filter_map(|name| Some((name, request.metadata().get(name)?.as_bytes())));
+    let marked = Call::write(T::PATH).with_metadata(HANDED_ON, "1");
+    let call = kept.fold(marked, |call, (name, value)| call.with_metadata(name, value));
     let _in_flight = relay.context.life.request();
     tokio::select! {
         biased;
-        answer = ask(marked(request)) => answer,
+        answer = Box::pin(leader.unary(&call, request.get_ref())) => Ok(Response::new(answer?)),
         () = relay.context.timer(relay.context.request_timeout()) => Err(RequestError::Timeout.into()),
     }
 }
@@ -149,11 +180,9 @@ pub(super) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
 
 /// Has the leader answer `$request`, when this member has no room.
 macro_rules! hand_on {
-    ($relay:expr, $request:ident, $client:ident::$call:ident) => {
-        if let Some(channel) = $crate::service::relay::to_leader($relay, $request.metadata()).await {
-            let mut client = $client::new(channel).max_decoding_message_size(usize::MAX);
-            let ask = async |request| client.$call(request).await;
-            let mut answer = $crate::service::relay::answered($relay, $request, ask).await?;
+    ($relay:expr, $request:ident) => {
+        if let Some(channel) = $crate::service::relay::to_leader($relay, &$request).await {
+            let mut answer = $crate::service::relay::answered($relay, channel, $request).await?;
             $crate::service::relay::sign($relay, &mut answer.get_mut().header);
             return Ok(answer);
         }

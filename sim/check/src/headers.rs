@@ -7,7 +7,8 @@
 //! | a process's term never goes back | an answer in a lower term than one that had come before the call, both from the same life: a member may sign with a term that its disk does not have yet |
 //!
 //! That all answers are one cluster's is seen where they arrive, where its id is known. Two calls that are under way
-//! together bind each other to nothing; on one stream, what comes later was said later.
+//! together bind each other to nothing; on one stream, what comes later was said later. Who asks [`MemberId::ANY`] is
+//! promised none of this.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,6 +130,9 @@ impl Headers {
 
     fn signed(&mut self, at: Moment, floor: Floor, header: Header, about: Related) -> Verdict {
         let member = floor.member;
+        if member == MemberId::ANY {
+            return Ok(());
+        }
         let fail = |message: String| Violation::new(NAME, at, message).with([Related::Member(member), about]);
         let Header { id, term, .. } = header;
         if header.member != member {

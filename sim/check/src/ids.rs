@@ -96,6 +96,9 @@ impl Revision {
 }
 
 impl MemberId {
+    /// Whom a client asks that leaves the choice to its library.
+    pub const ANY: MemberId = MemberId(0);
+
     /// Whoever had this name before its disk was lost.
     pub const fn before(self) -> MemberId {
         MemberId(self.0 + BEFORE)

@@ -501,7 +501,7 @@ fn push(waiting: &mut BTreeSet<(Revision, WatchKey)>, watch: &mut Watch, key: Wa
 }
 
 fn answered_by(watch: &mut Watch, at: Moment, key: WatchKey, header: Header) -> Verdict {
-    if header.member == watch.member {
+    if header.member == watch.member || watch.member == MemberId::ANY {
         return Ok(());
     }
     Err(fail(at, key, format!("asked {} and was answered by {}", watch.member, header.member)))

@@ -142,6 +142,9 @@ section! {
         /// The members they talk to, one at a time. `leader` and `follower` are followed when leadership changes hands; of
         /// `random(2)` and `minority` each client draws its own; before a name is bound its clients wait.
         on: Selector = Some(Selector::Any),
+        /// Whether each gives all the members of `on` to the client library, which then chooses among them, tries again
+        /// where that is safe, and resumes watches.
+        balanced: bool = Some(false),
         /// Share of reads that are serializable instead of linearizable.
         serializable: Share = Some(Share(0.0)),
         /// How long they wait for an answer.
@@ -220,6 +223,12 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
         positive("count", counts.into_iter().any(|n| !(1..=CLIENTS_MAX).contains(n)), "between 1 and 10000");
         positive("timeout", knobs.timeout.extremes().into_iter().any(|time| *time <= Nanos::ZERO), "longer than 0s");
         positive("user", knobs.user.as_ref().is_some_and(|user| user.0 == "root"), "left out for root");
+        let is_balanced = knobs.balanced.extremes().contains(&&true);
+        positive(
+            "user",
+            is_balanced && knobs.user.is_some(),
+            "left out with `balanced`: a login is judged by the member that was asked",
+        );
         if let Some(entry) = reader.entry("on")
             && matches!(knobs.on, Selector::SelfNode | Selector::Others)
         {

@@ -199,6 +199,13 @@ pub const PROBES: &[ProbeDoc] = &[
         "whether a client had a write and a linearizable read acknowledged, of those it asks for (since the trigger, in a `that`)",
     ),
     probe("stall", CLIENT, Kind::Duration, true, "the longest time so far without an acknowledged operation"),
+    probe(
+        "watch_stall",
+        CLIENT,
+        Kind::Duration,
+        false,
+        "the longest time so far that a stream of watches, resumed or not, was without events",
+    ),
     probe("max_unavail", CLIENT, Kind::Duration, true, "the longest gap between two acknowledged operations"),
     probe(
         "latency",

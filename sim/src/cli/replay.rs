@@ -20,7 +20,7 @@ use crate::explore;
 use crate::program::SIM;
 use crate::report::{RunReport, Verdict, World};
 use crate::repro::attempt::LOG_EVENTS_MAX;
-use crate::repro::file::Today;
+use crate::repro::file::{Build, Today};
 use crate::repro::replay::{Sameness, as_expected, compare};
 use crate::repro::{Attempt, Repro, Signature, story};
 
@@ -118,6 +118,9 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
         },
     };
     writeln!(out, "{}: {found}", args.file)?;
+    if same != Sameness::Same && repro.build.commit != Build::current().commit {
+        writeln!(out, "{}: {}", args.file, repro.build.how_to_get())?;
+    }
     let Some(unplanted) = unplanted(&attempt, world)? else { return Ok(expected) };
     let report = unplanted.run(&Extras::default(), world);
     match report.verdict.passed() {

@@ -22,8 +22,24 @@ const TOURNAMENT: usize = 4;
 const MUTATIONS_MAX: u64 = 4;
 /// A copied step is one of these.
 const COPIED: &[&str] = &[
-    "cut", "slow", "drop", "dup", "reorder", "reset", "restart", "pause", "stall", "disk", "clock", "swizzle",
-    "transfer", "compact", "defrag",
+    "cut",
+    "slow",
+    "drop",
+    "dup",
+    "reorder",
+    "reset",
+    "restart",
+    "pause",
+    "stall",
+    "disk",
+    "clock",
+    "swizzle",
+    "transfer",
+    "compact",
+    "defrag",
+    "cut_clients",
+    "slow_clients",
+    "reset_clients",
 ];
 
 /// What a search has seen so far.

@@ -31,6 +31,7 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
         let make: fn(&Frame, &Fault, &mut Choices) -> Table = match family {
             Family::Cuts => cut,
             Family::Mess => mess,
+            Family::Clients => clients,
             Family::Crash => crash,
             Family::Power => power,
             Family::Pause => pause,
@@ -170,6 +171,20 @@ fn mess(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     kinds(step.with("for", ms(fault.lasts)), &fault.at("kinds"), 0.4, choices)
 }
 
+fn clients(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
+    let verb = choices.pick(&fault.at("verb"), &["cut_clients", "slow_clients", "reset_clients"]);
+    let step = fault.step(verb).text("node", members(frame, &fault.at("node"), choices));
+    let way = choices.pick(&fault.at("way"), &["both", "requests", "answers"]);
+    let late = choices.log(&fault.at("late"), 5.0, 2.0 * frame.election_ms);
+    let step = match verb {
+        "cut_clients" => step.text("way", way),
+        "slow_clients" => step.text("way", way).with("add", ms_range(late / 3.0, late)),
+        _ if choices.chance(&fault.at("silent"), 0.4) => step,
+        _ => return step,
+    };
+    step.with("for", ms(fault.lasts))
+}
+
 fn restart(frame: &Frame, fault: &Fault, kind: &str, all: f64, choices: &mut Choices) -> Table {
     let everybody = frame.nodes > 1 && choices.chance(&fault.at("all"), all);
     let node = if everybody { "all".to_owned() } else { members(frame, &fault.at("node"), choices) };
@@ -280,7 +295,7 @@ fn priorities(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
 }
 
 /// Watch streams are written slowly, everywhere and from beginning to end. It stands in for a transport that is full,
-/// which simulated connections never are: without it a watch from the past has caught up before its client asks again.
+/// which so little load seldom makes it: without it a watch from the past has caught up before its client asks again.
 fn slow_streams(frame: &Frame, choices: &mut Choices) -> Table {
     let by = choices.log("slow-streams/by", 2.0, 40.0);
     let step = Table::new().with("at", ms(frame.from_ms)).text("do", "stall").text("point", "watch.before_delivery");

@@ -35,11 +35,13 @@ pub enum Family {
     Stalls,
     /// Releases change while the cluster serves.
     Releases,
+    /// The connections of clients are cut, slowed and reset.
+    Clients,
 }
 
 impl Family {
     /// Every family, with the probability that it takes part in a seed of the default profile.
-    pub const ALL: [(Family, f64); 15] = [
+    pub const ALL: [(Family, f64); 16] = [
         (Family::Cuts, 0.5),
         (Family::Mess, 0.5),
         (Family::Crash, 0.5),
@@ -55,6 +57,7 @@ impl Family {
         (Family::Points, 0.5),
         (Family::Stalls, 0.4),
         (Family::Releases, 0.1),
+        (Family::Clients, 0.3),
     ];
 
     /// Whether it makes sense in a cluster of this size.

@@ -9,8 +9,9 @@
 //! - [`Rule`]: what is wrong with a link, switched while the run goes on.
 //! - [`Switchboard`]: links, fates, and what is under way. Pure: it is told the time.
 //! - `SimNet`: the switchboard behind the server's `Network` seam (simulator flavour only).
+//! - `Streams`: the connections of clients, which carry bytes and have faults of their own (likewise).
 //!
-//! Absent: connections. A healed link works at once; a broken one reports itself only as [`Switchboard::send`]
+//! Absent: connections between members. A healed link works at once; a broken one reports itself only as [`Switchboard::send`]
 //! describes.
 //!
 //! madsim's own network does not serve here: it knows addresses but no kinds of message, and its connections may need ten
@@ -18,15 +19,25 @@
 
 mod counters;
 mod link;
+#[cfg(madsim)]
+mod pipe;
 mod rule;
 #[cfg(madsim)]
 mod sim_net;
+#[cfg(madsim)]
+mod streams;
 mod switchboard;
 #[cfg(test)]
 mod tests;
+#[cfg(madsim)]
+mod wires;
 
 pub use counters::{Counters, KindCounters};
 pub use rule::{Effect, Kinds, Quality, Rule, RuleId};
 #[cfg(madsim)]
 pub use sim_net::{NetEvent, SimNet};
+#[cfg(madsim)]
+pub use streams::Streams;
 pub use switchboard::{Arrival, End, Fate, Life, Switchboard};
+#[cfg(madsim)]
+pub use wires::{Side, Trouble};

@@ -9,13 +9,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel::env::queue::Sender;
-use evenkeel::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+use evenkeel::env::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+use evenkeel_client::Connector;
 use evenkeel_raft::NodeId;
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use super::counters::Counters;
 use super::rule::{Quality, Rule, RuleId};
+use super::streams::Streams;
 use super::switchboard::{Arrival, End, Fate, Life, Switchboard};
 use crate::draw::Draws;
 use crate::timer::{Alarm, SimTime};
@@ -116,6 +118,7 @@ impl State {
 struct Shared {
     time: SimTime,
     state: Mutex<State>,
+    streams: Streams,
     tap: Tap,
 }
 
@@ -141,7 +144,8 @@ impl SimNet {
             armed: None,
             pump: None,
         };
-        let shared = Arc::new(Shared { time: SimTime::current(), state: Mutex::new(state), tap });
+        let shared =
+            Arc::new(Shared { time: SimTime::current(), state: Mutex::new(state), streams: Streams::new(draws), tap });
         tokio::spawn(pump(shared.clone()));
         SimNet(shared)
     }
@@ -149,6 +153,12 @@ impl SimNet {
     /// Adds a member; see [`Switchboard::add`].
     pub fn add(&self, id: NodeId, name: &str) {
         self.0.with(|state, _| state.board.add(id, name));
+        self.0.streams.wires().add(id, name);
+    }
+
+    /// The connections of clients.
+    pub fn streams(&self) -> &Streams {
+        &self.0.streams
     }
 
     /// See [`Switchboard::listens`].
@@ -162,12 +172,14 @@ impl SimNet {
             state.inboxes.remove(&id);
             state.board.up(now, id)
         });
+        self.0.streams.wires().up(id);
         let member = Mutex::new(id);
         Arc::new(Socket { net: self.0.clone(), id, member, life, peers: Mutex::new(Vec::new()) })
     }
 
     /// The process of member `id` is gone, in this way.
     pub fn unplug(&self, id: NodeId, end: End) {
+        self.0.streams.down(id, end);
         let waker = self.0.with(|state, now| {
             state.inboxes.remove(&id);
             state.board.down(now, id, end);
@@ -265,6 +277,14 @@ impl Network for Socket {
             waker.into_iter().for_each(Waker::wake);
             (self.net.tap)(&NetEvent::Sent { at, id, from: me, to, kind, bytes: &bytes, fate });
         }
+    }
+
+    fn listen(&self, url: &str) -> Option<mpsc::Receiver<Accepted>> {
+        Some(self.net.streams.listen(self.id, url))
+    }
+
+    fn connector(&self) -> Option<Arc<dyn Connector>> {
+        Some(self.net.streams.connector(Some(self.id), None))
     }
 
     fn query(&self, url: String, bytes: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>> {

@@ -145,7 +145,11 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         Action::Cut(_) | Action::Slow(_) | Action::Drop(_) | Action::Dup(_) | Action::Reorder(_) => {
             Some("messages between processes are not filtered")
         }
-        Action::Reset(_) | Action::Swizzle(_) => Some("connections between processes are left alone"),
+        Action::Reset(_)
+        | Action::CutClients(_)
+        | Action::SlowClients(_)
+        | Action::ResetClients(_)
+        | Action::Swizzle(_) => Some("connections between processes are left alone"),
         Action::DiskStep(step) if step.wiped == Some(true) => Some("a disk is not taken from under a process"),
         Action::Users(_) => Some("a process does not tell at which revision its users change"),
         Action::Backup(_) => Some("no second cluster is started"),

@@ -14,6 +14,7 @@ use evenkeel::release::Release;
 use evenkeel_check::observation::{Booted, Observation};
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_check::{MemberId, NANOS_PER_SECOND};
+use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::Crash;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::cluster::Cluster as Settings;
@@ -132,7 +133,7 @@ pub fn oracles(config: OracleConfig) -> OracleConfig {
 impl Cluster {
     /// Places with empty directories and no process: one for each founder, and as many more as will join. One
     /// port is enough for a real one's clients.
-    pub fn new(settings: &Settings, joiners: u64, _: u16, run_log: &RunLog, _: &Draws, ground: &Ground) -> Cluster {
+    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, _: &Draws, ground: &Ground) -> Cluster {
         let directory = TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
         let names = Names::default();
         let agreement = Arc::<Agreement>::default();
@@ -191,8 +192,13 @@ impl Cluster {
     }
 
     /// Where clients find a member.
-    pub fn client_urls(&self, number: u64) -> Vec<String> {
-        vec![url(self.machine(number).client)]
+    pub fn client_url(&self, number: u64) -> String {
+        url(self.machine(number).client)
+    }
+
+    /// How clients connect: by sockets, without a certificate.
+    pub fn client_options(&self, _: Option<&str>) -> ConnectOptions {
+        ConnectOptions::new()
     }
 
     /// The numbers of all members, in order.
@@ -226,7 +232,8 @@ impl Cluster {
         let (server, arguments) = (self.ground.server.clone(), self.arguments(number));
         let log = self.directory.path().join(format!("{}.log", name(number)));
         let (look, run_log, port) = (Arc::clone(&machine.look), self.run_log.clone(), machine.client);
-        let connection = Connection::lazy(&self.client_urls(number), self.run_log.time().clone());
+        let connection =
+            Connection::pinned(&self.client_url(number), |name| self.client_options(name), self.run_log.time().clone());
         tokio::spawn(async move {
             if let Some(before) = before {
                 let _ = before.ended().wait_for(Option::is_some).await;

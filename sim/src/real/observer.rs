@@ -140,12 +140,10 @@ impl MemberObserver {
         let mut page_due = Duration::ZERO;
         while lives() {
             let next = time.now() + LOOK_INTERVAL;
-            let mut service = connection.maintenance();
-            let status = tokio::time::timeout(PATIENCE, service.status(pb::StatusRequest {})).await;
+            let status = tokio::time::timeout(PATIENCE, connection.status(pb::StatusRequest {})).await;
             if let Ok(Ok(status)) = status
                 && lives()
             {
-                let status = status.into_inner();
                 self.tell(&status);
                 if page_due <= time.now() {
                     page_due = time.now() + PAGE_INTERVAL;
@@ -213,9 +211,9 @@ impl MemberObserver {
     /// The page does not say how far the member had read the log. So it is asked once more: the version is as old as
     /// something between the two answers. Without that, a member that lags would take an agreed version back.
     async fn version(&self, version: String, before: &pb::StatusResponse, connection: &Connection) {
-        let mut service = connection.maintenance();
-        let Ok(Ok(after)) = tokio::time::timeout(PATIENCE, service.status(pb::StatusRequest {})).await else { return };
-        let after = after.into_inner();
+        let Ok(Ok(after)) = tokio::time::timeout(PATIENCE, connection.status(pb::StatusRequest {})).await else {
+            return;
+        };
         // A member of release 3.5 does not tell. While somebody runs another one, that one does; else none can be under way.
         let mut releases = self.names.present().into_iter().filter_map(|number| self.run_log.release_of(number));
         let mixed = releases.next().is_some_and(|first| releases.any(|other| other != first));
@@ -229,10 +227,7 @@ impl MemberObserver {
     }
 
     async fn hash(&self, connection: &Connection) {
-        let mut service = connection.maintenance();
-        let request = pb::HashKvRequest { revision: 0 };
-        let Ok(Ok(answer)) = tokio::time::timeout(PATIENCE, service.hash_kv(request)).await else { return };
-        let answer = answer.into_inner();
+        let Ok(answer) = connection.hash_kv(PATIENCE).await else { return };
         self.agreement.hash(self.number.0, (answer.compact_revision, answer.hash_revision), answer.hash);
     }
 }

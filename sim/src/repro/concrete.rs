@@ -21,9 +21,23 @@ pub fn listed(resolved: &Resolved, events: &[Event]) -> Option<Resolved> {
         return None;
     }
     let plain = ClientKnobs::defaults().expect("every key of a client has a default");
-    client.knobs =
-        ClientKnobs { timeout: client.knobs.timeout, user: client.knobs.user.clone(), ops: Ops(ops), ..plain };
+    let balanced = client.knobs.user.is_none() && ops.iter().any(|op| op.on == Selector::Any);
+    client.knobs = ClientKnobs {
+        timeout: client.knobs.timeout,
+        user: client.knobs.user.clone(),
+        balanced,
+        ops: Ops(ops),
+        ..plain
+    };
     Some(Resolved { clients: vec![client], ..resolved.clone() })
+}
+
+/// Whom an operation went to: a balanced client names nobody.
+fn asked(event: &Event) -> Selector {
+    match event.number("node") {
+        0 => Selector::Any,
+        number => Selector::Node(number),
+    }
 }
 
 fn operations(events: &[Event]) -> Vec<Op> {
@@ -58,7 +72,7 @@ struct Lister {
 impl Lister {
     fn add(&mut self, event: &Event) {
         if let Some(ask) = Ask::parse(event.text("what")).ok().and_then(|ask| self.renamed(ask)) {
-            let (at, on) = (Nanos(event.at_ns as i64), Selector::Node(event.number("node").max(1)));
+            let (at, on) = (Nanos(event.at_ns as i64), asked(event));
             self.ops.push(Some(Op { at, on, ask }));
         }
     }
@@ -83,7 +97,7 @@ impl Lister {
             let Some(number) = number else { return };
             let next = format!("lease{}", self.leases.len() + 1);
             let name = self.leases.entry(number).or_insert(next).clone();
-            let (at, on) = (Nanos(event.at_ns as i64), Selector::Node(event.number("node").max(1)));
+            let (at, on) = (Nanos(event.at_ns as i64), asked(event));
             self.ops.push(Some(Op { at, on, ask: Ask::Grant { name, ttl: *ttl, id: *wished } }));
             return;
         }
@@ -247,6 +261,9 @@ pub fn link_of(action: &mut Action) -> Option<&mut Link> {
 pub fn node_of(action: &mut Action) -> Option<&mut Selector> {
     match action {
         Action::Restart(restart) => Some(&mut restart.node),
+        Action::CutClients(cut) => Some(&mut cut.node),
+        Action::SlowClients(slow) => Some(&mut slow.node),
+        Action::ResetClients(reset) => Some(&mut reset.node),
         Action::Pause(pause) => Some(&mut pause.node),
         Action::DiskStep(disk) => Some(&mut disk.node),
         Action::ClockStep(clock) => Some(&mut clock.node),

@@ -34,6 +34,11 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
         "dup" => format!("{} of the messages come twice {}{kinds}{hold}", given.share(), link()),
         "reorder" => format!("{} of the messages are overtaken {}{kinds}{hold}", given.share(), link()),
         "reset" => format!("connections break {}", link()),
+        "cut_clients" => format!("nothing gets through {}{hold}", given.way()),
+        "slow_clients" => format!("bytes take{} longer {}{hold}", given.told("add", " "), given.way()),
+        "reset_clients" => {
+            format!("connections break {}{}", given.way(), given.told("for", ", and nobody is told for "))
+        }
         "pause" => format!("{node} stand{s} still{hold}"),
         "stop" => format!("{node} stop{s}, until all faults end"),
         "stall" => {
@@ -124,6 +129,15 @@ impl<'a> Arguments<'a> {
             listed(if left.is_empty() { side } else { &left }).0.replace(" and ", ", ")
         };
         format!("{before} {} {amid} {}", side(&one, &other), side(&other, &one))
+    }
+
+    fn way(&self) -> String {
+        let node = self.members("node").0;
+        match self.of("way") {
+            Some("requests") => format!("from clients to {node}"),
+            Some("answers") => format!("from {node} to clients"),
+            _ => format!("between clients and {node}"),
+        }
     }
 
     fn share(&self) -> String {
@@ -257,6 +271,13 @@ mod tests {
                 r#"change = "remove", node = "leader", wait = "none""#,
                 &[("leader", "n2")],
                 "an operator wants n2 removed",
+            ),
+            ("cut_clients", r#"node = "n1", way = "answers""#, &[], "nothing gets through from n1 to clients"),
+            (
+                "reset_clients",
+                r#"node = "n1", for = "2s""#,
+                &[],
+                "connections break between clients and n1, and nobody is told for 2s",
             ),
             ("other", r#"a = 1"#, &[], "the script does `other` (a = 1)"),
         ] {

@@ -46,7 +46,7 @@ pub struct Build {
 }
 
 /// What the simulator and the server in it are made of: a difference elsewhere makes no other build.
-const SOURCES: [&str; 5] = ["Cargo.toml", "Cargo.lock", "proto", "server", "sim"];
+const SOURCES: [&str; 6] = ["Cargo.toml", "Cargo.lock", "client", "proto", "server", "sim"];
 
 impl Build {
     /// The sources and the compiler as they were when this process first asked: it should do so before it runs anything.
@@ -62,6 +62,20 @@ impl Build {
             if clean.is_some_and(|differences| differences.is_empty()) { head } else { head + DIRTY }
         });
         Build { commit: head.unwrap_or_else(unknown), rustc: ask("rustc", &["--version"]).unwrap_or_else(unknown) }
+    }
+
+    /// Which build this is, and how to get its simulator, for whoever has another one.
+    pub fn how_to_get(&self) -> String {
+        let commit = self.commit.trim_end_matches(DIRTY);
+        // It comes from a file, and goes into a command.
+        if commit.is_empty() || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return "it does not say which build it belongs to".to_owned();
+        }
+        let changed = if commit == self.commit { "" } else { ", with changes that were not committed" };
+        format!(
+            "it belongs to the build {commit}{changed}. This installs sim-{commit}/bin/sim; URL is the address of the repository:\n  \
+             RUSTFLAGS=\"--cfg madsim\" cargo install --locked --git URL --rev {commit} --root sim-{commit} evenkeel-sim"
+        )
     }
 
     /// Commits since then that changed the sources, as far as the history here knows that commit.

@@ -34,6 +34,12 @@ impl SimTime {
         Alarm { sleep, waker: None }
     }
 
+    /// Wakes a task at `at`, and never within this call. The runtime keeps a timer whose alarm is gone.
+    pub fn wake_at(&self, at: Duration, waker: &Waker) {
+        let mut alarm = self.alarm(at.max(self.now() + Duration::from_nanos(1)));
+        let _ = Pin::new(&mut alarm.sleep).poll(&mut Context::from_waker(waker));
+    }
+
     /// Resolves after `duration`.
     pub fn sleep(&self, duration: Duration) -> Alarm {
         self.alarm(self.now() + duration)

@@ -13,9 +13,9 @@ use super::observer::MemberObserver;
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Client {
-    /// A member to talk to.
+    /// A member to talk to; any, if its library chooses.
     pub fn member(&self) -> MemberId {
-        self.one_of(&self.group.knobs.on)
+        if self.group.knobs.balanced { MemberId::ANY } else { self.one_of(&self.group.knobs.on) }
     }
 
     /// One of those that a selector means.
@@ -59,7 +59,7 @@ impl Client {
     }
 
     /// The numbers of those that a selector means. Learners refuse clients: they are meant when nobody else is.
-    fn meant(&self, selector: &Selector) -> Vec<u64> {
+    pub(super) fn meant(&self, selector: &Selector) -> Vec<u64> {
         let voters = self.shared.names.voters();
         let leader = self.leader().map(|leader| leader.0);
         let followers = || voters.iter().copied().filter(|number| Some(*number) != leader).collect::<Vec<u64>>();

@@ -14,6 +14,7 @@ use evenkeel::restore::{Options, restore};
 use evenkeel_check::backup::Shown;
 use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
 use evenkeel_check::{MemberId, Observation, Revision};
+use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::{Crash, Keep, Pace};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
@@ -58,9 +59,9 @@ fn config(machine: u8) -> Config {
 
 /// A backup that has come whole, and the revision that it was said to have.
 async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
-    let mut pieces = connection.maintenance().snapshot(pb::SnapshotRequest {}).await?.into_inner();
+    let mut pieces = connection.snapshot().await?;
     let (mut file, mut last) = (Vec::new(), None);
-    while let Some(piece) = pieces.message().await? {
+    while let Some(piece) = pieces.message::<pb::SnapshotResponse>().await? {
         file.extend_from_slice(&piece.blob);
         // The checksum follows the piece after which nothing remains.
         if last.replace(piece.remaining_bytes) == Some(0) {
@@ -132,15 +133,16 @@ impl Stage {
         }
         let mut found = Vec::new();
         for machine in MACHINES {
-            found.extend(self.shown_by(machine, revision, id).await?);
+            found.extend(self.shown_by(&net, machine, revision, id).await?);
         }
         Ok(found)
     }
 
     /// The oldest revision, the backup's, and one between them.
-    async fn shown_by(&self, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
-        let (connection, give_up) =
-            (Connection::lazy(&url(machine, 2379), self.run_log.time().clone()), self.run_log.now() + PATIENCE);
+    async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
+        let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
+        let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());
+        let give_up = self.run_log.now() + PATIENCE;
         let oldest = loop {
             match connection.hash_kv(REQUEST_PATIENCE).await {
                 Ok(answer) => break answer.compact_revision.clamp(1, newest),

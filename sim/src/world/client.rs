@@ -1,4 +1,4 @@
-//! Clients: each a task that sends one request at a time through the real service code, at its group's rate.
+//! Clients: each a task that sends one request at a time through the client library, at its group's rate.
 //!
 //! Watches and leases live beside the requests, in tasks of their own ([`super::watcher`], [`super::leases`]).
 
@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_check::history::*;
-use evenkeel_check::{ClientId, MemberId, OpId, Revision};
+use evenkeel_check::{ClientId, MemberId, OpId, Revision, WatchKey};
+use evenkeel_client::ConnectOptions;
 use evenkeel_scenario::client::{Client as Group, KeyForm, KeyShape, Operation, ValueForm};
 use evenkeel_scenario::decision::unit;
 use evenkeel_scenario::{Label, Scalar, Spread};
 
+use super::balanced::Balancer;
 use super::connection::Connection;
 use super::names::Names;
 use super::observer::MemberObserver;
@@ -47,6 +49,10 @@ pub struct Shared {
     pub draws: Draws,
     /// One per member, n1 first.
     pub connections: Vec<Connection>,
+    /// Their addresses, likewise.
+    pub urls: Vec<String>,
+    /// How balanced clients connect.
+    pub library: ConnectOptions,
     /// One per member, n1 first.
     pub looks: Vec<Arc<MemberObserver>>,
     /// Set when clients are to end.
@@ -112,14 +118,29 @@ pub struct Client {
     pub(super) choices: Bound,
     /// Its last login, if it is a user.
     pub(super) session: Arc<Mutex<Option<Session>>>,
+    /// Its own connections, if it is balanced.
+    pub(super) balancer: Arc<Mutex<Option<Balancer>>>,
 }
 
 impl Client {
     /// A client of a group.
     pub fn new(shared: Arc<Shared>, group: Arc<Group>, group_index: usize, id: u64, place: u64) -> Client {
         let label = format!("client/{}/{place}", group.id).into();
-        let (values, kept, late, labels, choices, session) = Default::default();
-        Client { shared, group, group_index, id: ClientId(id), label, values, kept, late, labels, choices, session }
+        let (values, kept, late, labels, choices, session, balancer) = Default::default();
+        Client {
+            shared,
+            group,
+            group_index,
+            id: ClientId(id),
+            label,
+            values,
+            kept,
+            late,
+            labels,
+            choices,
+            session,
+            balancer,
+        }
     }
 
     /// The label of this client's own choices about `what`.
@@ -228,6 +249,12 @@ impl Client {
         shared.run_log.returned(op, outcome.clone());
         self.heed(&outcome).await;
         (op, outcome)
+    }
+
+    /// For `watch_stall`: the stream that began with this watch begins or has events; or it ends, unless it `goes_on`.
+    pub(super) fn watched(&self, first: WatchKey, goes_on: bool) {
+        let run_log = &self.shared.run_log;
+        run_log.lock().stats.watched(self.group_index, first, run_log.now(), goes_on);
     }
 
     /// Sends requests until the load ends.

@@ -3,7 +3,6 @@
 //!
 //! There is a machine for every member there will ever be; who is one at present, [`Names`] knows.
 
-use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use evenkeel::error::ServeError;
 use evenkeel::release::Release;
 use evenkeel::serve;
 use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::{Crash, Faults, Pace};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
@@ -44,10 +44,6 @@ use crate::secrets::SimSecrets;
 const TOKEN: &str = "simulation";
 /// The machine that clients run on.
 const CLIENT_MACHINE: u8 = 200;
-/// Members listen for clients here, and on the ports that follow.
-const CLIENT_PORT: u16 = 2379;
-/// Between two of these ports: the peers' port is not among them.
-const DOOR_STEP: u16 = 10;
 /// Who has not applied what was committed so long ago is behind.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
 /// A member asked to stop is killed when it has not done so after this long.
@@ -95,7 +91,6 @@ pub struct Cluster {
     run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
-    doors: u16,
     /// When [`Cluster::converged`] last took a mark, and what was committed then.
     caught_up: Mutex<(Duration, u64)>,
 }
@@ -124,13 +119,8 @@ fn peer_url(number: u64) -> String {
     format!("{}{number}{}", PEER_URL.0, PEER_URL.1)
 }
 
-/// Where clients find a member that listens on so many ports.
-fn client_urls(number: u64, doors: u16) -> Vec<String> {
-    (0..doors).map(|door| format!("http://10.0.0.{number}:{}", CLIENT_PORT + DOOR_STEP * door)).collect()
-}
-
-fn listening(doors: u16) -> Vec<String> {
-    (0..doors).map(|door| format!("http://{}:{}", Ipv4Addr::UNSPECIFIED, CLIENT_PORT + DOOR_STEP * door)).collect()
+fn client_url(number: u64) -> String {
+    format!("{}{number}:2379", PEER_URL.0)
 }
 
 fn station(number: u64) -> NodeId {
@@ -138,9 +128,8 @@ fn station(number: u64) -> NodeId {
 }
 
 impl Cluster {
-    /// Machines with empty disks, switched off: one for each founder, and as many more as will join. Each listens for
-    /// clients on `doors` ports.
-    pub fn new(settings: &Settings, joiners: u64, doors: u16, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
+    /// Machines with empty disks, switched off: one for each founder, and as many more as will join.
+    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
         let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
         let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
         let quality = Quality {
@@ -152,7 +141,7 @@ impl Cluster {
         };
         let (record, who) = (run_log.clone(), names.clone());
         let net = SimNet::start(draws, quality, Box::new(move |event| traffic::report(&record, &who, event)));
-        let machine = |number| Machine::new(config(number, settings, doors), settings, number, run_log, draws, &names);
+        let machine = |number| Machine::new(config(number, settings), settings, number, run_log, draws, &names);
         let machines = (1..=settings.nodes + joiners).map(machine).collect();
         for number in 1..=settings.nodes + joiners {
             net.add(station(number), &name(number));
@@ -160,17 +149,7 @@ impl Cluster {
         }
         let clients = create_node("clients", CLIENT_MACHINE);
         let (caught_up, restored) = Default::default();
-        Cluster {
-            machines,
-            net,
-            names,
-            restored,
-            run_log: run_log.clone(),
-            draws: draws.clone(),
-            clients,
-            doors,
-            caught_up,
-        }
+        Cluster { machines, net, names, restored, run_log: run_log.clone(), draws: draws.clone(), clients, caught_up }
     }
 
     /// Runs something on the clients' machine.
@@ -202,8 +181,13 @@ impl Cluster {
     }
 
     /// Where clients find a member.
-    pub fn client_urls(&self, number: u64) -> Vec<String> {
-        client_urls(number, self.doors)
+    pub fn client_url(&self, number: u64) -> String {
+        client_url(number)
+    }
+
+    /// How clients connect that have a certificate of this name, or none.
+    pub fn client_options(&self, name: Option<&str>) -> ConnectOptions {
+        ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
     }
 
     /// The machine with this number.
@@ -526,16 +510,16 @@ impl Machine {
     }
 }
 
-fn config(number: u64, settings: &Settings, doors: u16) -> Config {
+fn config(number: u64, settings: &Settings) -> Config {
     let tick = settings.tick.to_std();
     let members = (1..=settings.nodes).map(|n| (name(n), vec![peer_url(n)]));
     let mut config = Config {
         release: release(settings.release),
         name: name(number),
         data_dir: format!("{}.etcd", name(number)),
-        listen_client_urls: listening(doors),
+        listen_client_urls: vec![client_url(number)],
         listen_peer_urls: vec![peer_url(number)],
-        advertise_client_urls: client_urls(number, 1),
+        advertise_client_urls: vec![client_url(number)],
         initial_advertise_peer_urls: vec![peer_url(number)],
         initial_cluster: members.collect(),
         initial_cluster_token: TOKEN.into(),

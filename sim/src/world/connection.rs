@@ -1,41 +1,68 @@
-//! A client's way to one member: real service stubs, a deadline on every call, and every end of a call counted.
+//! A client's way to one member, or to whichever its library chooses: a deadline on every call, and every end of a call counted.
 //!
-//! A simulated gRPC port takes one request after the other: the next one only when the one before has come all the way.
-//! Where there is more to do, a member listens on several ports ([`doors`]), and its clients take turns with them.
+//! All who ask one member share a connection to it, as the tasks of one program do. Users share another, without a certificate.
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use evenkeel::service::Origin;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId};
+use evenkeel_client::raw::{Call, Channel, Receiver, Sender};
+use evenkeel_client::{ConnectOptions, Error};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
-use evenkeel_proto::etcdserverpb::cluster_client::ClusterClient;
-use evenkeel_proto::etcdserverpb::kv_client::KvClient;
-use evenkeel_proto::etcdserverpb::lease_client::LeaseClient;
-use evenkeel_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use evenkeel_proto::etcdserverpb::watch_client::WatchClient;
-use tonic::transport::{Channel, Endpoint};
+use prost::Message;
+use tonic::Status;
 
 use super::wire;
 use crate::timer::Time;
 
-/// Clients' operations per second, of all of them, that one port of each member is for.
-const RATE_PER_DOOR: f64 = 200.0;
-/// Ports at most.
-const DOORS_MAX: u16 = 16;
+macro_rules! path {
+    ($method:literal) => {
+        concat!("/etcdserverpb.", $method)
+    };
+}
 
-/// How many ports a member needs for so many operations per second.
-pub fn doors(rate: f64) -> u16 {
-    ((rate / RATE_PER_DOOR).ceil() as u16).clamp(1, DOORS_MAX)
+/// What operators ask for, by the names that generated clients have.
+macro_rules! calls {
+    ($($name:ident, $method:literal: $request:ident -> $answer:ident;)*) => {
+        impl Connection {$(
+            #[doc = concat!("Calls `", $method, "`, once.")]
+            pub async fn $name(&self, request: pb::$request) -> Result<pb::$answer, Status> {
+                Ok(Box::pin(self.unary(Call::write(path!($method)), request)).await?)
+            }
+        )*}
+    };
+}
+
+calls! {
+    status, "Maintenance/Status": StatusRequest -> StatusResponse;
+    alarm, "Maintenance/Alarm": AlarmRequest -> AlarmResponse;
+    defragment, "Maintenance/Defragment": DefragmentRequest -> DefragmentResponse;
+    downgrade, "Maintenance/Downgrade": DowngradeRequest -> DowngradeResponse;
+    move_leader, "Maintenance/MoveLeader": MoveLeaderRequest -> MoveLeaderResponse;
+    member_add, "Cluster/MemberAdd": MemberAddRequest -> MemberAddResponse;
+    member_list, "Cluster/MemberList": MemberListRequest -> MemberListResponse;
+    member_promote, "Cluster/MemberPromote": MemberPromoteRequest -> MemberPromoteResponse;
+    member_remove, "Cluster/MemberRemove": MemberRemoveRequest -> MemberRemoveResponse;
+    member_update, "Cluster/MemberUpdate": MemberUpdateRequest -> MemberUpdateResponse;
+    authenticate, "Auth/Authenticate": AuthenticateRequest -> AuthenticateResponse;
+    auth_enable, "Auth/AuthEnable": AuthEnableRequest -> AuthEnableResponse;
+    auth_disable, "Auth/AuthDisable": AuthDisableRequest -> AuthDisableResponse;
+    user_add, "Auth/UserAdd": AuthUserAddRequest -> AuthUserAddResponse;
+    user_delete, "Auth/UserDelete": AuthUserDeleteRequest -> AuthUserDeleteResponse;
+    user_change_password, "Auth/UserChangePassword": AuthUserChangePasswordRequest -> AuthUserChangePasswordResponse;
+    user_grant_role, "Auth/UserGrantRole": AuthUserGrantRoleRequest -> AuthUserGrantRoleResponse;
+    user_revoke_role, "Auth/UserRevokeRole": AuthUserRevokeRoleRequest -> AuthUserRevokeRoleResponse;
+    role_add, "Auth/RoleAdd": AuthRoleAddRequest -> AuthRoleAddResponse;
+    role_delete, "Auth/RoleDelete": AuthRoleDeleteRequest -> AuthRoleDeleteResponse;
+    role_grant_permission, "Auth/RoleGrantPermission": AuthRoleGrantPermissionRequest -> AuthRoleGrantPermissionResponse;
+    role_revoke_permission, "Auth/RoleRevokePermission": AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
 }
 
 /// What is odd about an answer, if anything: our requests are all valid, and no fault makes a server answer just anything.
-fn oddity(request: &impl std::fmt::Debug, status: &tonic::Status, by: &Credentials) -> Option<(tonic::Code, String)> {
+fn oddity(request: &impl std::fmt::Debug, status: &Status, by: &Credentials) -> Option<(tonic::Code, String)> {
     let odd = match wire::failed(status) {
         Outcome::DefinitelyNot(Refusal::Denied | Refusal::NotLoggedIn) => *by == Credentials::Root,
         outcome => matches!(outcome, Outcome::Unknown(Doubt::Other) | Outcome::DefinitelyNot(Refusal::Invalid)),
@@ -50,56 +77,34 @@ pub const ROOT: &str = "root";
 /// What a client shows.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// A certificate of root. There is no TLS here: the simulated transport hands on what a port would have learnt of it.
+    /// A certificate of root. There is no TLS here: in a run with users the simulated network vouches for the name.
     Root,
     /// A token, if it has one.
     Token(Option<String>),
 }
 
-impl tonic::service::Interceptor for Credentials {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
-        match self {
-            Credentials::Root => _ = request.extensions_mut().insert(Origin { address: None, name: Some(ROOT.into()) }),
-            Credentials::Token(Some(token)) => {
-                _ = request.metadata_mut().insert("token", token.parse().expect("ASCII"))
-            }
-            Credentials::Token(None) => {}
-        }
-        Ok(request)
-    }
-}
-
-/// The type of a stub that shows them.
-#[cfg(madsim)]
-macro_rules! stub {
-    ($client:ident) => { $client<Channel, Credentials> };
-}
-#[cfg(not(madsim))]
-macro_rules! stub {
-    ($client:ident) => { $client<tonic::service::interceptor::InterceptedService<Channel, Credentials>> };
-}
-
-/// Stubs for one member.
+/// Calls to a member.
 #[derive(Clone)]
 pub struct Connection {
-    channels: Arc<[Channel]>,
-    turn: Arc<AtomicUsize>,
+    of_root: Channel,
+    of_users: Channel,
+    is_balanced: bool,
     time: Time,
     credentials: Credentials,
     odd: Arc<Mutex<Option<(tonic::Code, String)>>>,
 }
 
 impl Connection {
-    /// Connects when first used, to the ports in turn.
-    pub fn lazy(urls: &[String], time: Time) -> Connection {
-        let channel = |url: &String| Endpoint::from_shared(url.clone()).expect("our own URL").connect_lazy();
-        Connection {
-            channels: urls.iter().map(channel).collect(),
-            turn: Arc::default(),
-            time,
-            credentials: Credentials::Root,
-            odd: Arc::default(),
-        }
+    /// Connects when first used, and tries nothing twice. `options`: how to connect with a certificate of this name, or none.
+    pub fn pinned(url: &str, options: impl Fn(Option<&str>) -> ConnectOptions, time: Time) -> Connection {
+        let [of_root, of_users] =
+            [Some(ROOT), None].map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX)));
+        Connection { of_root, of_users, is_balanced: false, time, credentials: Credentials::Root, odd: Arc::default() }
+    }
+
+    /// Root's calls through a balancer. What is odd about their answers is kept with this one's.
+    pub fn through(&self, balancer: Channel) -> Connection {
+        Connection { of_root: balancer, is_balanced: true, ..self.with(Credentials::Root) }
     }
 
     /// The first answer that none of our requests, which are all valid, may get.
@@ -107,8 +112,17 @@ impl Connection {
         self.odd.lock().expect("one thread").clone()
     }
 
-    fn channel(&self) -> Channel {
-        self.channels[self.turn.fetch_add(1, Ordering::Relaxed) % self.channels.len()].clone()
+    fn shown<'a>(&self, call: Call<'a>) -> (&Channel, Call<'a>) {
+        match &self.credentials {
+            Credentials::Root => (&self.of_root, call),
+            Credentials::Token(None) => (&self.of_users, call),
+            Credentials::Token(Some(token)) => (&self.of_users, call.with_metadata("token", token)),
+        }
+    }
+
+    async fn unary<A: Message + Default>(&self, call: Call<'_>, request: impl Message) -> Result<A, Error> {
+        let (channel, call) = self.shown(call);
+        channel.unary(&call, &request).await
     }
 
     /// The same way, for somebody else.
@@ -116,34 +130,25 @@ impl Connection {
         Connection { credentials, ..self.clone() }
     }
 
-    /// The stub for users and roles.
-    pub fn auth(&self) -> stub!(AuthClient) {
-        AuthClient::with_interceptor(self.channel(), self.credentials.clone())
+    /// Opens a stream of watches.
+    pub async fn watch(&self) -> Result<(Sender, Receiver), Error> {
+        let (channel, call) = self.shown(Call::write(path!("Watch/Watch")));
+        channel.stream(&call).await
     }
 
-    /// The watch stub.
-    pub fn watch(&self) -> stub!(WatchClient) {
-        WatchClient::with_interceptor(self.channel(), self.credentials.clone())
-    }
-
-    /// The membership stub.
-    pub fn cluster(&self) -> stub!(ClusterClient) {
-        ClusterClient::with_interceptor(self.channel(), self.credentials.clone())
-    }
-
-    /// The maintenance stub.
-    pub fn maintenance(&self) -> stub!(MaintenanceClient) {
-        MaintenanceClient::with_interceptor(self.channel(), self.credentials.clone())
+    /// Asks for a backup.
+    pub async fn snapshot(&self) -> Result<Receiver, Error> {
+        let (channel, call) = self.shown(Call::write(path!("Maintenance/Snapshot")));
+        let (requests, pieces) = channel.stream(&call).await?;
+        requests.send(&pb::SnapshotRequest {})?;
+        requests.finish();
+        Ok(pieces)
     }
 
     /// Asks for the hash of the whole history.
     pub async fn hash_kv(&self, patience: Duration) -> Result<pb::HashKvResponse, String> {
-        let mut stub = self.maintenance();
-        match self.bounded(Box::pin(stub.hash_kv(pb::HashKvRequest { revision: 0 })), patience).await {
-            None => Err("no answer to HashKV".to_owned()),
-            Some(Err(status)) => Err(status.to_string()),
-            Some(Ok(answer)) => Ok(answer.into_inner()),
-        }
+        let call = Call::read(path!("Maintenance/HashKV")).with_timeout(patience);
+        self.unary(call, pb::HashKvRequest { revision: 0 }).await.map_err(|error| error.to_string())
     }
 
     /// Sends one request and tells how it ended. A call that takes longer than `patience` is given up: a cut link
@@ -155,19 +160,22 @@ impl Connection {
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Outcome {
         // On the heap: by value it would lie in every future above it, twice in some.
-        let sent = Box::pin(self.send(request, member));
-        match self.bounded(sent, patience).await {
-            None => Outcome::Unknown(Doubt::Timeout),
-            Some(Ok((header, body))) => Outcome::Ok(header, body),
-            Some(Err(status)) => {
-                self.refused(request, &status);
-                wire::failed(&status)
+        let error = match Box::pin(self.send(request, patience, member)).await {
+            Ok((header, body)) => return Outcome::Ok(header, body),
+            Err(error) => error,
+        };
+        self.refused(request, error.status());
+        match wire::failed(error.status()) {
+            // The library is taken at its word.
+            Outcome::Unknown(_) if self.is_balanced && request.may_write() && !error.may_have_happened() => {
+                Outcome::DefinitelyNot(Refusal::NotTaken)
             }
+            outcome => outcome,
         }
     }
 
     /// Keeps in mind that a request ended so, if none may.
-    pub fn refused(&self, request: &impl std::fmt::Debug, status: &tonic::Status) {
+    pub fn refused(&self, request: &impl std::fmt::Debug, status: &Status) {
         let Some(odd) = oddity(request, status, &self.credentials) else { return };
         // A value that cannot be read may have its reason: anything else counts more.
         let mut first = self.odd.lock().expect("one thread");
@@ -188,63 +196,66 @@ impl Connection {
     async fn send(
         &self,
         request: &Request,
+        patience: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
-    ) -> Result<(Header, Body), tonic::Status> {
-        let channel = self.channel();
-        let (mut kv, mut lease) = (
-            KvClient::with_interceptor(channel.clone(), self.credentials.clone()),
-            LeaseClient::with_interceptor(channel, self.credentials.clone()),
-        );
+    ) -> Result<(Header, Body), Error> {
+        let needs_leader = self.is_balanced && !request.is_serializable();
+        let read = |path| Call::read(path).with_timeout(patience).with_leader(needs_leader);
+        let write = |path| Call::write(path).with_timeout(patience).with_leader(needs_leader);
         Ok(match request {
             Request::Put(put) => {
-                let reply = kv.put(wire::put(put)).await?.into_inner();
+                let reply: pb::PutResponse = self.unary(write(path!("KV/Put")), wire::put(put)).await?;
                 (wire::header(reply.header.as_ref(), member), Body::Put(wire::put_reply(reply)))
             }
             Request::Range(range) => {
-                let reply = kv.range(wire::range(range)).await?.into_inner();
+                let reply: pb::RangeResponse = self.unary(read(path!("KV/Range")), wire::range(range)).await?;
                 (wire::header(reply.header.as_ref(), member), Body::Range(wire::range_reply(reply)))
             }
             Request::DeleteRange(delete) => {
-                let reply = kv.delete_range(wire::delete(delete)).await?.into_inner();
+                let reply: pb::DeleteRangeResponse =
+                    self.unary(write(path!("KV/DeleteRange")), wire::delete(delete)).await?;
                 (wire::header(reply.header.as_ref(), member), Body::DeleteRange(wire::delete_reply(reply)))
             }
             Request::Txn(txn) => {
-                let reply = kv.txn(wire::txn(txn)).await?.into_inner();
+                let reply: pb::TxnResponse = self.unary(write(path!("KV/Txn")), wire::txn(txn)).await?;
                 let header = wire::header(reply.header.as_ref(), member);
-                let reply = wire::txn_reply(reply).ok_or_else(|| tonic::Status::internal("an incomplete answer"))?;
+                let reply =
+                    wire::txn_reply(reply).ok_or_else(|| Error::InDoubt(Status::internal("an incomplete answer")))?;
                 (header, Body::Txn(reply))
             }
             Request::Compact { revision } => {
                 let request = pb::CompactionRequest { revision: revision.0, physical: false };
-                let reply = kv.compact(request).await?.into_inner();
+                let reply: pb::CompactionResponse = self.unary(write(path!("KV/Compact")), request).await?;
                 (wire::header(reply.header.as_ref(), member), Body::Compact)
             }
             Request::LeaseGrant { lease: id, ttl } => {
-                let reply = lease.lease_grant(pb::LeaseGrantRequest { id: id.0, ttl: *ttl }).await?.into_inner();
+                let reply: pb::LeaseGrantResponse =
+                    self.unary(write(path!("Lease/LeaseGrant")), pb::LeaseGrantRequest { id: id.0, ttl: *ttl }).await?;
                 let body = Body::LeaseGrant { lease: LeaseId(reply.id), ttl: reply.ttl };
                 (wire::header(reply.header.as_ref(), member), body)
             }
             Request::LeaseRevoke { lease: id } => {
-                let reply = lease.lease_revoke(pb::LeaseRevokeRequest { id: id.0 }).await?.into_inner();
+                let reply: pb::LeaseRevokeResponse =
+                    self.unary(write(path!("Lease/LeaseRevoke")), pb::LeaseRevokeRequest { id: id.0 }).await?;
                 (wire::header(reply.header.as_ref(), member), Body::LeaseRevoke)
             }
             Request::LeaseKeepAlive { lease: id } => {
-                let requests = futures_util::stream::iter([pb::LeaseKeepAliveRequest { id: id.0 }]);
-                let mut stream = lease.lease_keep_alive(requests).await?.into_inner();
-                let reply = stream.message().await?;
-                let reply = reply.ok_or_else(|| tonic::Status::unavailable("the stream ended"))?;
+                let reply: pb::LeaseKeepAliveResponse =
+                    self.unary(read(path!("Lease/LeaseKeepAlive")), pb::LeaseKeepAliveRequest { id: id.0 }).await?;
                 let body = Body::LeaseKeepAlive { ttl: reply.ttl };
                 (wire::header(reply.header.as_ref(), member), body)
             }
             Request::LeaseTimeToLive { lease: id, keys } => {
                 let request = pb::LeaseTimeToLiveRequest { id: id.0, keys: *keys };
-                let reply = lease.lease_time_to_live(request).await?.into_inner();
+                let reply: pb::LeaseTimeToLiveResponse =
+                    self.unary(read(path!("Lease/LeaseTimeToLive")), request).await?;
                 let header = wire::header(reply.header.as_ref(), member);
                 let body = Body::LeaseTimeToLive { ttl: reply.ttl, granted: reply.granted_ttl, keys: reply.keys };
                 (header, body)
             }
             Request::LeaseLeases => {
-                let reply = lease.lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner();
+                let reply: pb::LeaseLeasesResponse =
+                    self.unary(read(path!("Lease/LeaseLeases")), pb::LeaseLeasesRequest {}).await?;
                 let leases = reply.leases.into_iter().map(|lease| LeaseId(lease.id)).collect();
                 (wire::header(reply.header.as_ref(), member), Body::LeaseLeases { leases })
             }
@@ -255,7 +266,7 @@ impl Connection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tonic::{Code, Status};
+    use tonic::Code;
 
     #[test]
     fn an_answer_that_no_member_may_give_is_caught() {
@@ -268,7 +279,6 @@ mod tests {
             (Code::DeadlineExceeded, "too late", false),
             (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted", false),
             (Code::NotFound, "etcdserver: requested lease not found", false),
-            (Code::Unknown, "error reading a body from connection", false),
         ] {
             let found = oddity(&Request::LeaseLeases, &Status::new(code, text), &Credentials::Root);
             assert_eq!(found.is_some(), odd, "{code:?} {text}: {found:?}");

@@ -15,13 +15,13 @@ use serde_json::json;
 
 use super::client::{self, Client, Shared};
 use super::cluster::{self, Cluster, Ground};
-use super::connection::{Connection, doors};
+use super::connection::{Connection, ROOT};
 use super::coverage::Stands;
 use super::probes::{MISSED, RunProbes};
 use super::run_log::{RunLog, TXN};
 use super::steps::{DRIFT_BORNE, Power, Stage};
 use super::users::Users;
-use super::{figures, operate, scripted, watcher};
+use super::{figures, mutants, operate, scripted, watcher};
 use crate::draw::Draws;
 use crate::report::{INCONCLUSIVE, SharedRecorder};
 use crate::timer::Time;
@@ -144,13 +144,14 @@ impl Course {
                 run_log.stats.will_stop(index, last.to_std());
             }
         }
-        let doors = doors(resolved.clients.iter().map(|group| group.knobs.rate).sum());
         let joiners = operate::joiners(&resolved.steps);
-        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, doors, &run_log, &draws, ground));
-        let connections: Vec<Connection> = (cluster.machines.iter())
-            .map(|machine| machine.number)
-            .map(|number| Connection::lazy(&cluster.client_urls(number), time.clone()))
-            .collect();
+        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, ground));
+        // Only where it is needed: calls that come with a certificate are not handed on to the leader.
+        let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
+        let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
+        let urls: Vec<String> = cluster.machines.iter().map(|machine| cluster.client_url(machine.number)).collect();
+        let connections: Vec<Connection> =
+            urls.iter().map(|url| Connection::pinned(url, options, time.clone())).collect();
         run_log.lock().tells_branches = resolved.mentions(TXN);
         let bound = client::Bound::default();
         let view = RunProbes {
@@ -168,6 +169,8 @@ impl Course {
             names: cluster.names.clone(),
             draws: draws.clone(),
             connections: connections.clone(),
+            urls,
+            library: mutants::in_clients(&resolved.cluster, options(Some(ROOT))),
             looks: cluster.machines.iter().map(|machine| machine.look.clone()).collect(),
             stop: stopped,
             finish: finished,
@@ -473,7 +476,9 @@ fn not_simulated(resolved: &Resolved) -> Option<String> {
             _ => return None,
         };
         let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
-        clients.then(|| format!("step {}: links between clients and members are not cut or slowed", step.id))
+        clients.then(|| {
+            format!("step {}: no client is on a link between members: use `cut_clients` or `slow_clients`", step.id)
+        })
     })
 }
 

@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use evenkeel_disk_model::Crash;
-use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle};
+use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, Way};
 use evenkeel_scenario::{Link, Messages, Selector, Word};
 use serde_json::json;
 
 use super::steps::{DRIFT_BORNE, Stage};
-use crate::net::{Effect, Kinds, Rule, RuleId};
+use crate::net::{Effect, Kinds, Rule, RuleId, Side, Trouble};
+
+/// Those who write that way.
+fn sides(way: Way) -> impl Iterator<Item = Side> {
+    let all = [(Way::Requests, Side::Client), (Way::Answers, Side::Member)];
+    all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
+}
 
 impl Stage {
     /// Plays one of them.
@@ -43,6 +49,12 @@ impl Stage {
                     }
                 }
             }
+            Action::CutClients(cut) => self.clients(action, sides(cut.way).map(Trouble::Cut).collect(), id).await,
+            Action::SlowClients(slow) => {
+                let slowed = |side| Trouble::Slow(side, slow.add.low.to_std()..slow.add.high.to_std());
+                self.clients(action, sides(slow.way).map(slowed).collect(), id).await;
+            }
+            Action::ResetClients(_) => self.clients(action, vec![Trouble::Lost], id).await,
             Action::DiskStep(disk) => self.disk(disk, hold, id).await,
             Action::ClockStep(clock) => {
                 let members = self.members(&clock.node, id, &[]);
@@ -84,6 +96,30 @@ impl Stage {
         }
     }
 
+    /// Begins troubles between members and their clients, and ends them when their time is over.
+    async fn clients(&self, action: &Action, troubles: Vec<Trouble>, id: &str) {
+        let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
+        self.trouble();
+        let mut begun = Vec::new();
+        for number in &members {
+            self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
+            begun
+                .extend(troubles.iter().map(|trouble| streams.trouble(self.cluster.station(*number), trouble.clone())));
+        }
+        if let Some(hold) = action.hold() {
+            self.run_log.time().sleep(hold.to_std()).await;
+        }
+        if action.goes_on() || self.is_calm() {
+            return;
+        }
+        for number in &members {
+            streams.relieve(self.cluster.station(*number), |trouble| begun.contains(&trouble));
+            self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
+        }
+        self.relief();
+        self.run_log.happened("heal", None);
+    }
+
     /// Holds members up at a point until its time is over.
     async fn stall(&self, step: &Stall, hold: Option<Duration>, id: &str) {
         let members = self.members(&step.node, id, &[]);
@@ -113,6 +149,9 @@ impl Stage {
             machine.disk.set_faults(|faults| *faults = Default::default());
             self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);
+            if self.cluster.net.streams().relieve(self.cluster.station(machine.number), |_| true) {
+                self.run_log.aside("clients_relief", || json!({"node": machine.number}));
+            }
         }
     }
 

@@ -4,8 +4,8 @@
 //! members are: simulated machines here, processes of the machine this runs on in `real`.
 //!
 //! - [`cluster`]: the members, on simulated machines.
-//! - [`client`], [`leases`], [`watcher`]: the load, through the real service code; [`scripted`]: a listed one; `aim`: whom
-//!   clients talk to.
+//! - [`client`], [`leases`], [`watcher`]: the load, through the client library; [`scripted`]: a listed one; `aim`: whom
+//!   clients talk to; `balanced`: those that leave it to their library.
 //! - [`steps`]: the script; [`operate`]: its steps that are an operator's; `bundles`: those that are many in one;
 //!   `faults`: those that need a simulated world; `backup`; [`users`], with the clients that log in.
 //! - [`run_log`], [`observer`], [`status`], `traffic`: what happens, told to the event log and the oracles.
@@ -17,6 +17,7 @@
 mod aim;
 #[cfg(madsim)]
 mod backup;
+mod balanced;
 mod bundles;
 pub mod client;
 #[cfg(madsim)]

@@ -1,6 +1,7 @@
-//! Which planted bugs a member carries.
+//! Which planted bugs a member carries, and the library of balanced clients.
 
-use evenkeel_raft::Mutants;
+use evenkeel_client::{ConnectOptions, Mutant as InClient};
+use evenkeel_raft::{Mutant, Mutants};
 use evenkeel_scenario::Selector;
 use evenkeel_scenario::cluster::{Cluster as Settings, Planted};
 
@@ -16,4 +17,17 @@ pub fn of(settings: &Settings, number: u64) -> Mutants {
     let Planted(switches) = &settings.switches;
     let planted = mutants.iter().chain(switches).filter(|plant| carries(&plant.on));
     planted.fold(Mutants::NONE, |all, plant| gallery::find(&plant.name).map_or(all, |known| all.with(known.mutant)))
+}
+
+/// With the bugs of clients: they are no member, and have what is planted everywhere.
+pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOptions {
+    let planted = of(settings, 0);
+    options.with_mutants(std::sync::Arc::new(move |bug| {
+        planted.on(match bug {
+            InClient::StaysOnPartitionedMember => Mutant::ClientStaysOnPartitioned,
+            InClient::NeverLeavesBlackHole => Mutant::ClientKeepsBlackHole,
+            InClient::WatchHangsWithoutLeader => Mutant::ClientWatchHangs,
+            InClient::RepeatsDoubtfulWrite => Mutant::ClientRepeatsWrite,
+        })
+    }))
 }

@@ -62,9 +62,9 @@ enum Told<T> {
 }
 
 impl<T> Told<T> {
-    fn of(outcome: Result<tonic::Response<T>, tonic::Status>) -> Told<T> {
+    fn of(outcome: Result<T, tonic::Status>) -> Told<T> {
         match outcome {
-            Ok(response) => Told::Done(response.into_inner()),
+            Ok(response) => Told::Done(response),
             Err(status) if is_refusal(&status) => Told::Refused(status.message().into()),
             Err(_) => Told::Silence,
         }
@@ -96,7 +96,7 @@ impl Stage {
         self.run_log.note(event);
     }
 
-    async fn bounded<T>(&self, call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>) -> Told<T> {
+    async fn bounded<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Told<T> {
         tokio::select! {
             biased;
             outcome = call => Told::of(outcome),
@@ -112,7 +112,7 @@ impl Stage {
         mut request: impl FnMut(Connection) -> F,
     ) -> (Result<T, String>, bool)
     where
-        F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+        F: Future<Output = Result<T, tonic::Status>>,
     {
         let give_up = self.run_log.now() + OPERATOR_PATIENCE;
         let (mut last, mut silent, mut turn) = (String::from("nobody answers"), false, 0);
@@ -139,8 +139,8 @@ impl Stage {
             return self.ended(id, Some("there is no leader, or nobody to lead"));
         };
         let request = pb::MoveLeaderRequest { target_id: self.cluster.names.id(to) };
-        let mut service = self.connections[leader as usize - 1].maintenance();
-        match self.bounded(service.move_leader(request)).await {
+        let connection = &self.connections[leader as usize - 1];
+        match self.bounded(connection.move_leader(request)).await {
             Told::Done(_) => self.ended(id, None),
             Told::Refused(reason) => self.ended(id, Some(&reason)),
             Told::Silence => self.ended(id, Some("no answer")),
@@ -149,8 +149,8 @@ impl Stage {
 
     pub(super) async fn defrag(&self, step: &verb::Defrag, id: &str) {
         for number in self.members(&step.node, id, &[]) {
-            let mut service = self.connections[number as usize - 1].maintenance();
-            if let Told::Refused(reason) = self.bounded(service.defragment(pb::DefragmentRequest {})).await {
+            let connection = &self.connections[number as usize - 1];
+            if let Told::Refused(reason) = self.bounded(connection.defragment(pb::DefragmentRequest {})).await {
                 return self.ended(id, Some(&reason));
             }
         }
@@ -167,7 +167,7 @@ impl Stage {
         }
         let send = |action: AlarmAction, of: pb::AlarmMember| {
             let request = pb::AlarmRequest { action: action as i32, member_id: of.member_id, alarm: of.alarm };
-            self.ask(false, move |connection| async move { connection.maintenance().alarm(request).await })
+            self.ask(false, move |connection| async move { connection.alarm(request).await })
         };
         let raised = match send(AlarmAction::Get, pb::AlarmMember::default()).await.0 {
             Ok(answer) => answer.alarms,
@@ -191,7 +191,7 @@ impl Stage {
         let request = pb::DowngradeRequest { action: action as i32, version };
         let ask = |connection: Connection| {
             let request = request.clone();
-            async move { connection.maintenance().downgrade(request).await }
+            async move { connection.downgrade(request).await }
         };
         match self.ask(false, ask).await {
             (Ok(_), _) => self.ended(id, None),
@@ -249,7 +249,7 @@ impl Stage {
             }
             let request = request.clone();
             async move {
-                let outcome = connection.cluster().member_add(request).await;
+                let outcome = connection.member_add(request).await;
                 unanswered.store(!outcome.as_ref().is_err_and(is_refusal), Ordering::Relaxed);
                 outcome
             }
@@ -288,7 +288,7 @@ impl Stage {
     async fn settled(&self, who: impl Fn(&pb::Member) -> bool) -> Option<bool> {
         self.run_log.time().sleep(REQUEST_PATIENCE).await;
         let list = |connection: Connection| async move {
-            connection.cluster().member_list(pb::MemberListRequest { linearizable: true }).await
+            connection.member_list(pb::MemberListRequest { linearizable: true }).await
         };
         self.ask(true, list).await.0.ok().map(|answer| answer.members.iter().any(who))
     }
@@ -304,9 +304,8 @@ impl Stage {
 
     async fn promote(&self, number: u64, insist: bool) -> Result<(), String> {
         let id = self.cluster.names.id(number);
-        let ask = |connection: Connection| async move {
-            connection.cluster().member_promote(pb::MemberPromoteRequest { id }).await
-        };
+        let ask =
+            |connection: Connection| async move { connection.member_promote(pb::MemberPromoteRequest { id }).await };
         match self.ask(insist, ask).await {
             (Ok(_), _) => Ok(()),
             (Err(reason), true) if reason.contains("can only promote a learner member") && !reason.contains("sync") => {
@@ -320,9 +319,8 @@ impl Stage {
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
         self.cluster.names.sent_away(number);
         let id = self.cluster.names.id(number);
-        let ask = |connection: Connection| async move {
-            connection.cluster().member_remove(pb::MemberRemoveRequest { id }).await
-        };
+        let ask =
+            |connection: Connection| async move { connection.member_remove(pb::MemberRemoveRequest { id }).await };
         match self.ask(insist, ask).await {
             (Ok(_), _) => {}
             (Err(reason), true) if reason.contains("member not found") => {}
@@ -366,7 +364,7 @@ impl Stage {
         let peer_urls = vec![self.cluster.peer_url(number), self.cluster.spare_peer_url(number)];
         let ask = |connection: Connection| {
             let request = pb::MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
-            async move { connection.cluster().member_update(request).await }
+            async move { connection.member_update(request).await }
         };
         self.ask(insist, ask).await.0.map(|_| ())
     }

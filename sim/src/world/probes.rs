@@ -180,6 +180,7 @@ impl Probes for RunProbes {
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
             "served" => self.of_clients(call, |group| Value::Bool(group.is_served(from, to))),
             "stall" | "max_unavail" => self.of_clients(call, |group| duration(group.longest_gap(from, to))),
+            "watch_stall" => self.of_clients(call, |group| duration(group.watch_stall(now))),
             "latency" => {
                 let share = match call.word() {
                     Some("p90") => 0.9,

@@ -27,7 +27,7 @@ pub async fn play(client: Client, op: Op, leases: Leases) {
     // An operation that names nobody goes where its group talks to.
     let on = if op.on == Selector::Any { &client.group.knobs.on } else { &op.on };
     client.aims(on).await;
-    let member = client.one_of(on);
+    let member = if op.on == Selector::Any { client.member() } else { client.one_of(on) };
     let scripted = Scripted { client, member, leases };
     scripted.ask(op.ask).await;
 }

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evenkeel_check::OpId;
 use evenkeel_check::history::{Asked, Body, Doubt, Outcome, Refusal, Request, TxnOpReply, TxnReply};
+use evenkeel_check::{OpId, WatchKey};
 
 /// Of each group so many of the newest answers are known one by one: two minutes of a thousand in a second.
 const ACKS_KEPT: usize = 1 << 17;
@@ -53,6 +53,7 @@ fn refusal_as_told(refusal: &Refusal) -> Option<&'static str> {
     match refusal {
         Refusal::Compacted | Refusal::FutureRevision | Refusal::LeaseNotFound | Refusal::LeaseExists => None,
         Refusal::Denied | Refusal::NotLoggedIn => None,
+        Refusal::NotTaken => Some("unavailable"),
         Refusal::Overloaded => Some("overloaded"),
         Refusal::NoSpace => Some("no_space"),
         Refusal::Invalid => Some("invalid"),
@@ -93,9 +94,22 @@ pub struct Group {
     last_request: Option<Duration>,
     /// Requests under way.
     open: usize,
+    /// Its streams of watches, by their first watch: when each had events last, or began.
+    watches: BTreeMap<WatchKey, Duration>,
+    /// The longest time without events that has ended.
+    watch_gap: Duration,
 }
 
 impl Group {
+    /// The longest time that a stream of watches was without events, while there was load.
+    pub fn watch_stall(&self, now: Duration) -> Duration {
+        self.watches.values().map(|heard| self.since(*heard, now)).fold(self.watch_gap, Duration::max)
+    }
+
+    fn since(&self, then: Duration, now: Duration) -> Duration {
+        self.stopped.unwrap_or(now).saturating_sub(then)
+    }
+
     /// What has not been answered in this time, of what the group can be counted on to ask for.
     pub fn owed(&self, from: Duration, to: Duration) -> Option<Asked> {
         self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
@@ -218,6 +232,13 @@ impl Stats {
         let mut writes: Vec<Duration> = acks.filter(|ack| ack.wrote).map(|ack| ack.at).collect();
         writes.sort_unstable();
         writes
+    }
+
+    /// A stream of watches begins or has events; or it ends, unless it `goes_on`.
+    pub(super) fn watched(&mut self, group: usize, first: WatchKey, now: Duration, goes_on: bool) {
+        let group = &mut self.groups[group];
+        let heard = if goes_on { group.watches.insert(first, now) } else { group.watches.remove(&first) };
+        group.watch_gap = group.watch_gap.max(group.since(heard.unwrap_or(now), now));
     }
 
     pub(super) fn called(&mut self, group: usize, op: OpId, now: Duration, request: &Request) {

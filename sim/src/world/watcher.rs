@@ -14,11 +14,11 @@ use std::time::Duration;
 use evenkeel_check::history::*;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, Revision, StreamId, WatchKey};
+use evenkeel_client::raw::Sender;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Nanos;
-use futures_util::stream;
+use futures_util::future::join_all;
 use serde_json::json;
-use tokio::sync::mpsc;
 
 use super::client::Client;
 use super::wire;
@@ -142,12 +142,19 @@ pub async fn follow(
     until: Duration,
     first: Option<MemberId>,
 ) {
+    if client.group.knobs.balanced && first.is_none_or(|first| first == MemberId::ANY) {
+        join_all(requests.into_iter().map(|request| client.watch_anywhere(request, until))).await;
+        return;
+    }
     let mut follow = Follow::new(client, pace, false);
     let mut wanted: Vec<(WatchRequest, Option<WatchKey>)> =
         requests.into_iter().map(|request| (request, None)).collect();
     for round in 0..RESUMES_MAX {
-        let member = first.filter(|_| round == 0).unwrap_or_else(|| client.member());
+        let member = first.filter(|_| round == 0).unwrap_or_else(|| client.one_of(&client.group.knobs.on));
         follow.open(member, &wanted);
+        if round == 0 {
+            client.watched(*follow.first.insert(follow.lines[0].key), true);
+        }
         let end = follow.run(member.0, until).await;
         for line in follow.lines.iter().filter(|line| !line.cancelled) {
             client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
@@ -167,6 +174,7 @@ pub async fn follow(
             }
         }
     }
+    follow.watched(false);
 }
 
 /// One watch of a stream.
@@ -185,6 +193,8 @@ struct Line {
 struct Follow<'a> {
     client: &'a Client,
     stream: StreamId,
+    /// The watch that it began with, before it was resumed. None for an audit.
+    first: Option<WatchKey>,
     /// Whom it is to.
     member: MemberId,
     pace: Pace,
@@ -196,7 +206,7 @@ struct Follow<'a> {
     /// The last that the server said when it cancelled.
     compacted: Revision,
     /// What the client says on the stream.
-    requests: Option<mpsc::Sender<pb::WatchRequest>>,
+    requests: Option<Sender>,
     opened_later: u64,
     /// A response came in pieces.
     fragmented: bool,
@@ -207,6 +217,7 @@ impl<'a> Follow<'a> {
         Follow {
             client,
             stream: StreamId(0),
+            first: None,
             member: MemberId(0),
             pace,
             audits,
@@ -217,6 +228,10 @@ impl<'a> Follow<'a> {
             opened_later: 0,
             fragmented: false,
         }
+    }
+
+    fn watched(&self, goes_on: bool) {
+        self.first.into_iter().for_each(|first| self.client.watched(first, goes_on));
     }
 
     fn open(&mut self, member: MemberId, wanted: &[(WatchRequest, Option<WatchKey>)]) {
@@ -251,7 +266,7 @@ impl<'a> Follow<'a> {
         let place = self.client.below("watch-cancel", self.lines.len() as u64) as usize;
         let line = &mut self.lines[place];
         let (Some(watch_id), Some(requests)) = (line.id, &self.requests) else { return };
-        if !line.unwanted && !line.cancelled && requests.try_send(cancel_request(watch_id)).is_ok() {
+        if !line.unwanted && !line.cancelled && requests.send(&cancel_request(watch_id)).is_ok() {
             line.unwanted = true;
             self.client.shared.run_log.observe(Observation::WatchCancel { watch: line.key });
         }
@@ -264,7 +279,7 @@ impl<'a> Follow<'a> {
             return;
         }
         let request = draw(self.client);
-        if requests.try_send(create(&request)).is_ok() {
+        if requests.send(&create(&request)).is_ok() {
             self.opened_later += 1;
             self.note_open(request, None);
         }
@@ -273,33 +288,29 @@ impl<'a> Follow<'a> {
     async fn run(&mut self, member: u64, until: Duration) -> End {
         let shared = &self.client.shared;
         let time = shared.run_log.time();
-        let (requests, mut queue) = mpsc::channel::<pb::WatchRequest>(8 + SHARED_MAX as usize);
-        let outgoing = stream::poll_fn(move |cx| queue.poll_recv(cx));
-        let mut stub = shared.connections[member as usize - 1].watch();
-        if self.lines.iter().any(|line| requests.try_send(create(&line.request)).is_err()) {
+        let connection = &shared.connections[member as usize - 1];
+        let impatient = !shared.quiet.load(Ordering::Relaxed);
+        let opened = tokio::select! {
+            biased;
+            opened = connection.watch() => opened,
+            () = time.sleep(SILENCE_MAX), if impatient => return End::Broken,
+        };
+        let (requests, mut incoming) = match opened {
+            Ok(opened) => opened,
+            Err(error) => {
+                connection.refused(&"Watch", error.status());
+                return End::Broken;
+            }
+        };
+        if self.lines.iter().any(|line| requests.send(&create(&line.request)).is_err()) {
             return End::Broken;
         }
         self.requests = Some(requests.clone());
         // Some ask at once how far they are, before they have what they missed.
         let from_the_past = self.lines.iter().any(|line| line.request.start.0 != 0);
         if !self.audits && from_the_past && self.client.chance("eager-progress", 0.25) {
-            let _ = requests.try_send(progress_request());
+            let _ = requests.send(&progress_request());
         }
-        let connection = &shared.connections[member as usize - 1];
-        let impatient = !shared.quiet.load(Ordering::Relaxed);
-        let opened = tokio::select! {
-            biased;
-            opened = stub.watch(outgoing) => opened,
-            () = time.sleep(SILENCE_MAX), if impatient => return End::Broken,
-        };
-        let opened = match opened {
-            Ok(opened) => opened,
-            Err(status) => {
-                connection.refused(&"Watch", &status);
-                return End::Broken;
-            }
-        };
-        let mut incoming = opened.into_inner();
         let mut heard = shared.run_log.now();
         let mut ping = shared.run_log.now() + self.pace.ping;
         let mut finish = shared.finish.clone();
@@ -331,8 +342,8 @@ impl<'a> Follow<'a> {
                         }
                     }
                     Ok(None) => return End::Broken,
-                    Err(status) => {
-                        connection.refused(&"Watch", &status);
+                    Err(error) => {
+                        connection.refused(&"Watch", error.status());
                         return End::Broken;
                     }
                 },
@@ -343,7 +354,7 @@ impl<'a> Follow<'a> {
                     }
                     if ping <= now {
                         ping = now + self.pace.ping;
-                        let _ = requests.try_send(progress_request());
+                        let _ = requests.send(&progress_request());
                         self.cancel_some();
                     }
                 }
@@ -434,6 +445,7 @@ impl<'a> Follow<'a> {
         if message.fragment && !std::mem::replace(&mut self.fragmented, true) {
             run_log.happened("watch_fragment", None);
         }
+        self.watched(true);
         let events: Vec<Event> = message.events.into_iter().map(wire::event).collect();
         let line = self.line(message.watch_id)?;
         if let Some(last) = events.last() {
@@ -466,23 +478,6 @@ fn cancel_request(watch_id: i64) -> pb::WatchRequest {
 }
 
 fn create(request: &WatchRequest) -> pb::WatchRequest {
-    use pb::watch_create_request::FilterType;
-    let mut filters = Vec::new();
-    if request.filters.no_put {
-        filters.push(FilterType::Noput as i32);
-    }
-    if request.filters.no_delete {
-        filters.push(FilterType::Nodelete as i32);
-    }
-    let create = pb::WatchCreateRequest {
-        key: request.keys.key.clone(),
-        range_end: request.keys.end.clone(),
-        start_revision: request.start.0,
-        progress_notify: request.progress_notify,
-        filters,
-        prev_kv: request.prev_kv,
-        watch_id: 0,
-        fragment: request.fragment,
-    };
+    let create = wire::watch(request);
     pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
 }

@@ -99,6 +99,28 @@ fn compare(compare: &Compare) -> pb::Compare {
     }
 }
 
+/// A watch on the wire.
+pub fn watch(request: &WatchRequest) -> pb::WatchCreateRequest {
+    use pb::watch_create_request::FilterType;
+    let mut filters = Vec::new();
+    if request.filters.no_put {
+        filters.push(FilterType::Noput as i32);
+    }
+    if request.filters.no_delete {
+        filters.push(FilterType::Nodelete as i32);
+    }
+    pb::WatchCreateRequest {
+        key: request.keys.key.clone(),
+        range_end: request.keys.end.clone(),
+        start_revision: request.start.0,
+        progress_notify: request.progress_notify,
+        filters,
+        prev_kv: request.prev_kv,
+        watch_id: 0,
+        fragment: request.fragment,
+    }
+}
+
 /// A key and its value from the wire.
 pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
@@ -158,10 +180,6 @@ pub fn header(header: Option<&pb::ResponseHeader>, member: impl Fn(&pb::Response
 pub fn failed(status: &tonic::Status) -> Outcome {
     use tonic::Code;
     let text = status.message();
-    if std::error::Error::source(status).is_some() {
-        // Not the member's words: the connection to it could not be made, or broke.
-        return Outcome::Unknown(Doubt::ConnectionReset);
-    }
     match status.code() {
         Code::OutOfRange if text.contains("compacted") => Outcome::DefinitelyNot(Refusal::Compacted),
         Code::OutOfRange if text.contains("future revision") => Outcome::DefinitelyNot(Refusal::FutureRevision),
@@ -182,12 +200,8 @@ pub fn failed(status: &tonic::Status) -> Outcome {
         Code::Unavailable if text.contains("leader changed") => Outcome::Unknown(Doubt::LeaderChanged),
         Code::Unavailable if text.contains("timed out") => Outcome::Unknown(Doubt::Timeout),
         Code::Unavailable if text.contains("stopped") => Outcome::Unknown(Doubt::Stopped),
-        Code::Unavailable if text.contains("connection reset") => Outcome::Unknown(Doubt::ConnectionReset),
+        Code::Unavailable if text.contains("connect") => Outcome::Unknown(Doubt::ConnectionReset),
         Code::Unavailable => Outcome::Unknown(Doubt::Unavailable),
-        // Not the member's words either: a stream of answers broke.
-        Code::Unknown if text.starts_with("error reading a body from connection") => {
-            Outcome::Unknown(Doubt::ConnectionReset)
-        }
         Code::DeadlineExceeded => Outcome::Unknown(Doubt::Timeout),
         Code::Cancelled => Outcome::Unknown(Doubt::Cancelled),
         _ => Outcome::Unknown(Doubt::Other),

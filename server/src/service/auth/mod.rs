@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_auth::{Auth as Users, Caller, ROOT};
-use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
 use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tonic::{Request, Response, Status};
@@ -118,7 +117,7 @@ macro_rules! auth {
                 &self,
                 request: Request<pb::AuthenticateRequest>,
             ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-                hand_on!(&self.relay, request, AuthClient::authenticate);
+                hand_on!(&self.relay, request);
                 let from = request.extensions().get::<Origin>().and_then(|origin| origin.address);
                 let method = Method::unary(SERVICE, "Authenticate");
                 rpc::unary(&self.gate, method, request, |request| self.log_in(request, from)).await

@@ -142,6 +142,8 @@ pub enum Refusal {
     NotLoggedIn,
     /// The API layer is busy.
     Overloaded,
+    /// The client's library says that no member has taken it.
+    NotTaken,
     /// The store has used up its space.
     NoSpace,
 }

@@ -92,6 +92,17 @@ words! {
         Replace = "replace",
     }
 }
+words! {
+    /// A direction between clients and a member.
+    pub enum Way, "way" {
+        /// There and back.
+        Both = "both",
+        /// From the clients.
+        Requests = "requests",
+        /// To the clients.
+        Answers = "answers",
+    }
+}
 
 /// A name for later steps and expressions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +222,39 @@ section! {
         link: Link = needed(),
         /// Whether the next attempt to connect is refused, as if the process were gone.
         refused: bool = Some(false),
+    }
+}
+section! {
+    /// Nothing gets through between members and their clients, and nobody is told. A connection that both ends keep goes on afterwards.
+    CutClientsSpec => CutClients, "the step `cut_clients`" {
+        /// The members.
+        node: Selector = needed(),
+        /// Which way. No new connection is made while either is cut.
+        way: Way = Some(Way::Both),
+        /// How long.
+        hold as "for": Option<Nanos> = unset(),
+    }
+}
+section! {
+    /// Bytes between members and their clients take longer.
+    SlowClientsSpec => SlowClients, "the step `slow_clients`" {
+        /// The members.
+        node: Selector = needed(),
+        /// Which way.
+        way: Way = Some(Way::Both),
+        /// Added to the latency, drawn for each write.
+        add: Spread<Nanos> = needed(),
+        /// How long.
+        hold as "for": Option<Nanos> = unset(),
+    }
+}
+section! {
+    /// The connections between members and their clients break: what is under way is lost. New ones work.
+    ResetClientsSpec => ResetClients, "the step `reset_clients`" {
+        /// The members.
+        node: Selector = needed(),
+        /// For so long neither end is told, as when a firewall has forgotten them. Left out, both are told at once.
+        hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {

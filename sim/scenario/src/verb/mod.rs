@@ -91,6 +91,12 @@ verbs! {
     Reorder, ReorderSpec, "reorder";
     /// Breaks connections, which are made again at once.
     Reset, ResetSpec, "reset";
+    /// Lets nothing through between members and their clients; connections that both ends keep go on afterwards.
+    CutClients, CutClientsSpec, "cut_clients";
+    /// Delays bytes between members and their clients.
+    SlowClients, SlowClientsSpec, "slow_clients";
+    /// Breaks the connections between members and their clients; new ones work.
+    ResetClients, ResetClientsSpec, "reset_clients";
     /// Takes members down and up.
     Restart, RestartSpec, "restart";
     /// Stalls members.
@@ -229,6 +235,9 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
         ActionSpec::Drop(drop) => drop.hold.as_ref(),
         ActionSpec::Dup(dup) => dup.hold.as_ref(),
         ActionSpec::Reorder(reorder) => reorder.hold.as_ref(),
+        ActionSpec::CutClients(cut) => cut.hold.as_ref(),
+        ActionSpec::SlowClients(slow) => slow.hold.as_ref(),
+        ActionSpec::ResetClients(reset) => reset.hold.as_ref(),
         ActionSpec::Pause(pause) => Some(&pause.hold),
         ActionSpec::Stall(stall) => stall.hold.as_ref(),
         ActionSpec::DiskStep(disk) => disk.hold.as_ref(),
@@ -252,6 +261,9 @@ impl Action {
             Action::Drop(drop) => drop.hold,
             Action::Dup(dup) => dup.hold,
             Action::Reorder(reorder) => reorder.hold,
+            Action::CutClients(cut) => cut.hold,
+            Action::SlowClients(slow) => slow.hold,
+            Action::ResetClients(reset) => reset.hold,
             Action::Pause(pause) => Some(pause.hold),
             Action::Stall(stall) => stall.hold,
             Action::DiskStep(disk) => disk.hold,
@@ -273,6 +285,8 @@ impl Action {
             | Action::Drop(_)
             | Action::Dup(_)
             | Action::Reorder(_)
+            | Action::CutClients(_)
+            | Action::SlowClients(_)
             | Action::Stall(_)
             | Action::DiskStep(_)
             | Action::Swizzle(_) => self.hold().is_none(),
@@ -295,6 +309,9 @@ impl Action {
             Action::Dup(dup) => &dup.link,
             Action::Reorder(reorder) => &reorder.link,
             Action::Reset(reset) => &reset.link,
+            Action::CutClients(cut) => return vec![&cut.node],
+            Action::SlowClients(slow) => return vec![&slow.node],
+            Action::ResetClients(reset) => return vec![&reset.node],
             Action::Restart(restart) => return vec![&restart.node],
             Action::Pause(pause) => return vec![&pause.node],
             Action::Stall(stall) => return vec![&stall.node],

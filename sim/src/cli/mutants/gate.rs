@@ -51,6 +51,26 @@ const RARE: &[(&str, &str, &str)] = &[
         "scenarios/old-leader-wakes.toml",
         include_str!("../../../../scenarios/old-leader-wakes.toml"),
     ),
+    (
+        "client-stays-on-partitioned",
+        "scenarios/client-leaves-partitioned-member.toml",
+        include_str!("../../../../scenarios/client-leaves-partitioned-member.toml"),
+    ),
+    (
+        "client-keeps-black-hole",
+        "scenarios/client-leaves-black-hole.toml",
+        include_str!("../../../../scenarios/client-leaves-black-hole.toml"),
+    ),
+    (
+        "client-watch-hangs",
+        "scenarios/watch-leaves-leaderless-member.toml",
+        include_str!("../../../../scenarios/watch-leaves-leaderless-member.toml"),
+    ),
+    (
+        "client-repeats-write",
+        "scenarios/connections-break-under-load.toml",
+        include_str!("../../../../scenarios/connections-break-under-load.toml"),
+    ),
 ];
 /// Runs for one bug. Not core time: what the gate says must not hang on how fast a machine is.
 const RUNS: u64 = 400;

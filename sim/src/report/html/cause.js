@@ -32,7 +32,7 @@ const before = [];
       const other = marks[i];
       if (other.at + CLIENT_WAY_NS > mark.at) continue;
       if (mark.o.call && i < mark.o.call.i) return null;
-      if (other.node === mark.o.node && other.client === undefined) return i;
+      if (other.node && (other.node === mark.o.node || !mark.o.node) && other.client === undefined) return i;
     }
     return null;
   }

@@ -142,7 +142,7 @@ function words(mark) {
   switch (mark.kind) {
     case "send": return `sends n${m.to} ${said(m)}` + (m.ends.length ? "" : ` (${lostWord(m)})`);
     case "arrive": return `gets from n${m.from} ${said(m)}`;
-    case "call": return `asks n${o.node}: ${o.text} (op${o.op})`;
+    case "call": return `asks ${o.node ? "n" + o.node : "any member"}: ${o.text} (op${o.op})`;
     case "return": return `op${o.op} ${o.result === "ok" ? "is told" : "ends"}: ${o.answer}`;
     default: return tidy(mark.text);
   }

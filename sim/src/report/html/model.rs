@@ -293,6 +293,17 @@ impl Faults {
             "paused" => self.begin(node, "pause", String::new(), line.at_ns),
             "resumed" => self.end_of(node, "pause", line.at_ns),
             "disk_trouble" => self.begin(node, "disk", line.text("what").to_owned(), line.at_ns),
+            "clients_trouble" | "clients_relief" => {
+                let verb = line.text("what");
+                for what in
+                    ["cut", "slow", "reset"].into_iter().filter(|what| verb.is_empty() || verb.starts_with(what))
+                {
+                    match line.kind() {
+                        "clients_trouble" => self.begin(node, what, "and its clients".to_owned(), line.at_ns),
+                        _ => self.end_of(node, what, line.at_ns),
+                    }
+                }
+            }
             "disk_relief" => self.end_of(node, "disk", line.at_ns),
             "clock" => {
                 let drift = line.get("drift").as_f64();

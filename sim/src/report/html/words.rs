@@ -81,6 +81,10 @@ pub fn happening(kind: &str, line: &Line) -> String {
         "step" => format!("step {}", text("step")),
         "trouble" => format!("{} on {} → {}", text("what"), node(number("from")), node(number("to"))),
         "relief" => "link trouble ends".to_owned(),
+        "clients_trouble" => {
+            format!("the connections of its clients are {}", text("what").trim_end_matches("_clients"))
+        }
+        "clients_relief" => "trouble with the connections of its clients ends".to_owned(),
         "disk_trouble" => format!("disk trouble: {}", text("what")),
         "disk_relief" => "disk trouble ends".to_owned(),
         "clock" => clock(line),

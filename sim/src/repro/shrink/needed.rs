@@ -34,6 +34,9 @@ fn kind(action: &Action) -> Option<Kind> {
         | Action::Dup(_)
         | Action::Reorder(_)
         | Action::Reset(_)
+        | Action::CutClients(_)
+        | Action::SlowClients(_)
+        | Action::ResetClients(_)
         | Action::Swizzle(_) => Kind::Network,
         Action::Restart(_) | Action::Pause(_) | Action::Stall(_) | Action::Stop(_) | Action::Attrition(_) => {
             Kind::Process

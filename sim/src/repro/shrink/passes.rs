@@ -477,6 +477,9 @@ fn round_action(action: &mut Action, to: i64) -> bool {
         Action::Drop(drop) => drop.hold.iter_mut().for_each(round),
         Action::Dup(dup) => dup.hold.iter_mut().for_each(round),
         Action::Reorder(reorder) => reorder.hold.iter_mut().for_each(round),
+        Action::CutClients(cut) => cut.hold.iter_mut().for_each(round),
+        Action::SlowClients(slow) => slow.hold.iter_mut().for_each(round),
+        Action::ResetClients(reset) => reset.hold.iter_mut().for_each(round),
         Action::DiskStep(disk) => disk.hold.iter_mut().for_each(round),
         _ => return false,
     }

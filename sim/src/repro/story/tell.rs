@@ -88,7 +88,7 @@ impl Teller {
                 "not answered" => 3,
                 _ => 1,
             };
-            let text = format!("a client asks n{} `{what}` (op{op}); {}", call.number("node"), ended.words);
+            let text = format!("a client asks {} `{what}` (op{op}); {}", asked(call), ended.words);
             let fact = self.tell(call, weight, text);
             fact.numbers = ended.revision.map(|revision| (revision, revision));
             if TOUCHED <= weight {
@@ -127,19 +127,19 @@ impl Teller {
             }
         }
         for event in events {
-            let (watch, node, what) = (event.number("watch"), event.number("node"), event.text("what"));
+            let (watch, node, what) = (event.number("watch"), asked(event), event.text("what"));
             let named = self.names("watch", watch);
             match event.kind.as_str() {
                 "watch" if event.number("resumes") > 0 => {
                     let weight = if named { 6 } else { 2 };
-                    let fact = self.tell(event, weight, format!("watch {watch} goes on at n{node} from `{what}`"));
+                    let fact = self.tell(event, weight, format!("watch {watch} goes on at {node} from `{what}`"));
                     let many = "a watch that broke off goes on, {count} times in all".to_owned();
                     let both = Group { key: format!("goes on {named}"), many, noun: NONE };
                     (fact.equal, fact.alike) = (Some(both.clone()), Some(both));
                 }
                 "watch" => {
                     let weight = if named { NAMED } else { 3 };
-                    let fact = self.tell(event, weight, format!("a client opens watch {watch} at n{node}: `{what}`"));
+                    let fact = self.tell(event, weight, format!("a client opens watch {watch} at {node}: `{what}`"));
                     let many = "clients open {count} watches".to_owned();
                     fact.alike = Some(Group { key: "opens".to_owned(), many, noun: NONE });
                 }
@@ -348,4 +348,12 @@ fn verb(what: &str) -> &'static str {
     let known =
         ["put", "get", "range", "delete", "txn", "cas", "compact", "grant", "keep_alive", "revoke", "time_to_live"];
     known.into_iter().find(|verb| what.split(' ').next() == Some(verb)).unwrap_or("other")
+}
+
+/// A balanced client names no member.
+fn asked(event: &Event) -> String {
+    match event.number("node") {
+        0 => "any member".to_owned(),
+        number => format!("n{number}"),
+    }
 }

@@ -18,7 +18,6 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
 use evenkeel_scenario::client::ClientKnobs;
 use evenkeel_scenario::cluster::Tokens;
-use futures_util::stream;
 
 use super::client::Client;
 use super::connection::{Connection, Credentials};
@@ -70,6 +69,9 @@ impl Client {
 
     /// The connection for an operation that was just called.
     pub(super) fn connection(&self, op: OpId, member: MemberId, request: &Request) -> Connection {
+        if member == MemberId::ANY {
+            return self.shared.connections[0].through(self.balancer());
+        }
         if self.group.knobs.user.is_none() {
             return self.shared.connections[member.0 as usize - 1].clone();
         }
@@ -93,14 +95,13 @@ impl Client {
         let password = password(user, newest.saturating_sub(self.chance("old password", OLD_PASSWORDS).into()));
         let (connection, asked) = (self.as_user(member).0, run_log.now().as_nanos() as u64);
         let request = pb::AuthenticateRequest { name: user.to_owned(), password: password.clone() };
-        let answer = connection
-            .bounded(Box::pin(connection.auth().authenticate(request)), self.group.knobs.timeout.to_std())
-            .await;
+        let answer =
+            connection.bounded(Box::pin(connection.authenticate(request)), self.group.knobs.timeout.to_std()).await;
         let (during, good_until) = (asked..run_log.now().as_nanos() as u64, asked + users.token_time.as_nanos() as u64);
         let login = Login { user: user.to_owned(), password, during, good_until };
         match answer {
             Some(Ok(answer)) => {
-                *self.session.lock().expect("one thread") = Some((answer.into_inner().token, login.clone()));
+                *self.session.lock().expect("one thread") = Some((answer.token, login.clone()));
                 run_log.happened("login", Some(member.0));
                 self.tell(Told::LoggedIn(login, true));
             }
@@ -117,8 +118,12 @@ impl Client {
         let create = pb::WatchCreateRequest { key: keys.key, range_end: keys.end, ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
         let watching = async {
-            let mut answers = connection.watch().watch(stream::iter([request])).await.ok()?.into_inner();
-            while let Some(answer) = answers.message().await.ok()?.filter(|answer| !answer.canceled) {
+            let (requests, mut answers) = connection.watch().await.ok()?;
+            requests.send(&request).ok()?;
+            requests.finish();
+            while let Some(answer) =
+                answers.message::<pb::WatchResponse>().await.ok()?.filter(|answer| !answer.canceled)
+            {
                 for kv in answer.events.into_iter().filter_map(|event| event.kv) {
                     self.tell(Told::Saw(login.clone().map(|login| login.user), kv.key, Revision(kv.mod_revision)));
                 }

@@ -6,7 +6,6 @@ use evenkeel_check::history::KeyRange;
 use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 use evenkeel_scenario::verb;
-use tonic::Response;
 
 use super::password;
 use crate::world::connection::ROOT;
@@ -24,14 +23,14 @@ macro_rules! ask {
         let call = |connection: crate::world::connection::Connection| {
             let request = $request;
             async move {
-                match connection.auth().$call(request).await {
+                match connection.$call(request).await {
                     Err(status)
                         if !status.message().starts_with("etcdserver: ")
                             || status.code() == tonic::Code::Unavailable =>
                     {
                         Err(status)
                     }
-                    _ => Ok(Response::new(())),
+                    _ => Ok(()),
                 }
             }
         };
