@@ -2,6 +2,7 @@
 //! deadlines are the connection's business.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_http2::Headers;
@@ -16,6 +17,7 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 
 use super::connection::{Visitor, request_of};
+use crate::service::Outlet;
 use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart};
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -28,9 +30,26 @@ impl<S: Service<Request<Body>, Future = Responding> + Send + 'static> Generated 
 /// A call with one request. It gets a task, for it may hash or copy the whole store.
 pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
     let Some(head) = request_of(headers, visitor) else { return malformed() };
+    // A watch of health lasts for ever, and gives next to nothing.
+    let outlet = (head.uri().path() != "/grpc.health.v1.Health/Watch").then(|| visitor.asker.outlet.clone());
     Route::Unary(Box::new(move |message| {
-        apart(call(&mut |request| server.call(request), head, Box::pin(stream::iter([Ok(message)]))))
+        let work = call(&mut |request| server.call(request), head, Box::pin(stream::iter([Ok(message)])));
+        match outlet {
+            Some(outlet) => in_turn(outlet, work),
+            None => work,
+        }
     }))
+}
+
+/// Its turn lasts until its client has taken the last answer.
+fn in_turn(outlet: Arc<Outlet>, work: Work) -> Work {
+    let begun = async move {
+        let turn = outlet.rare_turn().await;
+        apart(work).inspect(move |_| {
+            let _kept = &turn;
+        })
+    };
+    Box::pin(begun.flatten_stream())
 }
 
 /// A call with any number of requests.
@@ -62,7 +81,7 @@ fn call(server: &mut dyn FnMut(Request<Body>) -> Responding, mut head: Request<(
             stream::iter([Piece::Failed(unknown_method(uri.path()))]).boxed()
         }
         Some(status) => stream::iter([Piece::Failed(status)]).boxed(),
-        None => stream::iter([Piece::Opened]).chain(answers(response.into_body())).boxed(),
+        None => stream::iter([Piece::Opened { is_bulk: false }]).chain(answers(response.into_body())).boxed(),
     });
     Box::pin(pieces.flatten_stream())
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
 use tonic::{Extensions, Request};
 
 use super::Origin;
 
-/// Reads of one key that one connection has worked on at a time.
-const READS_MAX: usize = 256;
-/// A read of several keys counts as so many.
-const LIST_WEIGHT: u32 = 16;
+/// Answers that may be large, and are made for one connection at a time.
+const LARGE_ANSWERS_MAX: usize = 16;
+/// Its calls to generated services.
+const RARE_CALLS_MAX: usize = 128;
 
 /// The values of [`Asker::METADATA`].
 type Said<'a> = [Option<&'a [u8]>; 5];
@@ -86,16 +86,21 @@ impl Asker {
     }
 }
 
-/// Whether a connection has room for answers. A short request may have a huge one, so reads wait here before they look at
-/// the store, while they hold nothing that others need.
+/// Whether a connection has room for answers. A short request may have a huge one, so lists wait here before they look at
+/// the store, and other large answers before their values are fetched.
 pub struct Outlet {
     is_open: watch::Sender<bool>,
-    reads: Semaphore,
+    large: Semaphore,
+    rare: Arc<Semaphore>,
 }
 
 impl Default for Outlet {
     fn default() -> Outlet {
-        Outlet { is_open: watch::Sender::new(true), reads: Semaphore::new(READS_MAX) }
+        Outlet {
+            is_open: watch::Sender::new(true),
+            large: Semaphore::new(LARGE_ANSWERS_MAX),
+            rare: Arc::new(Semaphore::new(RARE_CALLS_MAX)),
+        }
     }
 }
 
@@ -105,9 +110,14 @@ impl Outlet {
         self.is_open.send_if_modified(|was| std::mem::replace(was, is_open) != is_open);
     }
 
-    /// The right to make the answer to a read.
-    pub(super) async fn room(&self, is_list: bool) -> SemaphorePermit<'_> {
-        let permit = self.reads.acquire_many(if is_list { LIST_WEIGHT } else { 1 }).await.expect("it is never closed");
+    /// The right to a call of whose answers nobody knows the size.
+    pub async fn rare_turn(&self) -> OwnedSemaphorePermit {
+        self.rare.clone().acquire_owned().await.expect("it is never closed")
+    }
+
+    /// The right to make a large answer.
+    pub(super) async fn room(&self) -> SemaphorePermit<'_> {
+        let permit = self.large.acquire().await.expect("it is never closed");
         if !*self.is_open.borrow() {
             let _ = self.is_open.subscribe().wait_for(|is_open| *is_open).await.is_ok();
         }

@@ -26,7 +26,10 @@ pub type Work = BoxStream<'static, Piece>;
 /// What a call gives.
 pub enum Piece {
     /// It is taken, and answers will follow. Some clients ask nothing until they hear so.
-    Opened,
+    Opened {
+        /// It may be one of very many that have much to give: they take turns with the room of their connection.
+        is_bulk: bool,
+    },
     /// An answer.
     Message(Encoded),
     /// An answer, and the end.
@@ -62,7 +65,7 @@ pub fn apart(mut work: Work) -> Work {
                 () = give.closed() => return,
                 piece = work.next() => piece,
             };
-            let goes_on = matches!(piece, Some(Piece::Opened | Piece::Message(_)));
+            let goes_on = matches!(piece, Some(Piece::Opened { .. } | Piece::Message(_)));
             room.send(piece);
             if !goes_on {
                 return;

@@ -2,12 +2,14 @@
 //! stale answers; writes go through the log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{RangeQuery, Response as Applied, Store, Txn};
+use evenkeel_mvcc::{RangeQuery, Response as Applied, Row, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use evenkeel_storage::Purpose;
+use tokio::sync::SemaphorePermit;
 use tonic::{Request, Response, Status};
 
 use super::access::Judged;
@@ -31,6 +33,10 @@ const SERVICE: &str = "etcdserverpb.KV";
 pub(super) const PUT: Method = Method::unary(SERVICE, "Put");
 pub(super) const DELETE_RANGE: Method = Method::unary(SERVICE, "DeleteRange");
 pub(super) const TXN: Method = Method::unary(SERVICE, "Txn");
+/// An answer with no more bytes of keys and values waits for no room.
+const SMALL_ANSWER_BYTES: usize = 32 << 10;
+/// A larger one waits no longer.
+const ROOM_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) fn range_method(request: &pb::RangeRequest) -> Method {
     Method::unary(SERVICE, "Range").on_learners().judged(if request.serializable {
@@ -51,6 +57,20 @@ pub(super) fn has_intervals(txn: &pb::TxnRequest) -> bool {
             Op::RequestTxn(nested) => has_intervals(nested),
             Op::RequestPut(_) => false,
         })
+}
+
+fn row_bytes(rows: &[Row]) -> usize {
+    rows.iter().map(|row| row.key.len() + row.value.len as usize).sum()
+}
+
+fn shown_bytes(response: &Applied) -> usize {
+    match response {
+        Applied::Range(result) => row_bytes(&result.rows),
+        Applied::Put { prev } => row_bytes(prev.as_slice()),
+        Applied::DeleteRange { prev, .. } => row_bytes(prev),
+        Applied::Txn { responses, .. } => responses.iter().map(|(response, _)| shown_bytes(response)).sum(),
+        _ => 0,
+    }
 }
 
 type Written = (Applied, pb::ResponseHeader, Option<Pin>);
@@ -95,15 +115,36 @@ impl KvService {
         if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
     }
 
+    /// Room for an answer that shows so many bytes, unless the call has it (`None`). Its values may be pinned meanwhile, so a
+    /// client that reads nothing is not waited for long.
+    async fn room<'a>(
+        &self,
+        outlet: Option<&'a Outlet>,
+        bytes: usize,
+    ) -> Result<Option<SemaphorePermit<'a>>, RequestError> {
+        let Some(outlet) = outlet.filter(|_| SMALL_ANSWER_BYTES < bytes) else { return Ok(None) };
+        // On the heap: every call would carry room for it.
+        let waited = Box::pin(async {
+            tokio::select! {
+                biased;
+                room = outlet.room() => Ok(Some(room)),
+                () = async { self.context.timer(ROOM_PATIENCE).await } => Err(RequestError::Timeout),
+            }
+        });
+        waited.await
+    }
+
     async fn ranged(
         &self,
         turn: &Turn<'_>,
         store: Store,
         query: &RangeQuery,
+        outlet: Option<&Outlet>,
     ) -> Result<pb::RangeResponse, RequestError> {
         let result = turn.work(lookup::range(&store, query, self.shared.values())).await;
         drop(store);
         let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
+        let _room = self.room(outlet, row_bytes(&result.rows)).await?;
         Ok(pb::RangeResponse {
             header: Some(self.consensus.header(result.revision.0)),
             kvs: to_wire::key_values(&result.rows, &self.shared).await?,
@@ -126,14 +167,15 @@ impl KvService {
         }
         self.timed(RequestKind::Range, async {
             self.barrier(request.serializable).await?;
-            let _room = outlet.room(!request.range_end.is_empty()).await;
+            let room = if request.range_end.is_empty() { None } else { Some(outlet.room().await) };
+            let outlet = room.is_none().then_some(outlet);
             let (turn, began, metrics) =
                 (self.long_reads.range(&query).await, self.context.now(), &self.context.metrics);
             metrics.ranges.inc();
-            let mut answer = self.ranged(&turn, self.shared.view_for(&caller, &request)?, &query).await;
+            let mut answer = self.ranged(&turn, self.shared.view_for(&caller, &request)?, &query, outlet).await;
             if matches!(answer, Err(RequestError::Compacted)) {
                 let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-                answer = self.ranged(&turn, store, &query).await;
+                answer = self.ranged(&turn, store, &query, outlet).await;
             }
             self.range_duration[usize::from(answer.is_ok())].observe(self.context.since(began).as_secs_f64());
             answer
@@ -169,11 +211,19 @@ impl KvService {
         Ok((result?, self.consensus.header(revision), pin))
     }
 
-    pub(super) async fn answer_put(&self, request: pb::PutRequest, caller: Caller) -> Result<pb::PutResponse, Status> {
+    pub(super) async fn answer_put(
+        &self,
+        request: pb::PutRequest,
+        caller: Caller,
+        outlet: &Outlet,
+    ) -> Result<pb::PutResponse, Status> {
         Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
         let request = &mut pb::InternalRaftRequest { put: Some(request), ..Default::default() };
         match self.write(request, caller).await? {
-            (Applied::Put { prev }, header, _pin) => Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?),
+            (Applied::Put { prev }, header, _pin) => {
+                let _room = self.room(Some(outlet), row_bytes(prev.as_slice())).await?;
+                Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?)
+            }
             (other, ..) => unreachable!("{other:?} does not answer a put"),
         }
     }
@@ -182,11 +232,13 @@ impl KvService {
         &self,
         request: pb::DeleteRangeRequest,
         caller: Caller,
+        outlet: &Outlet,
     ) -> Result<pb::DeleteRangeResponse, Status> {
         Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
         let request = &mut pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
         match self.write(request, caller).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
+                let _room = self.room(Some(outlet), row_bytes(&prev)).await?;
                 Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
             }
             (other, ..) => unreachable!("{other:?} does not answer a deletion"),
@@ -203,22 +255,25 @@ impl KvService {
         if txn.is_read_only() {
             let read = async {
                 self.barrier(from_wire::is_serializable(&request)).await?;
-                let _room = outlet.room(true).await;
+                // One with many operations may be long, and must not wait with its turn.
+                let is_list = has_intervals(&request) || 1 < request.success.len().max(request.failure.len());
+                let room = if is_list { Some(outlet.room().await) } else { None };
+                let outlet = room.is_none().then_some(outlet);
                 let turn = self.long_reads.txn(&txn).await;
-                let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn).await;
+                let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn, outlet).await;
                 if !matches!(first, Err(RequestError::Compacted)) {
                     return first;
                 }
                 let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-                self.looked_up(&turn, &store, &txn).await
+                self.looked_up(&turn, &store, &txn, outlet).await
             };
             return self.timed(RequestKind::ReadonlyTxn, read).await;
         }
         self.warm_up(&txn).await;
         drop(txn);
-        let _room = if has_intervals(&request) { Some(outlet.room(false).await) } else { None };
         let (response, header, _pin) =
             self.write(&mut pb::InternalRaftRequest { txn: Some(request), ..Default::default() }, caller).await?;
+        let _room = self.room(Some(outlet), shown_bytes(&response)).await?;
         Ok(self.answered_txn(&response, header).await?)
     }
 
@@ -232,10 +287,17 @@ impl KvService {
     }
 
     /// The present state's answer to a transaction that writes nothing.
-    async fn looked_up(&self, turn: &Turn<'_>, store: &Store, txn: &Txn) -> Result<pb::TxnResponse, RequestError> {
+    async fn looked_up(
+        &self,
+        turn: &Turn<'_>,
+        store: &Store,
+        txn: &Txn,
+        outlet: Option<&Outlet>,
+    ) -> Result<pb::TxnResponse, RequestError> {
         let result = turn.work(lookup::read_only_txn(store, txn, self.shared.values())).await;
         let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         self.context.metrics.applied_command(&response);
+        let _room = self.room(outlet, shown_bytes(&response)).await?;
         self.answered_txn(&response, self.consensus.header(store.revision().0)).await
     }
 
@@ -288,7 +350,8 @@ impl Kv for KvService {
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         hand_on!(&self.relay, request);
-        rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller)).await
+        let outlet = Asker::of(&request).outlet;
+        rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, &outlet)).await
     }
 
     async fn delete_range(
@@ -296,7 +359,11 @@ impl Kv for KvService {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
         hand_on!(&self.relay, request);
-        rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| self.answer_delete(request, caller)).await
+        let outlet = Asker::of(&request).outlet;
+        rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| {
+            self.answer_delete(request, caller, &outlet)
+        })
+        .await
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {

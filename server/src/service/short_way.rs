@@ -39,13 +39,13 @@ pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Rout
         b"Lease/LeaseKeepAlive" => {
             return Some(Route::Stream(Box::new(|requests| {
                 let opened = async move { services.lease.keep_alive(&asker, decoded(requests)).await };
-                streamed(opened, |answer| Encoded::of(&answer))
+                streamed(opened, false, |answer| Encoded::of(&answer))
             })));
         }
         b"Watch/Watch" => {
             return Some(Route::Stream(Box::new(|requests| {
                 let opened = async move { services.watch.open(&asker, decoded(requests)).await };
-                streamed(opened, |answer| Encoded { own: answer.head, shared: answer.events })
+                streamed(opened, true, |answer| Encoded { own: answer.head, shared: answer.events })
             })));
         }
         _ => return None,
@@ -73,7 +73,7 @@ trait Short: Message + Default + Needs + Described + 'static {
 }
 
 macro_rules! writes {
-    ($($request:ident => $answer:ident, $method:expr, $service:ident.$handler:ident;)*) => {$(
+    ($($request:ident => $answer:ident, $method:expr, $service:ident.$handler:ident($($outlet:ident)?);)*) => {$(
         impl Short for pb::$request {
             type Answer = pb::$answer;
 
@@ -81,18 +81,18 @@ macro_rules! writes {
                 $method
             }
 
-            fn answer(self, services: &Services, caller: Caller, _: &Asker) -> impl Future<Output = Result<pb::$answer, Status>> {
-                services.$service.$handler(self, caller)
+            fn answer(self, services: &Services, caller: Caller, _asker: &Asker) -> impl Future<Output = Result<pb::$answer, Status>> {
+                services.$service.$handler(self, caller $(, &_asker.$outlet)?)
             }
         }
     )*};
 }
 
 writes! {
-    PutRequest => PutResponse, kv::PUT, kv.answer_put;
-    DeleteRangeRequest => DeleteRangeResponse, kv::DELETE_RANGE, kv.answer_delete;
-    LeaseGrantRequest => LeaseGrantResponse, lease::GRANT, lease.grant;
-    LeaseRevokeRequest => LeaseRevokeResponse, lease::REVOKE, lease.revoke;
+    PutRequest => PutResponse, kv::PUT, kv.answer_put(outlet);
+    DeleteRangeRequest => DeleteRangeResponse, kv::DELETE_RANGE, kv.answer_delete(outlet);
+    LeaseGrantRequest => LeaseGrantResponse, lease::GRANT, lease.grant();
+    LeaseRevokeRequest => LeaseRevokeResponse, lease::REVOKE, lease.revoke();
 }
 
 impl Short for pb::RangeRequest {
@@ -178,13 +178,14 @@ fn decoded<Q: Message + Default>(requests: Requests) -> impl Stream<Item = Resul
 
 fn streamed<A: 'static>(
     opened: impl Future<Output = Result<Answers<A>, Status>> + Send + 'static,
+    is_bulk: bool,
     encode: fn(A) -> Encoded,
 ) -> Work {
     // Boxed, or the stream would keep room for its opening all its life.
     let pieces = opened.boxed().map(move |opened| match opened {
         Ok(answers) => {
             let answers = answers.map(move |answer| answer.map(encode).map_or_else(Piece::Failed, Piece::Message));
-            stream::iter([Piece::Opened]).chain(answers).left_stream()
+            stream::iter([Piece::Opened { is_bulk }]).chain(answers).left_stream()
         }
         Err(status) => stream::iter([Piece::Failed(status)]).right_stream(),
     });

@@ -117,7 +117,7 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
     let value = "x".repeat(2_000);
     for round in 0..2 {
         let refused = loop {
-            if let Err(refused) = kv.answer_put(rig::put("key", &value), Caller::Nobody).await {
+            if let Err(refused) = kv.answer_put(rig::put("key", &value), Caller::Nobody, &Default::default()).await {
                 break refused;
             }
         };

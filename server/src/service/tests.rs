@@ -167,17 +167,17 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
     let kv = &rig.services.kv;
     let segments = || rig.shared.values().log().segments().into_iter().map(|known| known.segment).collect::<Vec<u32>>();
     let goes_on = async || {
-        kv.answer_put(rig::put("b", &"x".repeat(2_000)), Caller::Nobody).await.unwrap();
+        kv.answer_put(rig::put("b", &"x".repeat(2_000)), Caller::Nobody, &Default::default()).await.unwrap();
         let revision = rig.shared.view().revision().0;
         kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.unwrap();
     };
-    kv.answer_put(rig::put("a", "before"), Caller::Nobody).await.unwrap();
+    kv.answer_put(rig::put("a", "before"), Caller::Nobody, &Default::default()).await.unwrap();
     let put = pb::PutRequest { prev_kv: true, ..rig::put("a", "now") };
     let reply = rig.consensus.propose(pb::InternalRaftRequest { put: Some(put), ..Default::default() }).await.unwrap();
     let Ok(evenkeel_mvcc::Response::Put { prev: Some(row) }) = &reply.result else { panic!("{reply:?}") };
     let segment = row.value.segment;
     // What replaced it lies in the same segment, and would keep that.
-    kv.answer_delete(delete("a", ""), Caller::Nobody).await.unwrap();
+    kv.answer_delete(delete("a", ""), Caller::Nobody, &Default::default()).await.unwrap();
 
     // Nobody needs the value but the answer: later segments go, its own stays.
     let mut later = None;
@@ -207,7 +207,11 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
 async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
     let rig = Rig::start().await;
     for n in 0..100 {
-        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "old"), Caller::Nobody).await.unwrap();
+        rig.services
+            .kv
+            .answer_put(rig::put(&format!("k{n:02}"), "old"), Caller::Nobody, &Default::default())
+            .await
+            .unwrap();
     }
     for is_compacted in [false, true] {
         let whole =
@@ -215,7 +219,8 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
         let request = Request::new(rig::range("k", "l"));
         let mut stream = rig.services.kv.range_stream(request).await.unwrap().into_inner();
         let mut kvs = stream.next().await.unwrap().unwrap().range_response.unwrap().kvs;
-        let put = rig.services.kv.answer_put(rig::put("k99", "new"), Caller::Nobody).await.unwrap();
+        let put =
+            rig.services.kv.answer_put(rig::put("k99", "new"), Caller::Nobody, &Default::default()).await.unwrap();
         if is_compacted {
             let revision = put.header.unwrap().revision;
             rig.services
@@ -240,7 +245,11 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
 async fn a_range_in_pieces_is_the_same_range() {
     let rig = Rig::start().await;
     for n in 0..100 {
-        rig.services.kv.answer_put(rig::put(&format!("k{n:02}"), "v"), Caller::Nobody).await.unwrap();
+        rig.services
+            .kv
+            .answer_put(rig::put(&format!("k{n:02}"), "v"), Caller::Nobody, &Default::default())
+            .await
+            .unwrap();
     }
     // Without a limit, and with one that ends inside the second piece.
     for (limit, sizes, more) in
@@ -291,7 +300,7 @@ async fn metadata_is_looked_at_before_the_request() {
 #[tokio::test]
 async fn a_member_tells_its_status() {
     let rig = Rig::start().await;
-    rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody).await.unwrap();
+    rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody, &Default::default()).await.unwrap();
     let maintenance = &rig.services.maintenance;
     let status = maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!((status.version.as_str(), status.leader), ("3.7.3", rig.context.ids.member));
@@ -321,7 +330,7 @@ async fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(alarm(activate, none).await, []);
     assert_eq!(alarm(get, none).await, raised);
     assert_eq!(alarm(get, corrupt).await, []);
-    let error = rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody).await.unwrap_err();
+    let error = rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody, &Default::default()).await.unwrap_err();
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     let status = rig.services.maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:NOSPACE"]);

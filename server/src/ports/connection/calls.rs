@@ -1,14 +1,14 @@
 //! The calls of one connection, from their headers to their last answer.
 //!
 //! A call is a record with a future, polled when it was woken. A unary call that has begun is polled whatever its client
-//! does, for it may hold something that others wait for. An open stream is pulled: only while its client takes what it gave.
+//! does, for it may hold something that others wait for. A watch stream is pulled: only while its client takes what it gave.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use evenkeel_http2::{Connection, Error, StreamId};
+use evenkeel_http2::{Connection, Error, ErrorCode, StreamId};
 use tonic::Status;
 
 use super::answers::Answering;
@@ -20,6 +20,10 @@ use crate::service::call::{Piece, Work};
 
 /// Calls that begin in one turn; as many go on, and as many streams are pulled.
 const CALLS_PER_TURN: usize = 512;
+/// Or as many as take so long.
+const TURN: Duration = Duration::from_millis(1);
+/// Streams that take all the room, and of which none is read for so long, are reset for the sake of the others.
+const CLOGGED_MAX: Duration = Duration::from_secs(30);
 /// What streams may give ahead of what the socket has taken.
 const PULLED_BYTES_MAX: usize = 192 << 10;
 /// What one stream gives before it is the next one's turn.
@@ -35,6 +39,8 @@ pub(super) struct Call {
     pub(super) deadline: Option<Duration>,
     /// It counts among those in flight.
     pub(super) is_running: bool,
+    /// It gives only as much as the connection has room for.
+    pub(super) is_pulled: bool,
     /// It stands in `woken` or `pulled`.
     pub(super) is_listed: bool,
 }
@@ -51,8 +57,8 @@ pub(super) struct Calls {
     /// Whole requests that have not begun.
     pub(super) waiting: BTreeSet<StreamId>,
     pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
-    /// Calls that are over, with the bytes that their client had no room for.
-    unsent: BTreeMap<StreamId, usize>,
+    /// Set while streams wait for others to be read.
+    unclog_at: Option<Duration>,
     woken: VecDeque<StreamId>,
     /// Open streams that may have something to give.
     pulled: VecDeque<StreamId>,
@@ -73,7 +79,7 @@ impl Calls {
             large: BTreeSet::new(),
             waiting: BTreeSet::new(),
             deadlines: BTreeSet::new(),
-            unsent: BTreeMap::new(),
+            unclog_at: None,
             woken: VecDeque::new(),
             pulled: VecDeque::new(),
             pulled_bytes: 0,
@@ -86,12 +92,20 @@ impl Calls {
     }
 
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.http2.next_tick()).min()
+        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.unclog_at).chain(self.http2.next_tick()).min()
     }
 
     pub(super) fn tick(&mut self, now: Duration) -> Result<(), Error> {
         while let Some(&(_, stream)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
             self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded"));
+        }
+        if self.unclog_at.take_if(|at| *at <= now).is_some() {
+            while let Some(stream) = self.in_flight.responses.largest().filter(|_| !self.in_flight.takes_responses()) {
+                // After this code etcd's clients resume.
+                self.http2.reset(stream, ErrorCode::InternalError);
+                self.in_flight.bytes_reached();
+                self.forget(stream);
+            }
         }
         self.http2.tick(now)
     }
@@ -99,22 +113,28 @@ impl Calls {
     /// Lets calls go on, and new ones begin.
     pub(super) fn advance(&mut self) {
         self.ready.take().into_iter().for_each(|stream| self.wake(stream));
-        for _ in 0..self.woken.len().min(CALLS_PER_TURN) {
-            let stream = self.woken.pop_front().expect("counted");
-            self.poll(stream);
-        }
-        for _ in 0..CALLS_PER_TURN {
-            let Some(stream) = self.may_begin().then(|| self.waiting.pop_first()).flatten() else { break };
-            let call = self.open.get_mut(&stream).expect("who waits is open");
+        self.poll_each(self.woken.len(), |calls| calls.woken.pop_front());
+        self.poll_each(self.waiting.len(), |calls| {
+            let stream = calls.may_begin().then(|| calls.waiting.pop_first())??;
+            let call = calls.open.get_mut(&stream).expect("who waits is open");
             (call.work, call.is_running) = (Some(call.asking.begin()), true);
-            self.in_flight.running += 1;
-            self.poll(stream);
-        }
-        for _ in 0..CALLS_PER_TURN {
-            let Some(stream) = self.may_pull().then(|| self.pulled.pop_front()).flatten() else { break };
-            self.poll(stream);
-        }
+            calls.in_flight.running += 1;
+            Some(stream)
+        });
+        self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?);
         self.let_large_in();
+    }
+
+    fn poll_each(&mut self, most: usize, next: impl Fn(&mut Calls) -> Option<StreamId>) {
+        let mut began = None;
+        for _ in 0..most.min(CALLS_PER_TURN) {
+            let Some(stream) = next(self) else { return };
+            self.poll(stream);
+            let now = self.site.clock.monotonic();
+            if *began.get_or_insert(now) + TURN < now {
+                return;
+            }
+        }
     }
 
     /// If not, `task` is woken when a call can.
@@ -123,12 +143,12 @@ impl Calls {
     }
 
     fn may_begin(&self) -> bool {
-        let is_read = self.unsent.len() <= UNSENT_ANSWERS_MAX || self.in_flight.takes_answers();
-        !self.waiting.is_empty() && is_read && self.in_flight.takes_call(self.unsent.len())
+        let is_read = self.in_flight.answers.len() <= UNSENT_ANSWERS_MAX || self.in_flight.takes_answers();
+        !self.waiting.is_empty() && is_read && self.in_flight.takes_call(self.in_flight.answers.len())
     }
 
     fn may_pull(&self) -> bool {
-        !self.pulled.is_empty() && self.pulled_bytes < PULLED_BYTES_MAX
+        !self.pulled.is_empty() && self.pulled_bytes < PULLED_BYTES_MAX && self.in_flight.takes_responses()
     }
 
     /// The socket has taken so much. True when that was all.
@@ -142,19 +162,21 @@ impl Calls {
         }
         self.in_flight.settle(self.http2.queued_in_all());
         self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
+        let is_clogged = !self.pulled.is_empty() && !self.in_flight.takes_responses();
+        self.unclog_at = is_clogged.then(|| self.unclog_at.unwrap_or(self.site.clock.monotonic() + CLOGGED_MAX));
         is_all
     }
 
     pub(super) fn wake(&mut self, stream: StreamId) {
         let Some(call) = self.open.get_mut(&stream) else { return };
         if !std::mem::replace(&mut call.is_listed, true) {
-            if call.answering.has_begun() { &mut self.pulled } else { &mut self.woken }.push_back(stream);
+            if call.is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
         }
     }
 
     fn poll(&mut self, stream: StreamId) {
         let Some(call) = self.open.get_mut(&stream) else { return };
-        let Call { work, waker, answering, asking, is_listed, is_running, .. } = &mut **call;
+        let Call { work, waker, answering, asking, is_listed, is_running, is_pulled, .. } = &mut **call;
         let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.site.clock);
         *is_listed = false;
         let Some(work) = work.as_mut().filter(|_| http2.queued_in_all() == 0 || http2.queued(stream) == 0) else {
@@ -165,7 +187,8 @@ impl Calls {
             let Poll::Ready(piece) = work.as_mut().poll_next(&mut Context::from_waker(waker)) else { break false };
             self.in_flight.running -= usize::from(std::mem::take(is_running));
             match piece {
-                Some(Piece::Opened) => {
+                Some(Piece::Opened { is_bulk }) => {
+                    *is_pulled = is_bulk;
                     answering.begin(http2);
                     asking.opened(&mut self.in_flight);
                 }
@@ -190,15 +213,18 @@ impl Calls {
             }
             if STREAM_TURN_BYTES <= given {
                 *is_listed = true;
-                self.pulled.push_back(stream);
+                if *is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
                 break false;
             }
         };
-        self.pulled_bytes += given;
+        self.pulled_bytes += if *is_pulled { given } else { 0 };
         if is_over {
             return self.finish(stream);
         }
         answering.flush(http2, gathered);
+        if *is_pulled && 0 < http2.queued_in_all() {
+            self.in_flight.responses.set(stream, http2.queued(stream));
+        }
         asking.renew_window(http2, stream, &mut self.in_flight, &self.site);
     }
 
@@ -209,13 +235,12 @@ impl Calls {
         self.finish(stream);
     }
 
-    /// All is said. What a stream leaves unsent is in nobody's way: its client may never read it.
+    /// All is said. What a stream leaves unsent keeps no unary call waiting: its client may never read it.
     fn finish(&mut self, stream: StreamId) {
         let is_stream = self.forget(stream).is_some_and(|call| call.asking.is_stream());
-        let bytes = if is_stream || self.http2.queued_in_all() == 0 { 0 } else { self.http2.queued(stream) };
-        if 0 < bytes {
-            self.unsent.insert(stream, bytes);
-            self.in_flight.unsent_bytes += bytes;
+        if 0 < self.http2.queued_in_all() {
+            let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
+            unsent.set(stream, self.http2.queued(stream));
             self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
         }
     }
@@ -239,7 +264,10 @@ impl Calls {
     }
 
     fn forget_unsent(&mut self, stream: StreamId) {
-        self.in_flight.unsent_bytes -= self.unsent.remove(&stream).unwrap_or(0);
+        self.in_flight.answers.set(stream, 0);
+        if self.in_flight.responses.set(stream, 0) {
+            self.unclog_at = None;
+        }
     }
 }
 

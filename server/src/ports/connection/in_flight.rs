@@ -6,11 +6,14 @@
 use std::sync::Arc;
 
 use super::Site;
+use super::unsent::Unsent;
 
 /// A connection keeps this part of its share while the member is over a limit.
 const CROWDED_PART: usize = 16;
 /// This part of a connection's bytes is for large requests that were let in, and as much for answers that are not sent yet.
 const LARGE_PART: usize = 16;
+/// And this part for what streams have given, and is not sent yet.
+const STREAMS_PART: usize = 8;
 
 /// Of one connection.
 pub(super) struct InFlight {
@@ -21,8 +24,10 @@ pub(super) struct InFlight {
     pub(super) held_bytes: usize,
     /// Of requests that are larger than a stream's window, and were let in.
     pub(super) large_bytes: usize,
-    /// Of answers to unary calls.
-    pub(super) unsent_bytes: usize,
+    /// Of unary calls, which are over.
+    pub(super) answers: Unsent,
+    /// Of streams that are pulled.
+    pub(super) responses: Unsent,
     /// What the member's gauges know of: calls and bytes.
     told: (usize, usize),
     calls_max: usize,
@@ -36,7 +41,8 @@ impl InFlight {
             running: 0,
             held_bytes: 0,
             large_bytes: 0,
-            unsent_bytes: 0,
+            answers: Unsent::default(),
+            responses: Unsent::default(),
             told: (0, 0),
             calls_max: site.capacity.calls_per_connection,
             bytes_max: site.capacity.bytes_per_connection,
@@ -79,7 +85,11 @@ impl InFlight {
     }
 
     pub(super) fn takes_answers(&self) -> bool {
-        self.unsent_bytes <= self.bytes_max / LARGE_PART
+        self.answers.bytes() <= self.bytes_max / LARGE_PART
+    }
+
+    pub(super) fn takes_responses(&self) -> bool {
+        self.responses.bytes() <= self.bytes_max / STREAMS_PART
     }
 
     /// Whether the others leave no room for a call that holds so much.

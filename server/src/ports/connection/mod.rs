@@ -12,6 +12,7 @@ mod in_flight;
 mod ready;
 mod requests;
 mod site;
+mod unsent;
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};

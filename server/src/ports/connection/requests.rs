@@ -26,8 +26,8 @@ const CALL_BYTES: usize = 512;
 const OPEN_STREAM_BYTES: usize = 8 << 10;
 /// A long-lived stream may ask so much ahead of its answers.
 const AHEAD_BYTES: usize = 2 << 20;
-/// Messages that a stream takes before others get their turn.
-const MESSAGES_PER_TURN: usize = 1_024;
+/// What a stream takes before others get their turn: its messages unpacked, and [`CALL_BYTES`] for each.
+const TURN_BYTES: usize = 512 << 10;
 /// A value of a client's is quoted up to here.
 const QUOTED_BYTES_MAX: usize = 256;
 
@@ -59,6 +59,8 @@ struct Inbox {
     has_ended: bool,
     /// The handler waits for the rest of a message.
     is_starved: bool,
+    /// In this turn.
+    taken_bytes: usize,
 }
 
 impl Asking {
@@ -101,7 +103,8 @@ impl Asking {
         site: &Site,
     ) {
         let (Body::Stream(inbox), 1..) = (&self.body, self.body_bytes) else { return };
-        let inbox = inbox.lock().expect("not poisoned");
+        let mut inbox = inbox.lock().expect("not poisoned");
+        inbox.taken_bytes = 0;
         let (buffered, usual) = (inbox.frames.buffered(), site.limits.stream_window as usize);
         let missing = if inbox.is_starved { inbox.frames.missing() } else { 0 };
         drop(inbox);
@@ -155,10 +158,16 @@ impl Calls {
                 };
                 let frames = Deframer::new(site.message_bytes_max, terms.is_gzip);
                 self.visitor.asker.hear(Asker::METADATA.map(|name| headers.get(name)), terms.deadline);
-                match router.route(headers.get(":path").unwrap_or_default(), headers, &self.visitor) {
+                let route = router.route(headers.get(":path").unwrap_or_default(), headers, &self.visitor);
+                if OPEN_STREAM_BYTES < headers.size() {
+                    // It must not outlive the call that it counts for.
+                    self.visitor.asker.hear(Default::default(), None);
+                }
+                match route {
                     Route::Unary(begin) => (terms, Body::Unary { frames, message: None, begin }, None),
                     Route::Stream(begin) => {
-                        let inbox = Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false }));
+                        let inbox =
+                            Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false, taken_bytes: 0 }));
                         (terms, Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
                     }
                     Route::Refused(status) => {
@@ -184,6 +193,7 @@ impl Calls {
             waker: self.ready.waker(stream),
             deadline,
             is_running: false,
+            is_pulled: false,
             is_listed: false,
         };
         self.open.insert(stream, Box::new(call));
@@ -303,17 +313,15 @@ impl Terms {
 }
 
 fn requests(inbox: Arc<Mutex<Inbox>>) -> Requests {
-    let mut taken = 0;
     Box::pin(stream::poll_fn(move |cx| {
-        if MESSAGES_PER_TURN <= taken {
-            taken = 0;
+        let mut inbox = inbox.lock().expect("not poisoned");
+        if TURN_BYTES <= inbox.taken_bytes {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        let mut inbox = inbox.lock().expect("not poisoned");
         let next = inbox.frames.next_message().map_err(refused).transpose();
         inbox.is_starved = next.is_none();
-        taken = if inbox.is_starved { 0 } else { taken + 1 };
+        inbox.taken_bytes += next.iter().flatten().map(|message| CALL_BYTES + message.len()).sum::<usize>();
         match next {
             None if !inbox.has_ended => Poll::Pending,
             None if 0 < inbox.frames.missing() => Poll::Ready(Some(Err(Status::internal("unexpected EOF")))),

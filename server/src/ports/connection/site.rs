@@ -21,6 +21,7 @@ use crate::service::{Asker, Services};
 const CLIENT_STREAMS_MAX: u32 = 1 << 21;
 /// Of any other connection.
 const STREAMS_MAX: u32 = 128;
+const HEADER_LIST_BYTES: u32 = 1 << 20;
 /// What gRPC for Go does when nothing else was asked for.
 const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -65,6 +66,7 @@ impl Site {
             pages,
             limits: Limits {
                 streams: STREAMS_MAX,
+                header_list_bytes: HEADER_LIST_BYTES,
                 ping_interval: None,
                 ping_timeout: USUAL_PING_TIMEOUT,
                 ..Limits::default()

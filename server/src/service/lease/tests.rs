@@ -27,7 +27,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     assert_eq!(grant(9_000_000_000, 8).await.unwrap().into_inner().ttl, 9_000_000_000);
 
     let attach = pb::PutRequest { lease: -7, ..rig::put("k", "v") };
-    rig.services.kv.answer_put(attach, Caller::Nobody).await.unwrap();
+    rig.services.kv.answer_put(attach, Caller::Nobody, &Default::default()).await.unwrap();
     let ask = |id| leases.lease_time_to_live(Request::new(pb::LeaseTimeToLiveRequest { id, keys: true }));
     let known = ask(-7).await.unwrap().into_inner();
     assert_eq!((known.granted_ttl, known.keys), (60, vec![rig::bytes("k")]));

@@ -109,7 +109,7 @@ async fn a_compaction_leaves_its_hash_from_3_7_on() {
         let rig = Rig::start_with(|config| config.release = release).await;
         at(&rig, release).await;
         for value in ["1", "2"] {
-            rig.services.kv.answer_put(rig::put("a", value), Caller::Nobody).await.unwrap();
+            rig.services.kv.answer_put(rig::put("a", value), Caller::Nobody, &Default::default()).await.unwrap();
         }
         let request = pb::CompactionRequest { revision: 2, physical: false };
         rig.services.kv.compact(Request::new(request)).await.unwrap();

@@ -69,12 +69,12 @@ fn watch(key: &str, range_end: &str) -> pb::WatchCreateRequest {
 }
 
 async fn put(rig: &Rig, key: &str, value: &str) {
-    rig.services.kv.answer_put(rig::put(key, value), Caller::Nobody).await.expect("a put");
+    rig.services.kv.answer_put(rig::put(key, value), Caller::Nobody, &Default::default()).await.expect("a put");
 }
 
 async fn delete(rig: &Rig, key: &str) {
     let request = pb::DeleteRangeRequest { key: rig::bytes(key), ..Default::default() };
-    rig.services.kv.answer_delete(request, Caller::Nobody).await.expect("a deletion");
+    rig.services.kv.answer_delete(request, Caller::Nobody, &Default::default()).await.expect("a deletion");
 }
 
 async fn compact(rig: &Rig, revision: i64) {
@@ -223,7 +223,7 @@ async fn large_revisions_come_in_pieces_to_those_who_asked() {
     deleting.create(pb::WatchCreateRequest { fragment: true, ..with_prev.clone() }).await;
     deleting.create(with_prev).await;
     let request = pb::DeleteRangeRequest { key: rig::bytes("a"), range_end: rig::bytes("\0"), prev_kv: false };
-    rig.services.kv.answer_delete(request, Caller::Nobody).await.expect("a deletion");
+    rig.services.kv.answer_delete(request, Caller::Nobody, &Default::default()).await.expect("a deletion");
     let mut shapes = Vec::new();
     for _ in 0..3 {
         let response = deleting.next().await;
