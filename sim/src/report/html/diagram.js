@@ -76,7 +76,7 @@ function under(px, py) {
   }
   let best = null, least = 9;
   for (const mark of marks) {
-    if (mark.kind !== "event" || !mark.node || Math.abs(x(mark.at) - px) > least) continue;
+    if (mark.kind !== "event" || Math.abs(x(mark.at) - px) > least) continue;
     const y = yOf(mark);
     if (y === null || Math.abs(y - py) > 15) continue;
     const far = Math.abs(x(mark.at) - px) + (SIGNS[mark.what] ? 0 : 1.5) + Math.abs(y - py) / 6;

@@ -289,7 +289,7 @@ function drawHappenings(crowded) {
   for (const mark of marks) {
     if (mark.kind !== "event" || mark.at < view.from || mark.at > view.to) continue;
     const y = yOf(mark), px = x(mark.at);
-    if (y === null || !mark.node) continue;
+    if (y === null) continue;
     pen.globalAlpha = inPast(mark) ? 1 : 0.25;
     const sign = SIGNS[mark.what];
     if (sign) {
@@ -297,6 +297,9 @@ function drawHappenings(crowded) {
       pen.font = "bold 13px sans-serif";
       pen.fillText(sign, px, y + 13);
       pen.font = "12px " + getComputedStyle(document.body).fontFamily;
+    } else if (!mark.node) {
+      pen.fillStyle = paint.fault;
+      pen.fillRect(px - 0.5, y - 2, 1.2, 4);
     } else if (!crowded && (mark.what === "applied" || mark.what === "appended")) {
       pen.fillStyle = mark.what === "applied" ? paint.ink : paint.append;
       pen.fillRect(px - 0.5, y + (mark.what === "applied" ? 0 : -4), 1.2, 4);
