@@ -1,4 +1,4 @@
-//! Three real processes on disks that need 8 ms for a read and a second to rename or remove a file. Whoever lists values
+//! Three real processes on disks that need 16 ms for a read and 2 s to rename or remove a file. Whoever lists values
 //! that no cache holds waits for them, and nobody else does.
 //!
 //! `support/slow_disk.c` makes them slow. It is compiled here, so this needs a C compiler, as building the server does.
@@ -8,8 +8,6 @@
 mod support;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -20,7 +18,7 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::request_op::Request;
-use support::{Cluster, PATIENCE, run};
+use support::{Cluster, PATIENCE, library};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -36,8 +34,8 @@ const COMPARED: usize = 400;
 const OTHERS: usize = 9;
 /// They are written in another order than they are read in, or one read would find many of them.
 const STRIDE: usize = 1_597;
-/// Nobody but who lists may wait longer.
-const WAIT_MAX: Duration = Duration::from_millis(500);
+/// Nobody but who lists may wait longer: half of one rename.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 fn channel(endpoint: &str) -> Channel {
     Endpoint::from_shared(endpoint.to_owned()).expect("our own URL").connect_lazy()
@@ -155,22 +153,13 @@ async fn list(mut client: KvClient<Channel>, number: usize) -> Duration {
     began.elapsed()
 }
 
-fn slow_disk(cluster: &Cluster) -> PathBuf {
-    let library = cluster.directory().join("slow_disk.so");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/slow_disk.c");
-    let mut compiler = Command::new("cc");
-    let compiled = run(compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).args([source, "-ldl"]));
-    assert!(compiled.status.success(), "{compiled:?}");
-    library
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_who_lists_cold_values_waits_for_a_slow_disk() {
     let mut cluster = Cluster::new(3);
     cluster.nodes.iter_mut().for_each(|node| node.add("--snapshot-count=100"));
     cluster.start();
     fill(&cluster.nodes[0].endpoint).await;
-    let library = slow_disk(&cluster);
+    let library = library("slow_disk", cluster.directory());
     for node in &mut cluster.nodes {
         node.terminate();
         node.environment("LD_PRELOAD", &library);

@@ -5,9 +5,6 @@
 
 mod support;
 
-use std::future::Future;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -16,8 +13,7 @@ use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use evenkeel_proto::etcdserverpb::{MoveLeaderRequest, PutRequest, RangeRequest, StatusRequest, StatusResponse};
 use support::small_disk::SmallDisk;
-use support::{Cluster, PATIENCE, READY};
-use tokio::time::timeout;
+use support::{Cluster, READY, page, until};
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -54,24 +50,6 @@ async fn put(endpoint: &str, key: &str, bytes: usize) -> Result<(), Status> {
 async fn get(endpoint: &str, key: &str, serializable: bool) -> Result<i64, Status> {
     let request = RangeRequest { key: key.to_owned().into(), serializable, keys_only: true, ..Default::default() };
     KvClient::new(channel(endpoint)).range(request).await.map(|range| range.into_inner().count)
-}
-
-async fn until<F: Future<Output = bool>>(what: &str, look: impl Fn() -> F) {
-    let looking = async {
-        while !look().await {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}
-
-/// The body that a path of the member's clients' port gives.
-fn page(endpoint: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(endpoint.trim_start_matches("http://")).expect("it listens");
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("it reads");
-    let mut page = String::new();
-    stream.read_to_string(&mut page).expect("it answers in text");
-    page
 }
 
 #[derive(Default)]
@@ -125,12 +103,12 @@ async fn leader_with_a_full_disk_hands_over_and_no_call_fails() {
     let load = Arc::new(Load::default());
     let works = (0..WRITERS).map(|writer| work(writer, endpoints[writer % 3].clone(), Arc::clone(&load)));
     let works: Vec<_> = works.map(tokio::spawn).collect();
-    until("some load", || async { (4 << 20) < load.bytes.load(Ordering::Relaxed) }).await;
+    until("some load", async || (4 << 20) < load.bytes.load(Ordering::Relaxed)).await;
     disk.fill();
     let full_at = load.bytes.load(Ordering::Relaxed);
     tokio::task::block_in_place(|| cluster.nodes[0].logged(FULL));
     tokio::task::block_in_place(|| cluster.nodes[0].logged(ENDED));
-    until("more than its log takes", || async { full_at + LOG_BYTES < load.bytes.load(Ordering::Relaxed) }).await;
+    until("more than its log takes", async || full_at + LOG_BYTES < load.bytes.load(Ordering::Relaxed)).await;
 
     let now = status(&endpoints[1]).await;
     assert!(now.leader != 0 && now.leader != id(&first), "somebody else leads");
@@ -148,12 +126,12 @@ async fn leader_with_a_full_disk_hands_over_and_no_call_fails() {
     tokio::task::block_in_place(|| cluster.nodes[0].logged(OVER));
     // Nobody waits for it while it catches up.
     let over_at = load.bytes.load(Ordering::Relaxed);
-    until("some more load", || async { over_at + (16 << 20) < load.bytes.load(Ordering::Relaxed) }).await;
+    until("some more load", async || over_at + (16 << 20) < load.bytes.load(Ordering::Relaxed)).await;
     load.stop.store(true, Ordering::Relaxed);
     for work in works {
         work.await.unwrap();
     }
-    until("it has caught up", || async {
+    until("it has caught up", async || {
         status(&endpoints[0]).await.raft_applied_index == status(&endpoints[1]).await.raft_applied_index
     })
     .await;
@@ -191,7 +169,7 @@ async fn writes_are_refused_only_while_a_majority_is_full() {
     for endpoint in &endpoints {
         assert_eq!(get(endpoint, "before", true).await.expect("a serializable read"), 1);
         let refuses = |written: Result<(), Status>| written.is_err_and(|error| error.code() == Code::ResourceExhausted);
-        until("it refuses, too", || async { refuses(put(endpoint, "during", 10).await) }).await;
+        until("it refuses, too", async || refuses(put(endpoint, "during", 10).await)).await;
         let (began, written) = (Instant::now(), put(endpoint, "during", 10).await);
         assert_eq!(written.expect_err("there is no room").code(), Code::ResourceExhausted, "{endpoint}");
         assert!(began.elapsed() < Duration::from_secs(2), "it was answered at once");
@@ -205,11 +183,11 @@ async fn writes_are_refused_only_while_a_majority_is_full() {
 
     disks[0].relieve();
     for endpoint in &endpoints {
-        until("writes go on", || async { put(endpoint, "after", 10).await.is_ok() }).await;
+        until("writes go on", async || put(endpoint, "after", 10).await.is_ok()).await;
     }
     disks[1].relieve();
     tokio::task::block_in_place(|| cluster.nodes[1].logged(OVER));
     for endpoint in &endpoints {
-        until("everybody has it", || async { get(endpoint, "after", true).await.is_ok_and(|count| count == 1) }).await;
+        until("everybody has it", async || get(endpoint, "after", true).await.is_ok_and(|count| count == 1)).await;
     }
 }

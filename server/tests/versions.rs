@@ -12,7 +12,7 @@ use etcd_client::Client;
 use evenkeel_proto::etcdserverpb as pb;
 use pb::downgrade_request::DowngradeAction;
 use pb::maintenance_client::MaintenanceClient;
-use support::{Cluster, Node, PATIENCE, READY};
+use support::{Cluster, Node, READY, until};
 use tokio::time::{sleep, timeout};
 
 /// A write that is not answered by then is tried again, elsewhere.
@@ -80,15 +80,6 @@ impl Writer {
         }
         count
     }
-}
-
-async fn until(what: &str, done: impl AsyncFn() -> bool) {
-    let waiting = async {
-        while !done().await {
-            sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 async fn maintenance(endpoint: &str) -> Option<MaintenanceClient<tonic::transport::Channel>> {

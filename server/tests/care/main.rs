@@ -10,13 +10,11 @@ mod rejoin;
 #[path = "../support/mod.rs"]
 mod support;
 
-use std::io::{Read, Write};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use support::rpc::Rpc;
-use support::{Cluster, Node, PATIENCE, READY};
+use support::{Cluster, Node, READY, page, until};
 
 const REPAIRED: &str = "repaired the data of this member";
 const WITHHELD: &str = "Unavailable: evenkeel: the data of this member are damaged; ask another member";
@@ -79,11 +77,7 @@ fn spoil(node: &Node, key: &str) {
 }
 
 fn http(node: &Node, path: &str) -> String {
-    let mut stream = std::net::TcpStream::connect(node.endpoint.trim_start_matches("http://")).unwrap();
-    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    page(&node.endpoint, path)
 }
 
 /// The sum of the series of a name that have all the labels after it. None when there is none.
@@ -100,12 +94,4 @@ fn metric(node: &Node, wanted: &str) -> f64 {
 
 fn leader(cluster: &Cluster) -> usize {
     cluster.nodes.iter().position(|node| metric(node, "etcd_server_is_leader") == 1.0).expect("one leads")
-}
-
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let began = Instant::now();
-    while !holds().await {
-        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }

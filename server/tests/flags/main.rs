@@ -66,7 +66,7 @@ async fn backup(cluster: &Cluster) -> PathBuf {
     file
 }
 
-/// Whether this test has a network and a `/run` of its own. If not, it has just been run again with them, where the system allows.
+/// Whether this test has a network and a `/run` of its own. If not, it has just been run again with them.
 fn is_apart() -> bool {
     const MARK: &str = "EVENKEEL_TEST_IS_APART";
     if std::env::var_os(MARK).is_some() {
@@ -82,7 +82,12 @@ fn is_apart() -> bool {
         );
         assert!(report.contains("1 passed"), "{report}");
     } else {
-        eprintln!("not tested: this needs unshare, ip, and the right to make namespaces");
+        const NEEDS: &str = "this needs unshare, ip, and the right to make namespaces";
+        assert!(
+            std::env::var_os("EVENKEEL_TEST_NO_NAMESPACES").is_some(),
+            "{NEEDS}; EVENKEEL_TEST_NO_NAMESPACES=1 leaves it out"
+        );
+        eprintln!("not tested: {NEEDS}");
     }
     false
 }

@@ -12,8 +12,8 @@
     reason = "starts real processes, reads their real files"
 )]
 
-use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -36,13 +36,17 @@ pub const READY: &str = "ready to serve client requests";
 /// Ports below the range from which the kernel takes those of outgoing connections.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// A port of loopback that nobody listens on, and that this process has not handed out before.
+/// A port of loopback that nobody listens on, and that no test program which still runs has handed out.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let start = (std::process::id().wrapping_mul(61) % u32::from(PORTS.end - PORTS.start)) as u16;
     for _ in PORTS {
         let port = PORTS.start + (start + NEXT.fetch_add(1, Ordering::Relaxed)) % (PORTS.end - PORTS.start);
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // Its namesake in UDP is the claim, also while no server listens.
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.1", port))
+            && TcpListener::bind(("127.0.0.1", port)).is_ok()
+        {
+            std::mem::forget(claim);
             return port;
         }
     }
@@ -61,6 +65,33 @@ fn program<A: AsRef<std::ffi::OsStr>>(path: &Path, arguments: impl IntoIterator<
     }
     command.args(arguments).stdin(Stdio::null());
     command
+}
+
+/// Looks again and again at what no log tells.
+pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let looking = async {
+        while !holds().await {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+}
+
+/// Head and body of what a port answers over HTTP.
+pub fn page(endpoint: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(endpoint.trim_start_matches("http://")).expect("it listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
+    stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it reads");
+    std::io::read_to_string(stream).expect("it answers in text")
+}
+
+/// Compiles `NAME.c` of this folder into `directory`, for `LD_PRELOAD`.
+pub fn library(name: &str, directory: &Path) -> PathBuf {
+    let source = format!("{}/tests/support/{name}.c", env!("CARGO_MANIFEST_DIR"));
+    let library = directory.join(format!("{name}.so"));
+    let compiled = run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).args([&source, "-ldl"]));
+    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    library
 }
 
 /// A program of etcd, as `scripts/oracle` builds it. Without it there is nothing to compare with: a test says so and passes,

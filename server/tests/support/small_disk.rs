@@ -8,9 +8,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Node, run};
-
-const LIBRARY: &str = include_str!("full_disk.c");
+use super::{Node, library};
 
 enum Kind {
     /// A file system of its own, mounted here.
@@ -34,12 +32,8 @@ impl SmallDisk {
                 return SmallDisk(Kind::Mounted(data));
             }
         }
-        let (source, library) = (directory.join("full_disk.c"), directory.join("full_disk.so"));
-        fs::write(&source, LIBRARY).expect("the directory takes files");
-        let compiled = run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).arg("-ldl"));
-        assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
         let full = directory.join(format!("{}.full", node.name));
-        node.environment("LD_PRELOAD", &library);
+        node.environment("LD_PRELOAD", &library("full_disk", directory));
         node.environment("FULL_DISK", &full);
         eprintln!("the files of {} are kept from growing by a library", node.name);
         SmallDisk(Kind::Library(full))
