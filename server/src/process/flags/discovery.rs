@@ -9,6 +9,8 @@ use super::{Refusal, urls};
 
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
     \"discovery-endpoints\" or \"discovery-srv\"";
+const V2: &str = "discovery by a URL belonged to etcd's v2 API, and without it each member would found a cluster of its \
+    own; use --initial-cluster, --discovery-endpoints or --discovery-srv";
 
 /// Who founds the cluster.
 #[derive(Clone, Debug)]
@@ -74,6 +76,7 @@ impl Founders {
             },
             None if has_endpoints => Founders::Registered(Box::new(registry(values)?)),
             None if has("discovery-srv-name") => Founders::Unclear("--discovery-srv-name needs --discovery-srv"),
+            None if values.wants_v2_discovery => Founders::Unclear(V2),
             None => Founders::Alone,
         })
     }

@@ -26,9 +26,12 @@ pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, Refusal> {
             "peer-transport-security" => transport(&mut values, "peer-", value).map_err(wrong)?,
             "discovery-config" => section(&mut values, "discovery-", value).map_err(wrong)?,
             "socket-options" => section(&mut values, "socket-", value).map_err(wrong)?,
+            // No setting: etcd passes over it, and people number their files.
+            "version" => {}
             name => match Flag::find(name) {
                 Some(flag) => put(&mut values, flag, value).map_err(wrong)?,
                 None if is_set(value) => {
+                    values.wants_v2_discovery |= name == "discovery";
                     values
                         .warnings
                         .push(format!("configuration file {path}: unknown key {key}; {}", hint::advice(key)));

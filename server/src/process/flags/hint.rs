@@ -14,7 +14,8 @@ pub(super) fn advice(name: &str) -> String {
         };
     }
     match name {
-        "discovery" | "discovery-proxy" | "enable-v2" | "proxy" => "it belonged to etcd's v2 API: remove it".into(),
+        "discovery" => "it belonged to etcd's v2 API: use --discovery-endpoints or --initial-cluster".into(),
+        "discovery-proxy" | "enable-v2" | "proxy" => "it belonged to etcd's v2 API: remove it".into(),
         _ => match nearest(name) {
             Some(known) => format!("did you mean --{known}?"),
             None => "see --help for the list".into(),

@@ -80,6 +80,25 @@ fn the_file_of_k3s() {
 }
 
 #[test]
+fn the_file_of_k3s_for_a_look_at_a_copy_of_its_data() {
+    let none = "{cert-file: '', key-file: '', client-cert-auth: false, trusted-ca-file: ''}";
+    let Settings { config, .. } = of_file(&format!(
+        "{{data-dir: /copy, force-new-cluster: true, listen-client-urls: 'http://127.0.0.1:2399', socket-options: {{}},
+        client-transport-security: {none}, peer-transport-security: {none}, experimental-watch-progress-notify-interval: 0}}"
+    ));
+    assert!(config.force_new_cluster && config.peer_tls.is_none());
+}
+
+#[test]
+fn the_containers_of_patroni_mix_variables_and_flags_with_one_dash() {
+    let flags = "--name a --initial-advertise-peer-urls http://a:2380 --auto-compaction-retention=1
+        -advertise-client-urls http://192.0.2.1:2379";
+    let variables = [("ETCD_LISTEN_CLIENT_URLS", "http://0.0.0.0:2379"), ("ETCD_INITIAL_CLUSTER", "a=http://a:2380")];
+    let Command::Serve(settings) = run(flags, &variables, "").unwrap() else { panic!("{flags}") };
+    assert_eq!(settings.config.advertise_client_urls, ["http://192.0.2.1:2379"]);
+}
+
+#[test]
 fn the_variables_of_a_cluster_for_patroni_which_is_told_that_there_is_no_gateway() {
     let settings = of_variables(
         "ETCD_NAME=db1 ETCD_DATA_DIR=/var/lib/etcd ETCD_UNSUPPORTED_ARCH=arm64 ETCD_ENABLE_V2=true
@@ -170,7 +189,7 @@ fn zero_and_nothing_mean_what_they_mean_in_etcd() {
     let config = serve("--watch-progress-notify-interval=50ms --downgrade-check-time=0s").config;
     assert_eq!(config.watch_progress_notify_interval, Duration::from_millis(100));
     assert!(Duration::from_hours(100_000) < config.downgrade_check_time);
-    assert_eq!(of_file("listen-client-urls: unix:/s").config.listen_client_urls, ["unix:///s"]);
+    assert_eq!(of_file("version: 3\nlisten-client-urls: unix:/s").config.listen_client_urls, ["unix:///s"]);
 }
 
 #[test]
@@ -182,6 +201,14 @@ fn discovery_in_a_file_has_etcds_maps() {
         (&*registry.urls[0], &*registry.token, registry.login),
         ("https://a:1", "t", Some(("u".into(), "p".into())))
     );
+}
+
+#[test]
+fn who_asks_for_the_discovery_of_older_etcds_founds_no_cluster_of_one() {
+    for settings in [of_variables("ETCD_DISCOVERY=https://d.example/t"), of_file("discovery: https://d.example/t")] {
+        assert!(matches!(settings.founders, Founders::Unclear(_)), "{settings:?}");
+    }
+    assert!(matches!(of_file("discovery:").founders, Founders::Alone));
 }
 
 #[test]

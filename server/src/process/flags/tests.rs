@@ -171,7 +171,10 @@ fn wrong_usage_exits_2() {
             "flag provided but not defined: -listen-client-url; did you mean --listen-client-urls?",
         ),
         ("--whatever", "flag provided but not defined: -whatever; see --help for the list"),
-        ("--discovery x", "flag provided but not defined: -discovery; it belonged to etcd's v2 API: remove it"),
+        (
+            "--discovery x",
+            "flag provided but not defined: -discovery; it belonged to etcd's v2 API: use --discovery-endpoints or --initial-cluster",
+        ),
         ("--name", "flag needs an argument: -name"),
         ("---name a", "bad flag syntax: ---name"),
         ("--=a", "bad flag syntax: --=a"),

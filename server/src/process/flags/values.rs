@@ -56,6 +56,8 @@ pub(super) struct Values {
     pub(super) warnings: Vec<String>,
     /// Environment variables used.
     pub(super) used_environment: Vec<(String, String)>,
+    /// A variable or key asks for the discovery of etcd 3.6 and before, which is no flag any more.
+    pub(super) wants_v2_discovery: bool,
 }
 
 /// What the arguments say.
@@ -131,6 +133,7 @@ impl Values {
             let name = variable["ETCD_".len()..].to_lowercase().replace('_', "-");
             let flag = Flag::find(&name).filter(|flag| flag.variable() == *variable && name != "version");
             let Some(flag) = flag else {
+                self.wants_v2_discovery |= variable == "ETCD_DISCOVERY";
                 if variable != "ETCD_UNSUPPORTED_ARCH" {
                     self.warnings.push(format!("unrecognized environment variable {variable}={shown}"));
                 }
