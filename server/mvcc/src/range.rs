@@ -68,6 +68,15 @@ impl Store {
         Ok(Ok(result))
     }
 
+    /// Bytes of keys and values that the answer to a range is chosen from. Looks at as many keys as the range, and at no value.
+    pub fn range_bytes(&self, query: &RangeQuery) -> u64 {
+        let (Ok(main), false) = (self.readable(query.revision, self.revision), query.count_only) else { return 0 };
+        let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
+        let reads_values = !query.keys_only || query.target == SortTarget::Value;
+        let bytes = |row: Row| row.key.len() as u64 + if reads_values { u64::from(row.value.len) } else { 0 };
+        self.rows(&query.interval, main, limit.unwrap_or(usize::MAX)).0.into_iter().map(bytes).sum()
+    }
+
     /// The first rows of an interval at a readable revision, and whether these are all.
     fn rows(&self, interval: &Interval, main: i64, most: usize) -> (Vec<Row>, bool) {
         if interval.end == End::Single {

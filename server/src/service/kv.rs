@@ -255,9 +255,11 @@ impl KvService {
         if txn.is_read_only() {
             let read = async {
                 self.barrier(from_wire::is_serializable(&request)).await?;
-                // One with many operations may be long, and must not wait with its turn.
-                let is_list = has_intervals(&request) || 1 < request.success.len().max(request.failure.len());
-                let room = if is_list { Some(outlet.room().await) } else { None };
+                let room = if has_intervals(&request) || self.long_reads.is_long_txn(&txn) {
+                    Some(outlet.room().await)
+                } else {
+                    None
+                };
                 let outlet = room.is_none().then_some(outlet);
                 let turn = self.long_reads.txn(&txn).await;
                 let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn, outlet).await;
@@ -297,7 +299,7 @@ impl KvService {
         let result = turn.work(lookup::read_only_txn(store, txn, self.shared.values())).await;
         let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
         self.context.metrics.applied_command(&response);
-        let _room = self.room(outlet, shown_bytes(&response)).await?;
+        let _room = self.room(outlet.filter(|_| !turn.is_long()), shown_bytes(&response)).await?;
         self.answered_txn(&response, self.consensus.header(store.revision().0)).await
     }
 

@@ -1,12 +1,12 @@
-//! Reads of many keys, for which nobody else waits.
+//! Reads of many keys or bytes, for which nobody else waits.
 //!
 //! A list of a million keys keeps a thread for most of a second, and heartbeats and renewals of leases need one. So such a read
 //! takes one of a few turns, and hands the other tasks of its thread on while it works.
-//! Keys count, not bytes. Short reads take no turn.
+//! Short reads take no turn, nor does that of one key.
 
 use std::sync::Arc;
 
-use evenkeel_mvcc::{End, Op, RangeQuery, Store, Txn};
+use evenkeel_mvcc::{CompareTarget, End, Op, RangeQuery, Store, Txn};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::env::{Context, block_in_place};
@@ -15,6 +15,8 @@ use crate::state::shared::Shared;
 
 /// A read that may look at more keys is long: some milliseconds.
 const KEYS_MAX: i64 = 4_096;
+/// More bytes take as long to fetch, and to encode.
+const BYTES_MAX: usize = 4 << 20;
 
 /// The turns of one member.
 pub(super) struct LongReads {
@@ -36,19 +38,23 @@ impl LongReads {
     }
 
     pub(super) fn is_long(&self, query: &RangeQuery) -> bool {
-        KEYS_MAX < keys_of_range(&self.shared.view(), query)
+        query.interval.end != End::Single && Work::default().is_long_with(&self.shared.view(), query)
     }
 
     pub(super) fn range(&self, query: &RangeQuery) -> impl Future<Output = Turn<'_>> {
-        self.turn(if query.interval.end == End::Single { 1 } else { keys_of_range(&self.shared.view(), query) })
+        self.turn(self.is_long(query))
     }
 
     pub(super) fn txn(&self, txn: &Txn) -> impl Future<Output = Turn<'_>> {
-        self.turn(keys_of_txn(&self.shared.view(), txn))
+        self.turn(self.is_long_txn(txn))
     }
 
-    async fn turn(&self, keys: i64) -> Turn<'_> {
-        if keys <= KEYS_MAX {
+    pub(super) fn is_long_txn(&self, txn: &Txn) -> bool {
+        Work::default().is_long_with_txn(&self.shared.view(), txn)
+    }
+
+    async fn turn(&self, is_long: bool) -> Turn<'_> {
+        if !is_long {
             return Turn { context: &self.context, long: None };
         }
         let counted = &self.context.metrics.limits.long_reads;
@@ -60,6 +66,11 @@ impl LongReads {
 }
 
 impl Turn<'_> {
+    /// Others may be waiting for it, so it waits for no client.
+    pub(super) fn is_long(&self) -> bool {
+        self.long.is_some()
+    }
+
     /// Does work that seldom pauses.
     pub(super) async fn work<A>(&self, work: impl Future<Output = A>) -> A {
         let (mut work, clock) = (std::pin::pin!(work), &*self.context.env.clock);
@@ -72,6 +83,35 @@ impl Drop for Turn<'_> {
         if self.long.is_some() {
             self.context.metrics.limits.long_reads.used.dec();
         }
+    }
+}
+
+/// What the ranges of a read add up to. Bytes are looked at only while the keys are few.
+#[derive(Default)]
+struct Work {
+    keys: i64,
+    bytes: u64,
+}
+
+impl Work {
+    fn is_long_with(&mut self, store: &Store, query: &RangeQuery) -> bool {
+        self.keys = self.keys.saturating_add(keys_of_range(store, query));
+        if KEYS_MAX < self.keys {
+            return true;
+        }
+        self.bytes += store.range_bytes(query);
+        (BYTES_MAX as u64) < self.bytes
+    }
+
+    fn is_long_with_txn(&mut self, store: &Store, txn: &Txn) -> bool {
+        txn.compare.iter().any(|compare| {
+            let keys_only = !matches!(compare.target, CompareTarget::Value(_));
+            self.is_long_with(store, &RangeQuery { keys_only, ..RangeQuery::all(compare.interval.clone()) })
+        }) || txn.success.iter().chain(&txn.failure).any(|op| match op {
+            Op::Range(query) => self.is_long_with(store, query),
+            Op::Txn(nested) => self.is_long_with_txn(store, nested),
+            Op::Put(_) | Op::DeleteRange(_) => false,
+        })
     }
 }
 
@@ -94,12 +134,35 @@ fn keys_of_range(store: &Store, query: &RangeQuery) -> i64 {
     rows.max(revisions_since)
 }
 
-fn keys_of_txn(store: &Store, txn: &Txn) -> i64 {
-    let compared = txn.compare.iter().map(|compare| keys_of_range(store, &RangeQuery::all(compare.interval.clone())));
-    let read = txn.success.iter().chain(&txn.failure).map(|op| match op {
-        Op::Range(query) => keys_of_range(store, query),
-        Op::Txn(nested) => keys_of_txn(store, nested),
-        Op::Put(_) | Op::DeleteRange(_) => 0,
-    });
-    compared.chain(read).fold(0, i64::saturating_add)
+#[cfg(test)]
+mod tests {
+    use evenkeel_mvcc::{Command, Interval, LeaseId, Put, ValueRef};
+
+    use super::*;
+
+    #[test]
+    fn few_keys_are_a_long_read_if_their_large_values_are_fetched() {
+        let (mut store, key) = (Store::new(), |key: u8| vec![key].into());
+        for number in 1..=5 {
+            let (key, value) = (key(number), ValueRef { segment: number.into(), offset: 0, len: 1 << 20, crc: 0 });
+            let put =
+                Put { key, value, lease: LeaseId::NONE, prev_kv: false, ignore_value: false, ignore_lease: false };
+            let Ok(_) = store.apply(number.into(), 1, &Command::Put(put), &NoValues);
+        }
+        let all = || RangeQuery::all(Interval { start: key(1), end: End::Before(key(9)) });
+        for (query, is_long) in [
+            (all(), true),
+            (RangeQuery { limit: 3, ..all() }, false),
+            (RangeQuery { revision: 4, ..all() }, false),
+            (RangeQuery { keys_only: true, ..all() }, false),
+            (RangeQuery { count_only: true, ..all() }, false),
+        ] {
+            assert_eq!(Work::default().is_long_with(&store, &query), is_long, "{query:?}");
+        }
+        let one = Op::Range(RangeQuery::all(Interval { start: key(1), end: End::Single }));
+        for (times, is_long) in [(3, false), (5, true)] {
+            let txn = Txn { success: vec![one.clone(); times], ..Txn::default() };
+            assert_eq!(Work::default().is_long_with_txn(&store, &txn), is_long, "{times}");
+        }
+    }
 }

@@ -77,3 +77,18 @@ async fn long_reads_take_turns_and_pages_do_not() {
     .await;
     assert_eq!(shown(node, "long_reads")[1], 0.0);
 }
+
+#[tokio::test]
+async fn reads_that_wait_for_a_majority_are_counted() {
+    let cluster = filled(2, "--max-waiting-reads=64").await;
+    let (node, client) = (&cluster.nodes[0], rpc(&cluster.nodes[0]));
+    assert_eq!(shown(node, "waiting_reads")[2], 0.0);
+    cluster.nodes[1].pause();
+    tokio::select! {
+        biased;
+        () = until("they are at the limit", async || matches!(shown(node, "waiting_reads"), [64.0, (64.0..), (1.0..)])) => {}
+        _ = futures_util::future::join_all((0..200).map(|_| client.call("KV/Range", "key: 'a'"))) => {
+            panic!("{:?}", shown(node, "waiting_reads"))
+        }
+    }
+}
