@@ -142,7 +142,7 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTre
         Ok(Some(start)) => {
             let index = start.index;
             stored.context.observe(Event::Checkpoint { index, storage: stored.storage().level() });
-            tracing::info!(index = index.0, "saved snapshot");
+            tracing::info!(snapshot_index = index.0, "saved snapshot to disk");
             point!(stored.context, "checkpoint.before_release");
             log.release(start, unused).await;
         }

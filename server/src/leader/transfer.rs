@@ -64,7 +64,7 @@ impl LeaderTransfer {
         if to.0 == self.context.ids.member {
             return Ok(());
         }
-        self.transfer(Some(to)).await.map(|_| ())
+        self.transfer(Some(to)).await
     }
 
     /// Before this member stops: hands leadership over, if it leads and there is somebody to take it. A transfer that
@@ -72,15 +72,17 @@ impl LeaderTransfer {
     pub async fn transfer_before_stop(&self) {
         while self.consensus.reign().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
             match self.transfer(None).await {
-                Ok(to) => tracing::info!(to = %to, "handed leadership over"),
-                Err(RequestError::TimeoutLeaderTransfer) => tracing::warn!("leadership could not be handed over yet"),
+                Ok(()) => {}
+                Err(error @ RequestError::TimeoutLeaderTransfer) => {
+                    tracing::warn!(local_member_id = %NodeId(self.context.ids.member), %error, "leadership transfer failed");
+                }
                 Err(error) => return tracing::info!(%error, "leadership is not handed over"),
             }
         }
     }
 
-    /// Transfers leadership to `to`, or to the [`successor`], and names it once it leads.
-    async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, RequestError> {
+    /// Transfers leadership to `to`, or to the [`successor`], and waits until it leads.
+    async fn transfer(&self, to: Option<NodeId>) -> Result<(), RequestError> {
         let reign = self.consensus.reign();
         let mut standing = self.consensus.follow_standing();
         let (began, chosen) = oneshot::channel();
@@ -94,7 +96,13 @@ impl LeaderTransfer {
             });
         };
         point!(self.context, "transfer.begun");
-        tracing::info!(%to, "leadership transfer starting");
+        let (own, since) = (NodeId(self.context.ids.member), self.context.now());
+        tracing::info!(
+            local_member_id = %own,
+            current_leader_member_id = %own,
+            transferee_member_id = %to,
+            "leadership transfer starting"
+        );
         let given_up = async {
             // When it ends without a new standing, this member leads on.
             let mut transferring = self.consensus.transferring().subscribe();
@@ -109,12 +117,20 @@ impl LeaderTransfer {
             () = self.context.life.stopped() => Err(RequestError::Stopped),
             // Somebody else may have won the election that this began.
             led_by = async { standing.wait_for(decided).await.map(|standing| standing.leader) } => match led_by {
-                Ok(leader) if leader == Some(to) => Ok(to),
+                Ok(leader) if leader == Some(to) => Ok(()),
                 Ok(_) => Err(RequestError::TimeoutLeaderTransfer),
                 Err(_) => Err(RequestError::Stopped),
             },
             () = given_up => Err(RequestError::TimeoutLeaderTransfer),
             () = self.context.timer(self.context.request_timeout()) => Err(RequestError::TimeoutLeaderTransfer),
-        }
+        }?;
+        tracing::info!(
+            local_member_id = %own,
+            old_leader_member_id = %own,
+            new_leader_member_id = %to,
+            took = ?self.context.since(since),
+            "leadership transfer finished"
+        );
+        Ok(())
     }
 }

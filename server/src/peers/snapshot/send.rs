@@ -181,10 +181,12 @@ impl Sender {
         }
         match &outcome {
             Ok(()) => {
-                tracing::info!(to = %to, index = index.0, "sent database snapshot");
+                tracing::info!(snapshot_index = index.0, remote_peer_id = %to, "sent database snapshot");
                 self.context.observe(Event::SnapshotSent { to, index });
             }
-            Err(reason) => tracing::warn!(to = %to, %reason, "a snapshot could not be sent"),
+            Err(error) => {
+                tracing::warn!(snapshot_index = index.0, remote_peer_id = %to, error, "failed to send database snapshot")
+            }
         }
         point!(self.context, "snapshot.ended");
         let _ = self.transfers.consensus.inputs().send(Input::SnapshotDone { peer: to }).await;
@@ -193,7 +195,11 @@ impl Sender {
     async fn send(&mut self, state: &State) -> Result<(), String> {
         let config = &self.context.config;
         let paced = usize::try_from(config.snapshot_transfer_rate / PIECES_PER_SECOND_MIN).unwrap_or(usize::MAX);
-        let most = if paced == 0 { PIECE_BYTES_MAX } else { paced.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX) };
+        let most = if config.snapshot_transfer_rate == 0 {
+            PIECE_BYTES_MAX
+        } else {
+            paced.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX)
+        };
         let piece_bytes = config.snapshot_piece_bytes.clamp(1, most);
         let shared = self.transfers.shared.clone();
         // At the cluster's level, not at ours: the receiver may be of a lower release.
@@ -229,7 +235,7 @@ impl Sender {
     fn cannot_read(&mut self, reason: &str) {
         self.pause = UNREADABLE_PAUSE;
         self.context.observe(Event::Distrusted { reason });
-        tracing::error!(to = %self.to, reason, "a value cannot be read, so that no snapshot can be sent; next: move leadership to another member, then replace this one");
+        tracing::error!(remote_peer_id = %self.to, reason, "a value cannot be read, so that no snapshot can be sent; next: move leadership to another member, then replace this one");
     }
 
     /// The term in which this member leads; none while nobody does.

@@ -15,13 +15,19 @@ impl Applier {
         point!(self.context, "apply.before_install");
         let (index, revision, state_hash) =
             (received.meta.index, received.state.store.revision().0, received.state.hash());
+        let term = received.meta.term;
         let unused = self.replace(received);
         self.context.observe(Event::StateReplaced { index, revision, state_hash });
         self.checkpointer.installed(index, start, unused);
         self.shared.published().cluster_changed();
         self.context.metrics.snapshot_applying.set(0);
         point!(self.context, "apply.installed");
-        tracing::info!(index = index.0, revision, "applied snapshot");
+        tracing::info!(
+            incoming_leader_snapshot_index = index.0,
+            incoming_leader_snapshot_term = term.0,
+            revision,
+            "applied snapshot"
+        );
     }
 
     /// Until who asked for it has written a checkpoint, a restart finds the damaged state, whose segments stay for so long.
