@@ -8,7 +8,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A member's data are damaged, and it has not repaired them.
-          description: "{{ $labels.instance }} withholds data from clients. Delete nothing; its log says what is damaged."
+          description: "{{ $labels.instance }} cannot serve some or all of its data. Delete nothing; its log says what is damaged."
 
       - alert: EvenkeelMemberRepaired
         expr: increase(evenkeel_repairs_total[1h]) > 0

@@ -11,6 +11,7 @@ pub struct Damage {
     awaits_state: AtomicBool,
     /// How often it has begun to withhold its data. Outside the lock: every call and every event asks.
     times: AtomicU64,
+    state_bytes: AtomicU64,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -86,6 +87,16 @@ impl Damage {
     /// The driver says so.
     pub fn set_awaits_state(&self, awaits: bool) {
         self.awaits_state.store(awaits, Ordering::Release);
+    }
+
+    /// A snapshot has come so far.
+    pub fn state_arrives(&self, bytes: u64) {
+        self.state_bytes.fetch_max(bytes, Ordering::Relaxed);
+    }
+
+    /// The farthest that one has come since the last call.
+    pub fn take_state_bytes(&self) -> u64 {
+        self.state_bytes.swap(0, Ordering::Relaxed)
     }
 
     fn change(&self, change: impl FnOnce(&mut Known)) {

@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::Integrity;
-use super::verdict::{Poll, Verdict};
+use super::verdict::{Moment, Poll, Verdict};
 use crate::disk::log::WeakLog;
 use crate::env::Event;
 
@@ -73,7 +73,8 @@ impl Integrity {
 
     /// While the state differs: repairs it, if it may, and serves again when a majority confirms it.
     async fn until_agreed(&self, log: &WeakLog) {
-        let states = self.shared.recent_hashes().states();
+        // Not the number of now: the state may have been replaced since it was compared, and only in memory.
+        let states = self.differed.borrow().states;
         while self.context.damage.differs() {
             let poll = self.poll(|_| false).await;
             match poll.verdict() {
@@ -95,10 +96,24 @@ impl Integrity {
         }
     }
 
-    /// Asks all others, until what they have said is `enough`.
+    /// Asks all others, until what they have said is `enough`. Those that are far ahead remember only milestones.
     pub(super) async fn poll(&self, enough: impl Fn(&Poll) -> bool) -> Poll {
-        let (own, state) = (self.context.ids.member, self.shared.state());
+        let (states, state) = (self.shared.recent_hashes().states(), self.shared.state());
         let (index, hash) = (state.store.applied().0, state.data_hash());
+        drop(state);
+        let poll = self.poll_at(Moment { states, index }, hash, &enough).await;
+        // That they agreed before they differed clears nobody.
+        let since = self.differed.borrow().index;
+        match self.shared.recent_hashes().milestone() {
+            Some((index, hash)) if since <= index && poll.lacks_hashes() => {
+                self.poll_at(Moment { states, index }, hash, &enough).await
+            }
+            _ => poll,
+        }
+    }
+
+    async fn poll_at(&self, at: Moment, hash: u64, enough: impl Fn(&Poll) -> bool) -> Poll {
+        let (own, state, index) = (self.context.ids.member, self.shared.state(), at.index);
         let question = peer::Versions { data_format: false, compare: Some(peer::DataHash { index, hash }) };
         let others = state.cluster().members.keys().copied().filter(|id| *id != own);
         let ask =
@@ -106,7 +121,7 @@ impl Integrity {
         let mut answers: FuturesUnordered<_> = others.map(ask).collect();
         let voters = state.cluster().voters().map(|(id, _)| id).collect();
         drop(state);
-        let mut poll = Poll { own, index, voters, hashes: [(own, hash)].into(), damaged: Default::default() };
+        let mut poll = Poll { own, at, voters, hashes: [(own, hash)].into(), damaged: Default::default() };
         while !enough(&poll)
             && let Some((id, said)) = answers.next().await
         {
@@ -172,13 +187,14 @@ impl Integrity {
     fn differs(&self, poll: &Poll) {
         const REASON: &str = "found data inconsistency with peers";
         if !self.context.damage.differs() {
+            self.differed.send_replace(poll.at);
             self.context.damage.set_differs(true);
             self.context.observe(Event::Distrusted { reason: REASON });
             let (id, name) = (format!("{:x}", poll.own), &self.context.config.name);
             tracing::error!(
                 local_member_id = id,
                 name,
-                index = poll.index,
+                index = poll.at.index,
                 hashes = hashes(poll),
                 "{REASON}: this member serves no data until a majority confirms them"
             );

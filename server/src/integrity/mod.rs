@@ -21,7 +21,7 @@ mod verdict;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Mutex, Notify, watch};
 
 use crate::consensus::Consensus;
 use crate::disk::checkpoint;
@@ -41,8 +41,10 @@ pub struct Integrity {
     asks: Arc<Asks>,
     /// Another member has shown another hash.
     doubted: Notify,
-    /// How often the whole state was replaced; held meanwhile.
-    replaced: Mutex<u32>,
+    /// Where its data were last found to differ.
+    differed: watch::Sender<verdict::Moment>,
+    /// Held while the whole state is replaced.
+    fetches: Mutex<state::Fetches>,
 }
 
 impl Integrity {
@@ -61,7 +63,8 @@ impl Integrity {
             stored: stored.clone(),
             asks: asks.clone(),
             doubted: Notify::new(),
-            replaced: Mutex::new(0),
+            differed: Default::default(),
+            fetches: Mutex::default(),
         })
     }
 

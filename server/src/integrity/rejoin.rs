@@ -24,6 +24,7 @@ use crate::state::Cluster;
 
 /// Ends the names of files that were set aside.
 pub const ASIDE: &str = ".damaged";
+const STAYS: &str = "this member does not come back by itself";
 const NOTE: &str = "rejoining";
 /// The others may be electing a leader, for this member was theirs.
 const ROUNDS: u32 = 3;
@@ -61,10 +62,14 @@ impl Plan {
                         .members
                         .iter()
                         .any(|member| member.id == ids.member && address::same(own, &member.peer_urls));
+                    if !is_here {
+                        tracing::error!(urls = ?own, "{STAYS}: the others do not list it at its --initial-advertise-peer-urls");
+                    }
                     return is_here.then_some(Plan(QueryAnswer { from: ids.member, ..answer }));
                 }
             }
         }
+        tracing::error!(asked = ?urls, "{STAYS}: nobody whom its data or --initial-cluster name has a leader");
         None
     }
 

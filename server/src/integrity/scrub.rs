@@ -43,7 +43,7 @@ impl Integrity {
     }
 
     /// The first `most` values that cannot be read, with the reason: of these segments at once, or of all at leisure.
-    pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, String)> {
+    pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, ValueError)> {
         let (store, pace, mut found) = (self.shared.view(), Pace::default(), Vec::new());
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
@@ -65,18 +65,10 @@ impl Integrity {
             let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
             for (one, read) in batch.into_iter().zip(self.shared.values().read(&places, Purpose::Verify).await) {
                 if is_damage(&read) && found.len() < most {
-                    found.extend(read.err().map(|error| (one, finding(&error))));
+                    found.extend(read.err().map(|error| (one, error)));
                 }
             }
         }
         found
-    }
-}
-
-/// Without the advice to an operator, who may have nothing to do.
-fn finding(error: &ValueError) -> String {
-    match error {
-        ValueError::Damaged { file, offset, len } => format!("{file}: {len} bytes at offset {offset}"),
-        other => other.to_string(),
     }
 }

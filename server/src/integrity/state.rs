@@ -16,13 +16,23 @@ use crate::error::RequestError;
 const STATES_MAX: u32 = 3;
 /// Questions in a row that the leader may leave without a yes.
 const UNANSWERED_MAX: u32 = 3;
+/// No entry is applied while a state is awaited, so one that comes no farther for a request's time is given up. A large one may need
+/// longer for a step: the time doubles with each that was given up, so often at most.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// What has become of the states that this process has asked for.
+#[derive(Default)]
+pub(super) struct Fetches {
+    whole: u32,
+    stalled: u32,
+}
 
 impl Integrity {
     /// True when the state was replaced. That takes a leader whom the poll has found sound.
     pub(super) async fn replace_state(&self, poll: &Poll) -> bool {
-        let Ok(mut replaced) = self.replaced.try_lock() else { return false };
-        let may =
-            self.context.config.checks.repair && *replaced < STATES_MAX && self.context.space.room() == Room::Enough;
+        let Ok(mut fetches) = self.fetches.try_lock() else { return false };
+        let (config, damage) = (&self.context.config, &self.context.damage);
+        let may = config.checks.repair && fetches.whole < STATES_MAX && self.context.space.room() == Room::Enough;
         let Some(leader) = self.consensus.standing().leader.filter(|leader| may && poll.is_sound(leader.0)) else {
             return false;
         };
@@ -31,18 +41,29 @@ impl Integrity {
         let Ok(Index(index)) = paused.await else { return false };
         tracing::warn!(%leader, index, "asking the leader for its data, to repair this member's");
         let (is_done, mut unanswered) = (|| before != self.shared.recent_hashes().states(), 0);
+        let patience = self.context.request_timeout() * (1 << fetches.stalled.min(DOUBLINGS_MAX));
+        let (mut farthest, mut moved) = (0, self.context.now());
+        damage.take_state_bytes();
         while !is_done() && unanswered < UNANSWERED_MAX && self.consensus.standing().leader == Some(leader) {
+            let bytes = damage.take_state_bytes();
+            if farthest < bytes {
+                (farthest, moved) = (bytes, self.context.now());
+            } else if patience < self.context.since(moved) {
+                fetches.stalled += 1;
+                tracing::warn!(%leader, ?patience, "the leader's data do not arrive, and are asked for anew; next: see its log");
+                break;
+            }
             // Again and again: a transfer that goes on is not disturbed by it, and one that has failed begins anew.
-            if self.context.damage.awaits_state() {
+            if damage.awaits_state() {
                 let said =
                     self.asks.ask(&self.context, leader, Question::StateWanted(peer::StateWanted { index })).await;
                 unanswered = if said.is_ok() { 0 } else { unanswered + 1 };
             }
-            self.context.timer(self.context.config.election_timeout).await;
+            self.context.timer(config.election_timeout).await;
         }
         let _ = self.consensus.inputs().send(Input::GiveUpRepair).await;
-        *replaced += u32::from(is_done());
-        if *replaced == STATES_MAX {
+        fetches.whole += u32::from(is_done());
+        if fetches.whole == STATES_MAX {
             tracing::error!(
                 "this member was repaired {STATES_MAX} times, and will not be again; next: move it to another machine"
             );

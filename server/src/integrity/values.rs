@@ -11,7 +11,7 @@ use evenkeel_proto::peer;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::NodeId;
-use evenkeel_storage::{Purpose, value_crc};
+use evenkeel_storage::{Purpose, ValueError, value_crc};
 
 use super::Integrity;
 use super::verdict::Poll;
@@ -28,6 +28,9 @@ const ROUNDS: u32 = 3;
 /// The pause after a round doubles with each that fails.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// A wrong checksum is damage at once. A read that the system refuses is when it still does after this: memory may be short, or
+/// the path to a volume may change. Entries that wait for a value have 5 s at least.
+const REFUSED_MAX: Duration = Duration::from_secs(2);
 
 impl Integrity {
     pub(super) async fn keep_mending(&self, log: &WeakLog) {
@@ -40,11 +43,11 @@ impl Integrity {
 
     async fn until_whole(&self, log: &WeakLog) {
         let (damage, config) = (&self.context.damage, &self.context.config);
-        let (most, mut failed) = (config.limits.mended_values, 0);
+        let (most, began, mut failed) = (config.limits.mended_values, self.context.now(), 0);
         loop {
             // What cannot be read now makes its segment a suspect again, for the next round.
             let lost = self.unreadable(Some(&self.shared.values().take_suspects()), most.max(1)).await;
-            let Some((_, reason)) = lost.first() else {
+            let Some((_, first)) = lost.first() else {
                 if damage.values() == Values::Whole {
                     return;
                 }
@@ -57,7 +60,14 @@ impl Integrity {
                 continue;
             };
             if damage.values() == Values::Whole {
+                let may_pass = lost.iter().all(|(_, error)| matches!(error, ValueError::Io { .. }));
+                if may_pass && self.context.since(began) < REFUSED_MAX {
+                    self.context.timer(PAUSE_MIN).await;
+                    continue;
+                }
+                let reason = &finding(first);
                 damage.set_values(Values::Damaged);
+                self.context.metrics.corruption_checks.with_label_values(&["values", "damaged"]).inc();
                 self.context.observe(Event::Distrusted { reason });
                 let id = format!("{:x}", self.context.ids.member);
                 tracing::error!(
@@ -149,4 +159,12 @@ fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
         Some(*sum)
     });
     sums.take_while(|sum| *sum <= ASKED_BYTES).count().max(1)
+}
+
+/// Without the advice to an operator, who may have nothing to do.
+fn finding(error: &ValueError) -> String {
+    match error {
+        ValueError::Damaged { file, offset, len } => format!("{file}: {len} bytes at offset {offset}"),
+        other => other.to_string(),
+    }
 }

@@ -2,12 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Which data of a member are compared.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Moment {
+    /// How often its state had been replaced.
+    pub states: u64,
+    /// After this entry.
+    pub index: u64,
+}
+
 /// What was heard.
 pub(super) struct Poll {
     /// Who asks.
     pub own: u64,
-    /// The entry.
-    pub index: u64,
+    pub at: Moment,
     pub voters: BTreeSet<u64>,
     /// By member, who asks included.
     pub hashes: BTreeMap<u64, u64>,
@@ -53,6 +61,12 @@ impl Poll {
         }
     }
 
+    /// No verdict, although a voter more has answered: it has no hash of this entry.
+    pub(super) fn lacks_hashes(&self) -> bool {
+        let has_none = |id| self.damaged.contains_key(id) && !self.hashes.contains_key(id);
+        self.verdict() == Verdict::Undecided && self.voters.iter().any(has_none)
+    }
+
     /// Another member, which is with the majority and knows of no damage.
     pub(super) fn is_sound(&self, id: u64) -> bool {
         self.damaged.get(&id) == Some(&false) && self.majority().is_some_and(|hash| self.hashes.get(&id) == Some(&hash))
@@ -70,7 +84,7 @@ mod tests {
         let heard = || members().filter(|(_, hash)| *hash != '-');
         Poll {
             own: 0,
-            index: 1,
+            at: Moment::default(),
             voters: members().filter(|(_, hash)| !hash.is_uppercase()).map(|(id, _)| id).collect(),
             hashes: heard().map(|(id, hash)| (id, hash.to_ascii_lowercase() as u64)).collect(),
             damaged: heard().skip(1).map(|(id, _)| (id, false)).collect(),
@@ -87,6 +101,15 @@ mod tests {
             (Undecided, "a- a-- a--B aab-- A"),
         ] {
             polls.split(' ').for_each(|members| assert_eq!(poll(members).verdict(), verdict, "{members}"));
+        }
+    }
+
+    #[test]
+    fn another_entry_is_worth_a_poll_only_if_a_voter_that_answers_could_decide() {
+        for (members, worth) in [("aa-", true), ("aaa", false), ("a--", false), ("aA-", false), ("aab", false)] {
+            let mut poll = poll(members);
+            poll.hashes.remove(&1);
+            assert_eq!(poll.lacks_hashes(), worth, "{members}");
         }
     }
 

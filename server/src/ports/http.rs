@@ -134,7 +134,7 @@ fn members(facts: &Facts) -> Reply {
 async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
     let serializable = query.get("serializable") == Some("true");
     let facts = inspect.facts();
-    let alarm = facts.alarms.iter().map(|kind| alarm_name(*kind)).find(|name| !query.excludes(name));
+    let alarm = facts.alarms.iter().map(|active| alarm_name(active.alarm)).find(|name| !query.excludes(name));
     let reason = if let Some(alarm) = alarm {
         format!("ALARM {alarm}")
     } else if facts.room != Room::Enough && !query.excludes(alarm_name(AlarmType::Nospace as i32)) {
@@ -191,7 +191,7 @@ impl Check {
 
     async fn run(self, inspect: &dyn Inspect) -> Result<(), String> {
         match self {
-            Check::DataCorruption if inspect.facts().alarms.contains(&(AlarmType::Corrupt as i32)) => {
+            Check::DataCorruption if inspect.facts().alarms.iter().any(|one| one.alarm() == AlarmType::Corrupt) => {
                 Err("alarm activated: CORRUPT".into())
             }
             Check::NonLearner if inspect.facts().is_learner => Err("not supported for learner".into()),

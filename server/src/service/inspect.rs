@@ -67,7 +67,7 @@ impl Inspect for Inspector {
         let state = self.shared.state();
         let status = self.consensus.raft_status();
         let watching = self.hub.figures();
-        let (cluster, alarmed) = (state.cluster(), self.shared.alarms());
+        let cluster = state.cluster();
         Facts {
             member_id: self.context.ids.member,
             leader: status.leader,
@@ -79,8 +79,7 @@ impl Inspect for Inspector {
             cluster_version: cluster.version.map(|version| version.to_string()),
             storage_version: self.stored.storage().version(),
             downgrade_enabled: cluster.downgrade.is_some(),
-            alarms: alarmed.iter().map(|alarm| alarm.alarm).collect(),
-            alarmed,
+            alarms: self.shared.alarms(),
             damaged: self.context.damage.exists(),
             leases: state.store.lease_count() as u64,
             watchers_of_largest_stream: watching.largest_stream,

@@ -1,4 +1,5 @@
-//! The hash of the data after each of the newest entries, so that members can be compared while they move on.
+//! The hash of the data after each of the newest entries, so that members can be compared while they move on; and after
+//! *milestones* for much longer, so that one that always lags can be, too.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -7,6 +8,9 @@ use super::State;
 
 /// Entries remembered, 16 bytes each: a second's worth under the highest load.
 const ENTRIES_MAX: usize = 1 << 16;
+/// Entries whose index is a multiple of this are milestones, on every member.
+const MILESTONE_ENTRIES: u64 = 1 << 10;
+const MILESTONES_MAX: usize = 1 << 12;
 
 /// Those of one member.
 #[derive(Default)]
@@ -16,7 +20,28 @@ pub struct RecentHashes(Mutex<Inner>);
 struct Inner {
     /// By index.
     recent: VecDeque<(u64, u64)>,
+    milestones: VecDeque<(u64, u64)>,
     states: u64,
+}
+
+impl Inner {
+    fn begin(&mut self, index: u64, hash: u64) {
+        *self = Inner { states: self.states + 1, ..Inner::default() };
+        self.push(index, hash);
+    }
+
+    fn push(&mut self, index: u64, hash: u64) {
+        let keep = |hashes: &mut VecDeque<_>, most| {
+            if hashes.len() == most {
+                hashes.pop_front();
+            }
+            hashes.push_back((index, hash));
+        };
+        keep(&mut self.recent, ENTRIES_MAX);
+        if index.is_multiple_of(MILESTONE_ENTRIES) {
+            keep(&mut self.milestones, MILESTONES_MAX);
+        }
+    }
 }
 
 impl RecentHashes {
@@ -26,30 +51,50 @@ impl RecentHashes {
 
     /// A state came from elsewhere: what was before it counts no more.
     pub(super) fn begin(&self, state: &State) {
-        let mut inner = self.inner();
-        inner.recent = [(state.store.applied().0, state.data_hash())].into();
-        inner.states += 1;
+        self.inner().begin(state.store.applied().0, state.data_hash());
     }
 
     /// An entry may have been applied.
     pub(super) fn note(&self, state: &State) {
-        let (recent, index) = (&mut self.inner().recent, state.store.applied().0);
-        if recent.back().is_some_and(|(newest, _)| *newest < index) {
-            if recent.len() == ENTRIES_MAX {
-                recent.pop_front();
-            }
-            recent.push_back((index, state.data_hash()));
+        let (mut inner, index) = (self.inner(), state.store.applied().0);
+        if inner.recent.back().is_some_and(|(newest, _)| *newest < index) {
+            inner.push(index, state.data_hash());
         }
     }
 
     /// The hash after this entry, if it is remembered.
     pub fn after(&self, index: u64) -> Option<u64> {
-        let recent = &self.inner().recent;
-        recent.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| recent[at].1)
+        let inner = self.inner();
+        [&inner.recent, &inner.milestones]
+            .into_iter()
+            .find_map(|hashes| hashes.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| hashes[at].1))
+    }
+
+    /// The newest milestone that this state has passed, and the hash after it.
+    pub fn milestone(&self) -> Option<(u64, u64)> {
+        self.inner().milestones.back().copied()
     }
 
     /// Another number whenever the state was replaced.
     pub fn states(&self) -> u64 {
         self.inner().states
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_far_ahead_knows_the_milestone_of_who_lags_until_its_state_is_replaced() {
+        let [lags, ahead] = [3_000, 200_000].map(|last| {
+            let hashes = RecentHashes::default();
+            (1..=last).for_each(|index| hashes.inner().push(index, !index));
+            hashes
+        });
+        let (index, hash) = lags.milestone().unwrap();
+        assert_eq!((ahead.after(3_000), ahead.after(index)), (None, Some(hash)));
+        ahead.inner().begin(200_000, 7);
+        assert_eq!((ahead.after(index), ahead.milestone()), (None, None));
     }
 }

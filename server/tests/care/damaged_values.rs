@@ -62,6 +62,8 @@ async fn without_repair_a_leader_hands_over_and_sends_its_clients_away() {
     assert!(http(node, "/health").contains("ALARM CORRUPT"));
     assert!(http(node, "/readyz").contains("[-]data_corruption") && http(node, "/livez").contains(" 200 "));
     until("it hands over", async || metric(node, "etcd_server_is_leader") == 0.0).await;
+    until("it passes writes on", async || rpc(node).call("KV/Put", "key: 'relayed'").await.is_ok()).await;
+    assert!(rpc(node).ok("KV/Range", "key: 'a'").await.contains(&value("a")), "the leader answers for it");
     let name = format!(r#""name":"{}""#, node.name);
     let other = &mut cluster.nodes[(at + 1) % 3];
     assert!(other.logged("the data of another member are damaged").contains(&name));
@@ -74,8 +76,27 @@ async fn the_only_member_says_so_and_serves_the_rest() {
     let node = &mut cluster.nodes[0];
     spoil(node, "a");
     node.logged("found damaged values");
+    assert_eq!(metric(node, "evenkeel_corruption_checks_total result=damaged"), 1.0);
     let checks = || metric(node, "evenkeel_corruption_checks_total");
     let before = checks();
     until("it has given up mending", async || before + 5.0 <= checks()).await;
     assert_eq!((metric(node, "evenkeel_damaged"), has(node, "b").await), (1.0, Ok(true)));
+}
+
+#[tokio::test]
+async fn reads_that_fail_are_damage_only_if_they_keep_failing() {
+    let mut cluster = Cluster::new(1);
+    let (library, failing) =
+        (support::library("failing_reads", cluster.directory()), cluster.directory().join("failing"));
+    let node = &mut cluster.nodes[0];
+    node.environment("LD_PRELOAD", &library);
+    node.environment("FAILING_READS", &failing);
+    node.add("--corrupt-check-time=300ms");
+    start(node);
+    rpc(node).ok("KV/Put", "key: 'a' value: 'v'").await;
+    std::fs::write(&failing, [0; 4]).unwrap();
+    until("four reads have failed", async || failing.metadata().unwrap().len() == 0).await;
+    assert_eq!(metric(node, "evenkeel_corruption_checks_total result=damaged"), 0.0);
+    std::fs::write(&failing, [0; 10_000]).unwrap();
+    assert!(node.logged("found damaged values").contains("os error 5"));
 }

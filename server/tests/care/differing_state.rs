@@ -73,7 +73,11 @@ async fn a_leader_that_checks_nothing_is_found_by_a_follower_and_repaired() {
     start(&mut cluster.nodes[2]);
     assert_eq!(has(&cluster.nodes[2], "a").await, Ok(false));
     let id = evenkeel::boot::member_id(&[cluster.nodes[2].peer.clone()], "etcd-cluster");
-    rpc(&cluster.nodes[leader(&cluster)]).ok("Maintenance/MoveLeader", &format!("targetID: {id}")).await;
+    let old = leader(&cluster);
+    rpc(&cluster.nodes[old]).ok("Maintenance/MoveLeader", &format!("targetID: {id}")).await;
+    if old != 2 {
+        cluster.nodes[old].logged(&format!(r#""new-leader-member-id":"{id:x}""#));
+    }
     cluster.nodes[0].add("--feature-gates=InitialCorruptCheck=false,CompactHashCheck=true");
     cluster.nodes[0].add("--compact-hash-check-time=300ms");
     restart(&mut cluster.nodes[0]);
@@ -117,4 +121,47 @@ async fn while_the_third_is_down_neither_of_two_that_differ_serves() {
     for node in &cluster.nodes {
         until("it serves the right data", async || has(node, "a").await == Ok(true)).await;
     }
+}
+
+#[tokio::test]
+async fn a_leader_whose_data_are_disputed_gives_them_to_nobody() {
+    let mut cluster = filled(3, "--snapshot-count=5 --snapshot-catchup-entries=20").await;
+    diverge(&mut cluster.nodes[1], "a").await;
+    cluster.nodes[1].add("--feature-gates=InitialCorruptCheck=false");
+    start(&mut cluster.nodes[1]);
+    cluster.nodes[2].terminate();
+    for _ in 0..100 {
+        rpc(&cluster.nodes[0]).ok("KV/Put", "key: 'more'").await;
+    }
+    restart(&mut cluster.nodes[0]);
+    cluster.nodes[1].logged(DIFFERS);
+    // Its client port answers only when it has caught up.
+    let address = format!("127.0.0.1:{}", support::free_port());
+    let shown = |name| sum(&page(&address, "/metrics"), name);
+    cluster.nodes[2].add(&format!("--listen-metrics-urls=http://{address}"));
+    cluster.nodes[2].start();
+    until("it listens", async || std::net::TcpStream::connect(&address).is_ok()).await;
+    until("it follows", async || shown("etcd_server_has_leader") == Some(1.0)).await;
+    // A snapshot would follow the first of these.
+    let heard = || shown("etcd_network_peer_received_bytes_total");
+    for _ in 0..20 {
+        let before = heard();
+        until("it hears more", async || before < heard()).await;
+    }
+    assert!(shown("etcd_server_proposals_applied_total") < Some(100.0), "it has caught up");
+    assert!(!cluster.nodes[2].killed().contains("applied snapshot"));
+}
+
+#[tokio::test]
+async fn entries_do_not_wait_for_ever_for_a_state_that_does_not_arrive() {
+    let mut cluster = filled(3, "--snapshot-count=5 --snapshot-transfer-rate=1").await;
+    rpc(&cluster.nodes[0]).ok("KV/Put", &format!("key: 'large' value: '{}'", "v".repeat(10_000))).await;
+    diverge(&mut cluster.nodes[2], "a").await;
+    cluster.nodes[2].start();
+    cluster.nodes[2].logged("asking the leader for its data");
+    rpc(&cluster.nodes[0]).ok("KV/Put", "key: 'held'").await;
+    cluster.nodes[2].logged("the leader's data do not arrive");
+    let applied = |at: usize| metric(&cluster.nodes[at], "etcd_server_proposals_applied_total");
+    until("it applies what it has held", async || applied(2) == applied(0)).await;
+    assert_eq!(has(&cluster.nodes[2], "a").await, Err(WITHHELD.into()));
 }

@@ -38,6 +38,9 @@ async fn with_a_damaged_log_it_comes_back_by_itself_once_and_keeps_its_old_files
     node.add("--auto-repair=false");
     is_refused(node);
     node.add("--auto-repair=true");
+    node.add(&format!("--initial-advertise-peer-urls=http://127.0.0.1:{}", support::free_port()));
+    assert!(is_refused(node).contains("the others do not list it at"));
+    node.add(&format!("--initial-advertise-peer-urls={}", node.peer));
     start(node);
     assert_eq!(files(node, "wal", ".seg.damaged").len(), 1);
     is_whole_and_votes(&cluster, 2).await;
@@ -70,6 +73,24 @@ async fn without_a_majority_of_others_nothing_is_touched() {
     let node = &mut cluster.nodes[1];
     node.kill();
     spoil(node, "a");
-    is_refused(node);
+    assert!(is_refused(node).contains("does not come back by itself: nobody"));
     assert!(files(node, "wal", ".damaged").is_empty());
+}
+
+#[tokio::test]
+async fn a_log_on_another_disk_stays_there() {
+    let mut cluster = filled(3, "").await;
+    let elsewhere = cluster.directory().join("elsewhere");
+    let node = &mut cluster.nodes[2];
+    node.terminate();
+    let inside = node.data().join("member/wal");
+    std::fs::rename(&inside, &elsewhere).unwrap();
+    std::os::unix::fs::symlink(&elsewhere, &inside).unwrap();
+    node.add(&format!("--wal-dir={}", elsewhere.display()));
+    spoil(node, "a");
+    start(node);
+    assert_eq!((inside.read_link().unwrap(), files(node, "wal", ".seg.damaged").len()), (elsewhere, 1));
+    is_whole_and_votes(&cluster, 2).await;
+    restart(&mut cluster.nodes[2]);
+    assert_eq!(has(&cluster.nodes[2], "a").await, Ok(true));
 }

@@ -20,10 +20,8 @@ pub struct Facts {
     /// `None` for storage that does not say.
     pub storage_version: Option<&'static str>,
     pub downgrade_enabled: bool,
-    /// Kinds of the active alarms, as in `etcdserverpb.AlarmType`.
-    pub alarms: Vec<i32>,
-    /// The same, with whom they name.
-    pub alarmed: Vec<evenkeel_proto::etcdserverpb::AlarmMember>,
+    /// Those that are active.
+    pub alarms: Vec<evenkeel_proto::etcdserverpb::AlarmMember>,
     /// It knows of damage to its own data.
     pub damaged: bool,
     pub leases: u64,

@@ -65,6 +65,7 @@ impl Metrics {
         for success in ["true", "false"] {
             self.range_duration.with_label_values(&[success]);
         }
+        self.corruption_checks.with_label_values(&["values", "damaged"]);
         for check in ["start", "periodic", "compaction"] {
             for result in ["agreed", "damaged", "undecided"] {
                 self.corruption_checks.with_label_values(&[check, result]);
@@ -87,7 +88,7 @@ impl Metrics {
         for kind in ["NOSPACE", "CORRUPT"] {
             self.alarms.with_label_values(&[&local, kind]);
         }
-        for alarm in &facts.alarmed {
+        for alarm in &facts.alarms {
             self.alarms.with_label_values(&[&format!("{:x}", alarm.member_id), alarm.alarm().as_str_name()]).set(1);
         }
     }

@@ -193,6 +193,7 @@ impl Task {
             }
             point!(self.context, "snapshot.piece_arrived");
             let error = self.take_in(&meta, term).await.err().unwrap_or_default();
+            self.context.damage.state_arrives(self.assembly.received());
             if let Some(counted) = counted.take_if(|_| self.done) {
                 counted.whole(self.context.now());
             }

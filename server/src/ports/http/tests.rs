@@ -91,11 +91,12 @@ fn a_member_without_a_leader_lives_but_is_not_ready() {
 #[test]
 fn alarms_make_a_member_unhealthy_unless_excluded() {
     let mut fake = healthy();
-    fake.facts.alarms = vec![AlarmType::Nospace as i32];
+    let alarm = |kind: AlarmType| evenkeel_proto::etcdserverpb::AlarmMember { member_id: 1, alarm: kind.into() };
+    fake.facts.alarms = vec![alarm(AlarmType::Nospace)];
     check(&fake, "GET /health", 503, "{\"health\":\"false\",\"reason\":\"ALARM NOSPACE\"}\n");
     check(&fake, "GET /health?exclude=NOSPACE", 200, HEALTHY);
     check(&fake, "GET /readyz", 200, "ok\n");
-    fake.facts.alarms.push(AlarmType::Corrupt as i32);
+    fake.facts.alarms.push(alarm(AlarmType::Corrupt));
     check(&fake, "GET /health?exclude=NOSPACE", 503, "{\"health\":\"false\",\"reason\":\"ALARM CORRUPT\"}\n");
     check(&fake, "GET /readyz/data_corruption", 503, "[-]data_corruption failed: alarm activated: CORRUPT\n\n");
 }
