@@ -13,6 +13,8 @@ const EARNED_BY_WORK: u64 = 4;
 const SAVED_MAX: u64 = 4 << 20;
 /// Data count once more for each so many bytes, since a peer may grant them back in pieces.
 const WORK_BYTES: usize = 256;
+/// Hasty resets are counted over so many periods. Their limit is high: floods that share a busy server would stay below it.
+const RESET_PERIODS: u32 = 12;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Flood {
@@ -65,7 +67,9 @@ impl Floods {
             return Ok(());
         }
         if account.period_end <= now {
-            (account.unearned, account.period_end) = (0, now.saturating_add(limits.flood_period));
+            let periods = if matches!(flood, Flood::HastyResets) { RESET_PERIODS } else { 1 };
+            (account.unearned, account.period_end) =
+                (0, now.saturating_add(limits.flood_period.saturating_mul(periods)));
         }
         account.unearned += amount;
         if account.unearned <= limit.into() { Ok(()) } else { Err(error) }

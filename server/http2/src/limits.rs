@@ -32,7 +32,7 @@ pub struct Limits {
     pub stall_timeout: Duration,
     /// CONTINUATION frames of under 1 KiB in one header block.
     pub small_continuations: u32,
-    /// The time in which each of the following is counted.
+    /// The time in which each of the following is counted; hasty resets in twelve times that.
     pub flood_period: Duration,
     /// Streams that a client resets in the millisecond in which they came, beyond a few for each that was answered.
     pub hasty_resets: u32,
