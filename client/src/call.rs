@@ -9,6 +9,7 @@ use bytes::Bytes;
 #[must_use]
 pub struct Call<'a> {
     pub(crate) path: &'a str,
+    pub(crate) writes: bool,
     pub(crate) is_repeatable: bool,
     pub(crate) needs_leader: bool,
     pub(crate) timeout: Option<Duration>,
@@ -19,13 +20,13 @@ impl<'a> Call<'a> {
     /// A call that must not happen twice, such as `/etcdserverpb.KV/Put`. It is sent again only if it is known not to have
     /// happened. As a stream it stays on its member while the connection lives.
     pub fn write(path: &'a str) -> Self {
-        Call { path, is_repeatable: false, needs_leader: false, timeout: None, metadata: Vec::new() }
+        Call { path, writes: true, is_repeatable: false, needs_leader: false, timeout: None, metadata: Vec::new() }
     }
 
     /// A call that does no harm twice. It is sent again after any passing failure, and taken off a member that fails its
     /// health check: a stream then ends with `Unavailable`. A refusal speaks of the last attempt alone.
     pub fn read(path: &'a str) -> Self {
-        Call { is_repeatable: true, ..Call::write(path) }
+        Call { writes: false, is_repeatable: true, ..Call::write(path) }
     }
 
     /// Whether a member without a leader is to refuse it, or to end the stream (`hasleader`).

@@ -27,7 +27,7 @@ const NOT_HERE: [&str; 5] = [
     "etcdserver: too many requests",
     "etcdserver: rpc not supported for learner",
     "evenkeel: the data of this member are damaged",
-    "evenkeel: too many watch streams",
+    "evenkeel: too many watch",
 ];
 
 /// Refusals under codes that leave a doubt otherwise. "Database space exceeded" is not one: etcd says that of writes it has done.
@@ -61,7 +61,8 @@ impl Error {
         self.status().message()
     }
 
-    /// False promises that the call has changed nothing and never will.
+    /// False promises that the call has changed nothing and never will. (A session, lock or campaign is several calls: it may
+    /// leave a lease that runs out, or a key that the client is about to delete.)
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Error::InDoubt(_))
     }

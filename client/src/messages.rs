@@ -29,3 +29,9 @@ impl<T> Stream for Messages<T> {
         self.0.as_mut().poll_next(cx)
     }
 }
+
+impl<T> std::fmt::Debug for Messages<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Messages").finish_non_exhaustive()
+    }
+}

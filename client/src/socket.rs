@@ -1,10 +1,17 @@
 //! Connections where no connector is given: TCP or a unix socket, with TLS or without. Names are resolved anew each time.
 
 use std::io;
+use std::time::Duration;
+
+use futures_util::future::select_ok;
+use tokio::net::TcpStream;
 
 use crate::address::Address;
 use crate::connector::Duplex;
 use crate::options::ConnectOptions;
+
+/// The start that each address of a name has on the next.
+const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> io::Result<Box<dyn Duplex>> {
     let socket: Box<dyn Duplex> = match address.is_unix {
@@ -13,7 +20,7 @@ pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> 
         #[cfg(not(unix))]
         true => return Err(io::ErrorKind::Unsupported.into()),
         false => {
-            let socket = tokio::net::TcpStream::connect(address.place).await?;
+            let socket = reach(address.place).await?;
             socket.set_nodelay(true)?;
             Box::new(socket)
         }
@@ -23,4 +30,22 @@ pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> 
     } else {
         Ok(socket)
     }
+}
+
+/// Begins at any of the addresses, so that a bad one is not the first for ever, and waits for none that is silent.
+#[allow(clippy::disallowed_methods, reason = "real sockets are in no simulation")]
+async fn reach(place: &str) -> io::Result<TcpStream> {
+    let mut addresses: Vec<_> = tokio::net::lookup_host(place).await?.collect();
+    let first = (getrandom::u32().unwrap_or_default() as usize).checked_rem(addresses.len());
+    addresses.rotate_left(first.ok_or_else(|| io::Error::other("the name has no address"))?);
+    let mut dials = Vec::new();
+    for (rank, address) in (0u32..).zip(addresses) {
+        dials.push(Box::pin(async move {
+            if 0 < rank {
+                tokio::time::sleep(HEAD_START * rank).await;
+            }
+            TcpStream::connect(address).await
+        }));
+    }
+    Ok(select_ok(dials).await?.0)
 }

@@ -14,6 +14,7 @@ pub type ObserveStream = Messages<LeaderResponse>;
 
 impl Client {
     /// Waits until elected. Leadership lasts until [`Client::resign`] or the end of the lease. Safe to cancel.
+    /// After an error that leaves a doubt, revoke the lease.
     pub async fn campaign(
         &self,
         name: impl Into<Vec<u8>>,
@@ -146,6 +147,31 @@ views! {
 }
 
 impl LeaderKey {
+    /// An empty one, to rebuild one that was stored.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets `name`.
+    pub fn with_name(self, name: impl Into<Vec<u8>>) -> Self {
+        Self { name: bytes(name), ..self }
+    }
+
+    /// Sets `key`.
+    pub fn with_key(self, key: impl Into<Vec<u8>>) -> Self {
+        Self { key: bytes(key), ..self }
+    }
+
+    /// Sets `rev`.
+    pub fn with_rev(self, rev: i64) -> Self {
+        Self { rev, ..self }
+    }
+
+    /// Sets `lease`.
+    pub fn with_lease(self, lease: i64) -> Self {
+        Self { lease, ..self }
+    }
+
     /// Guards a transaction against leadership that was lost unnoticed.
     pub fn is_held(&self) -> Compare {
         Compare::create_revision(self.key(), CompareOp::Equal, self.rev)
@@ -181,5 +207,12 @@ impl CampaignResponse {
     /// Moves the proof out.
     pub fn take_leader(&mut self) -> Option<LeaderKey> {
         self.leader.take()
+    }
+}
+
+impl LeaderResponse {
+    /// Moves the key and value out.
+    pub fn take_kv(&mut self) -> Option<KeyValue> {
+        self.kv.take()
     }
 }

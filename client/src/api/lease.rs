@@ -2,8 +2,6 @@
 //!
 //! Each renewal is a call of its own, not a message on a standing stream: so it has a deadline, and fails over like any read.
 
-use std::time::Duration;
-
 use evenkeel_proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
 use tonic::Status;
@@ -32,7 +30,7 @@ impl Client {
 
     /// Renews a lease, which must exist, and gives the means to do so again.
     pub async fn lease_keep_alive(&self, id: i64) -> Result<(LeaseKeeper, LeaseKeepAliveStream)> {
-        if self.renew(id, Duration::MAX).await?.ttl <= 0 {
+        if self.renew(id).await?.ttl <= 0 {
             return Err(no_such_lease());
         }
         let (answers, mut unread) = mpsc::channel(UNREAD_MAX);
@@ -55,9 +53,8 @@ impl Client {
         self.call(read("/etcdserverpb.Lease/LeaseLeases"), pb::LeaseLeasesRequest {}).await
     }
 
-    pub(super) async fn renew(&self, id: i64, within: Duration) -> Result<LeaseKeepAliveResponse> {
-        let call =
-            read("/etcdserverpb.Lease/LeaseKeepAlive").with_timeout(within.min(self.channel.balancer.options.timeout));
+    pub(super) async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse> {
+        let call = read("/etcdserverpb.Lease/LeaseKeepAlive");
         self.call(call, pb::LeaseKeepAliveRequest { id }).await
     }
 }
@@ -80,10 +77,12 @@ impl LeaseKeeper {
         self.id
     }
 
-    /// Renews it once. The answer is in the stream when this returns, unless 1,024 wait there unread.
+    /// Renews it once. The answer is in the stream when this returns, unless 1,024 wait there unread: a lease that is
+    /// gone is an error then.
     pub async fn keep_alive(&self) -> Result<()> {
-        _ = self.answers.try_send(self.client.renew(self.id, Duration::MAX).await?);
-        Ok(())
+        let answer = self.client.renew(self.id).await?;
+        let is_gone = answer.ttl <= 0;
+        if self.answers.try_send(answer).is_err() && is_gone { Err(no_such_lease()) } else { Ok(()) }
     }
 }
 

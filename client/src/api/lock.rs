@@ -11,11 +11,18 @@ const TTL_SECONDS: i64 = 60;
 
 impl Client {
     /// Waits for the lock, first come, first served. It is held until [`Client::unlock`] or the end of its lease; without a lease,
-    /// for up to a minute. Safe to cancel: the place in the queue is given up. After an error that leaves a doubt, revoke the lease.
+    /// for up to a minute. Safe to cancel: the place in the queue is given up. After an error that leaves a doubt, revoke a lease that you gave.
     pub async fn lock(&self, name: impl Into<Vec<u8>>, options: Option<LockOptions>) -> Result<LockResponse> {
         let (name, lease) = (bytes(name), options.unwrap_or_default().request.lease);
         let session = if lease == 0 { Some(self.session(TTL_SECONDS).await?) } else { None };
-        let (place, header) = self.queue(name, Bytes::new(), session.as_ref().map_or(lease, |own| own.lease())).await?;
+        let (place, header) = match &session {
+            None => self.queue(name, Bytes::new(), lease).await?,
+            Some(own) => tokio::select! {
+                biased;
+                error = own.lost() => return Err(error),
+                first = self.queue(name, Bytes::new(), own.lease()) => first?,
+            },
+        };
         Ok(LockResponse { header, place })
     }
 

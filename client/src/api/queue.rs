@@ -91,16 +91,20 @@ impl Client {
         let client = self.clone();
         // A task, for it must go on when its caller does not.
         tokio::spawn(async move {
-            let (key, before) = (&turn.1, known.as_ref().map(KeyValue::create_revision));
+            let (key, was_absent) = (&turn.1, known.is_none());
             let entered = client.enter(key, &value, lease, known).await;
-            let made = entered.as_ref().ok().copied();
+            let (rev, is_new) = match &entered {
+                Ok((rev, is_new)) => (Some(*rev), *is_new),
+                Err(error) => (None, was_absent && error.may_have_happened()),
+            };
             _ = tell.send(entered);
-            if kept.await.is_err() && (before.is_none() || made.is_some() && made != before) {
-                client.withdraw(key, made).await;
+            // A key that was there before may be a holder's.
+            if kept.await.is_err() && is_new {
+                client.withdraw(key, rev).await;
             }
             drop(turn);
         });
-        let rev = entered.await.map_err(|_| Error::cut_off("the runtime is shutting down"))??;
+        let (rev, _) = entered.await.map_err(|_| Error::cut_off("the runtime is shutting down"))??;
         let (place, mut failures) = (LeaderKey { name, key, rev, lease }, 0);
         loop {
             match self.move_up(&place).await {
@@ -125,8 +129,8 @@ impl Client {
         Ok(())
     }
 
-    /// Writes the key, even if it is there. Gives its `create_revision`.
-    async fn enter(&self, key: &[u8], value: &[u8], lease: i64, mut known: Option<KeyValue>) -> Result<i64> {
+    /// Writes the key, even if it is there. Gives its `create_revision`, and whether it is new.
+    async fn enter(&self, key: &[u8], value: &[u8], lease: i64, mut known: Option<KeyValue>) -> Result<(i64, bool)> {
         for _ in 0..RACES_MAX {
             let unchanged =
                 Compare::mod_revision(key, CompareOp::Equal, known.as_ref().map_or(0, KeyValue::mod_revision));
@@ -134,7 +138,7 @@ impl Client {
             let answer =
                 self.txn(Txn::new().when([unchanged]).and_then([put]).or_else([TxnOp::get(key, None)])).await?;
             if answer.succeeded() {
-                return Ok(known.map_or(revision(&answer.header), |known| known.create_revision));
+                return Ok(known.map_or((revision(&answer.header), true), |known| (known.create_revision, false)));
             }
             known = found(&answer)?;
         }

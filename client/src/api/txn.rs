@@ -10,6 +10,7 @@ use pb::response_op::Response;
 use super::kv::{DeleteOptions, DeleteResponse, GetOptions, GetResponse, PutOptions, PutResponse};
 use super::range::Range;
 use super::{Answer, Client, ResponseHeader, bytes, read, write};
+use crate::call::Call;
 use crate::error::Result;
 
 const PATH: &str = "/etcdserverpb.KV/Txn";
@@ -17,6 +18,12 @@ const PATH: &str = "/etcdserverpb.KV/Txn";
 impl Client {
     /// Compares, and does one of two lists of operations, all at one revision.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
+        if let ([compare, ..], [], []) = (&txn.0.compare[..], &txn.0.success[..], &txn.0.failure[..]) {
+            // Comparisons alone count as serializable: a member that lags would say that a lost lock is held.
+            let barrier = TxnOp::get(&compare.key[..], Some(GetOptions::new().with_count_only()));
+            let answer: TxnResponse = self.call(read(PATH), txn.and_then([barrier]).0).await?;
+            return Ok(TxnResponse { responses: Vec::new(), ..answer });
+        }
         let call = match only_reads(&txn.0, |_| true) {
             true => read(PATH).with_leader(!only_reads(&txn.0, |range| range.serializable)),
             false => write(PATH),
@@ -26,7 +33,7 @@ impl Client {
 
     /// One whose own write makes its comparison fail, so that a second copy does nothing.
     pub(super) async fn guarded_txn(&self, txn: Txn) -> Result<TxnResponse> {
-        self.call(read(PATH), txn.0).await
+        self.call(Call { is_repeatable: true, ..write(PATH) }, txn.0).await
     }
 }
 

@@ -50,7 +50,7 @@ options! {
         with_prev_key() => prev_kv = true;
         /// The id in its responses.
         with_watch_id(id: i64) => watch_id = id;
-        /// A large revision may travel in several messages. They are joined before they are told.
+        /// A large revision may travel in several messages. They are joined before they are told, whatever their sum.
         with_fragment() => fragment = true;
     }
 }

@@ -14,7 +14,7 @@ use tonic::Code;
 use super::Balancer;
 use crate::address::Address;
 use crate::call::Call;
-use crate::link::{Attempt, Driver, Exchange, Health, Link, Phase, Shape};
+use crate::link::{Attempt, BUSY, Driver, Exchange, Health, Link, Phase, Shape};
 use crate::options::{ConnectOptions, Mutant};
 use crate::time::Clock;
 
@@ -81,7 +81,7 @@ async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Re
 
 /// Ends with the client.
 async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
-    let mut failures = 0u32;
+    let (mut failures, mut refuses_since) = (0u32, None);
     loop {
         while link.health() == Some(Health::Well) {
             tokio::select! {
@@ -91,7 +91,14 @@ async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
             }
         }
         let has_choice = balancer.upgrade().is_some_and(|balancer| balancer.has_choice());
-        let health = if has_choice { check(link).await } else { Health::Well };
+        let health =
+            if has_choice || link.health() == Some(Health::Doubted) { check(link).await } else { Health::Well };
+        let now = link.clock.now();
+        refuses_since = (health == Health::Doubted).then(|| refuses_since.unwrap_or(now));
+        if !has_choice && refuses_since.is_some_and(|since| link.options.check_interval <= now - since) {
+            // Behind a name or a load balancer the next connection may reach another member.
+            link.retire();
+        }
         link.set_health(health);
         failures = if health == Health::Well { 0 } else { failures.saturating_add(1) };
         let Some(balancer) = balancer.upgrade() else { return };
@@ -110,7 +117,8 @@ async fn check(link: &Arc<Link>) -> Health {
     let call = Call::read("/etcdserverpb.KV/Range").with_leader(true);
     let deadline = link.clock.after(link.options.patience);
     let attempt = Attempt { call: &call, shape: Shape::Unary(&request), token: "", deadline, is_balanced: false };
-    match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_passing()) {
+    link.forget_arrivals();
+    match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_passing() && error.message() != BUSY) {
         None => Health::Well,
         Some(error) if error.code() != Code::DeadlineExceeded => Health::Doubted,
         Some(_) if link.options.has(Mutant::NeverLeavesBlackHole) => Health::Well,

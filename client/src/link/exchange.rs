@@ -14,7 +14,7 @@ use evenkeel_http2::{OpenError, StreamId};
 use tonic::Status;
 
 use super::state::Pending;
-use super::{Health, Link, Phase, WINDOW_BYTES};
+use super::{BUSY, Health, Link, Phase, WINDOW_BYTES};
 use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::time::NEVER;
@@ -121,6 +121,9 @@ impl Exchange {
     fn open(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<Exchange> {
         let (&Attempt { call, shape, token, deadline, is_balanced }, options) = (attempt, &link.options);
         let (now, is_unary) = (link.clock.now(), matches!(shape, Shape::Unary(_)));
+        if deadline <= now {
+            return Err(Error::Unavailable(Status::deadline_exceeded("no time was left to ask")));
+        }
         // Rounded up, so that it mostly is the text of the last call, which HPACK has kept.
         let millis = deadline.saturating_sub(now).as_nanos().div_ceil(1_000_000).max(1) as u64;
         let timeout = (is_unary && deadline < NEVER).then(|| grpc::format_timeout(Duration::from_millis(millis)));
@@ -150,7 +153,7 @@ impl Exchange {
         let mut state = link.state();
         let stream = match (state.phase == Phase::Open).then(|| state.core.open(&fields, false)) {
             Some(Ok(stream)) => stream,
-            Some(Err(OpenError::Busy)) => return Err(Error::unsent("the member takes no more calls at once")),
+            Some(Err(OpenError::Busy)) => return Err(Error::unsent(BUSY)),
             Some(Err(OpenError::TooLarge)) => {
                 return Err(Error::invalid("the metadata are more than the member takes"));
             }

@@ -25,6 +25,9 @@ use crate::time::Clock;
 /// What a member may send on a stream that nobody reads.
 const WINDOW_BYTES: usize = 1 << 20;
 
+/// Says nothing about the member's health.
+pub(crate) const BUSY: &str = "the member takes no more calls at once";
+
 /// The life of a connection, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -110,9 +113,14 @@ impl Link {
         self.state().calls.values().any(|call| call.is_movable && call.end.is_none())
     }
 
-    /// Ends the calls that can go on elsewhere.
+    /// A check begins.
+    pub fn forget_arrivals(&self) {
+        self.state().calls.values_mut().for_each(|call| call.is_answered = false);
+    }
+
+    /// Ends the calls that can go on elsewhere. One whose answer is arriving stays: its size may be what kept the check waiting.
     pub fn evict(&self) {
-        self.state().evict("the member fails its health check", true);
+        self.state().evict("the member fails its health check", &|call| !call.is_answered);
     }
 
     /// Takes no more calls, and closes after the last.

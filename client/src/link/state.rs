@@ -36,7 +36,7 @@ pub(super) struct Pending {
     pub alarm: Option<Duration>,
     /// A copy, so that an answer which is kept pins no read buffer. The stream's window bounds it.
     pub data: BytesMut,
-    /// Data have come since the last eviction.
+    /// Data have come since the last check began.
     pub is_answered: bool,
     pub end: Option<Result<()>>,
     pub caller: Option<Waker>,
@@ -144,16 +144,14 @@ impl State {
         }
     }
 
-    /// A read whose answer is arriving stays: its size may be what keeps the check waiting.
-    pub fn evict(&mut self, why: &str, reads_too: bool) {
-        self.cut_off(why, &|call| call.is_movable && (!call.is_unary || reads_too && !call.is_answered));
-        self.calls.values_mut().for_each(|call| call.is_answered = false);
+    pub fn evict(&mut self, why: &str, is_meant: &dyn Fn(&Pending) -> bool) {
+        self.cut_off(why, &|call| call.is_movable && is_meant(call));
         self.flush();
     }
 
     pub fn drain(&mut self) {
         self.phase = self.phase.max(Phase::Draining);
-        self.evict("the connection is going away", false);
+        self.evict("the connection is going away", &|call| !call.is_unary);
     }
 
     pub fn close(&mut self, why: &str) {
@@ -177,7 +175,7 @@ impl State {
                 call.is_answered = true;
                 self.woken.extend(call.caller.take());
                 if end {
-                    self.end(stream, Err(Error::garbled("the answer ends without a status")));
+                    self.end(stream, Err(Error::cut_off("the answer ends without a status")));
                 }
             }
             Event::Reset { stream, code: ErrorCode::RefusedStream } => {
@@ -198,18 +196,12 @@ fn ending(headers: &Headers, is_last: bool) -> Option<Result<()>> {
             let text = grpc::decode_text(headers.get("grpc-message").unwrap_or_default());
             Some(Err(Error::answered(Status::new(Code::from_bytes(code), text))))
         }
-        (None, Some(b"200") | None) => is_last.then(|| Err(Error::garbled("the answer ends without a status"))),
-        // A proxy speaks. The codes are those of gRPC's specification.
+        (None, Some(b"200") | None) => is_last.then(|| Err(Error::cut_off("the answer ends without a status"))),
+        // No member speaks here, but a proxy or some other server.
         (None, Some(status)) => {
-            let code = match status {
-                b"400" => Code::Internal,
-                b"401" => Code::Unauthenticated,
-                b"403" => Code::PermissionDenied,
-                b"404" => Code::Unimplemented,
-                b"429" | b"502" | b"503" | b"504" => Code::Unavailable,
-                _ => Code::Unknown,
-            };
-            Some(Err(Error::answered(Status::new(code, format!("HTTP status {}", status.escape_ascii())))))
+            let text = format!("HTTP status {}", status.escape_ascii());
+            let is_turned_away = matches!(status, b"401" | b"403" | b"404");
+            Some(Err(if is_turned_away { Error::unsent(&text) } else { Error::cut_off(&text) }))
         }
     }
 }

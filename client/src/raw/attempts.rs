@@ -35,12 +35,14 @@ impl Channel {
                 };
                 match self.attempts(call, shape, &token, deadline, &mut is_in_doubt).await {
                     Ok((exchange, answer)) => return Ok((Receiver { exchange, channel: self.clone(), token }, answer)),
-                    Err(error) if self.drops_token(&error, &token) && logins < LOGINS_MAX => logins += 1,
-                    Err(error) => break error,
+                    Err(error) if !self.drops_token(&error, &token) => break error,
+                    Err(error) if logins == LOGINS_MAX => break Error::Unavailable(error.into()),
+                    Err(_) => logins += 1,
                 }
             };
             Err(match error {
                 Error::Unavailable(status) if is_in_doubt => Error::InDoubt(status),
+                Error::Refused(status) if is_in_doubt && call.writes => Error::InDoubt(status),
                 error => error,
             })
         })

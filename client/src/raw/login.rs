@@ -1,10 +1,14 @@
 //! The token that calls show. It is renewed when a member refuses it, once for all the calls that were refused.
+//!
+//! A task logs in, not the caller: that may be a watch which nobody reads just now, and all others would wait for it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
+use tokio::sync::SetOnce;
+use tonic::Code;
 
 use super::{Call, Channel, decode};
 use crate::error::{Error, Result};
@@ -14,17 +18,24 @@ use crate::options::ConnectOptions;
 
 /// New tokens for one call. More than one, for users and roles may change between a login and its call.
 pub(super) const LOGINS_MAX: u32 = 3;
+/// One login is tried no longer, so that its task ends even in a client without a time-out.
+const LOGIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Login {
     /// None: log in first. Empty: none is needed.
     token: Mutex<Option<Arc<str>>>,
-    turn: tokio::sync::Mutex<()>,
+    under_way: Mutex<Weak<SetOnce<Result<Arc<str>>>>>,
 }
 
 impl Login {
     pub fn new(options: &ConnectOptions) -> Login {
         let token = options.token.as_deref().or(options.user.is_none().then_some(""));
-        Login { token: Mutex::new(token.map(Arc::from)), turn: Default::default() }
+        Login { token: Mutex::new(token.map(Arc::from)), under_way: Default::default() }
+    }
+
+    /// Begins with the same token, but waits for no login of this one.
+    pub fn fork(&self) -> Login {
+        Login { token: Mutex::new(self.known()), under_way: Default::default() }
     }
 
     fn known(&self) -> Option<Arc<str>> {
@@ -37,16 +48,37 @@ impl Channel {
     pub(super) async fn token(&self, deadline: Duration) -> Result<Arc<str>> {
         match self.login.known() {
             Some(token) => Ok(token),
-            None => Box::pin(self.log_in(deadline)).await,
+            None => Box::pin(self.await_login(deadline)).await,
+        }
+    }
+
+    async fn await_login(&self, deadline: Duration) -> Result<Arc<str>> {
+        loop {
+            let (outcome, is_ours) = {
+                let mut under_way = locked(&self.login.under_way);
+                let theirs = under_way.upgrade().filter(|outcome| !outcome.initialized());
+                let (is_ours, outcome) = (theirs.is_none(), theirs.unwrap_or_default());
+                *under_way = Arc::downgrade(&outcome);
+                (outcome, is_ours)
+            };
+            if is_ours {
+                let (channel, outcome) = (self.clone(), outcome.clone());
+                let deadline = deadline.min(self.balancer.clock.after(LOGIN_TIME_MAX));
+                tokio::spawn(async move { _ = outcome.set(channel.log_in(deadline).await) });
+            }
+            let token = tokio::select! {
+                biased;
+                token = outcome.wait() => token.clone(),
+                () = self.balancer.clock.timer(deadline) => return Err(Error::unsent("no login in time")),
+            };
+            // Whoever began it may have had less time.
+            if is_ours || !matches!(token, Err(Error::Unavailable(_))) {
+                return token;
+            }
         }
     }
 
     async fn log_in(&self, deadline: Duration) -> Result<Arc<str>> {
-        let _turn = tokio::select! {
-            biased;
-            turn = self.login.turn.lock() => turn,
-            () = self.balancer.clock.timer(deadline) => return Err(Error::unsent("no login in time")),
-        };
         if let Some(token) = self.login.known() {
             return Ok(token);
         }
@@ -66,7 +98,10 @@ impl Channel {
 
     /// Whether another token than `shown` would mend this error, and can be had. The next call then has one.
     pub(super) fn drops_token(&self, error: &Error, shown: &Arc<str>) -> bool {
-        let helps = error.is_about_the_token() && self.balancer.options.user.is_some();
+        // Without a token a member goes by the name in the certificate.
+        let was_mistaken =
+            shown.is_empty() && matches!(error, Error::Refused(status) if status.code() == Code::PermissionDenied);
+        let helps = (error.is_about_the_token() || was_mistaken) && self.balancer.options.user.is_some();
         if helps {
             locked(&self.login.token).take_if(|token| Arc::ptr_eq(token, shown));
         }

@@ -55,7 +55,7 @@ impl Channel {
     /// A pinned channel with the same options and token, and a connection of its own.
     pub fn at(&self, endpoint: &str) -> Channel {
         let balancer = Balancer::new(&[endpoint.to_owned()], self.balancer.options.clone(), true);
-        Channel { balancer: Arc::new(balancer), login: self.login.clone() }
+        Channel { balancer: Arc::new(balancer), login: Arc::new(self.login.fork()) }
     }
 
     /// Waits for a connection, and logs in. Fails as soon as every endpoint has failed once.

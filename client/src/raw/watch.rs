@@ -65,7 +65,8 @@ impl Watcher {
         &self.header
     }
 
-    /// Asks for a response without events, up to whose revision all was told. A member ignores this while the watch is catching up.
+    /// Asks for a response without events, up to whose revision all was told. A member ignores this while the watch is catching up,
+    /// and etcd also until something is written after the watch has resumed: ask again.
     pub async fn request_progress(&self) -> Result<()> {
         let mut wishes = locked(&self.steering.wishes);
         if wishes.sender.is_none() {
@@ -91,6 +92,7 @@ impl Channel {
     /// failure; on a pinned channel it ends with it. A response that says `canceled` is the last.
     pub async fn watch(&self, create: pb::WatchCreateRequest) -> Result<(Watcher, Messages<pb::WatchResponse>)> {
         let shows_progress = create.progress_notify;
+        let told_before = if self.balancer.is_pinned { 0 } else { create.start_revision };
         // Progress keeps the position of a quiet watch ahead of compaction.
         let mut create = pb::WatchCreateRequest { progress_notify: true, ..create };
         let (receiver, created) = self.create_watch(&create).await?;
@@ -106,7 +108,7 @@ impl Channel {
             create,
             receiver,
             shows_progress,
-            told_before: 0,
+            told_before,
             failures: 0,
             lasted_at: Duration::ZERO,
         };
@@ -140,8 +142,11 @@ impl Channel {
                 return Ok((receiver, created));
             }
             let error = refusal(&created.cancel_reason);
-            if !self.drops_token(&error, &receiver.token) || logins == LOGINS_MAX {
+            if !self.drops_token(&error, &receiver.token) {
                 return Err(error);
+            }
+            if logins == LOGINS_MAX {
+                return Err(Error::Unavailable(error.into()));
             }
             logins += 1;
         }
@@ -153,7 +158,7 @@ pub(crate) fn refusal(reason: &str) -> Error {
     let status = reason.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
     let (name, text) = status.unwrap_or(("", reason));
     let code = (1..=16).map(Code::from_i32).find(|code| format!("{code:?}") == name);
-    Error::Refused(Status::new(code.unwrap_or(Code::InvalidArgument), text))
+    Error::answered(Status::new(code.unwrap_or(Code::InvalidArgument), text))
 }
 
 struct Watch {
@@ -258,5 +263,11 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         locked(&self.watcher.steering.wishes).sender = None;
+    }
+}
+
+impl std::fmt::Debug for Watcher {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Watcher").finish_non_exhaustive()
     }
 }

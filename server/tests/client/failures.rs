@@ -119,6 +119,15 @@ async fn a_member_without_a_leader_is_left(server: Server) {
     let error = writer.at(&bad[0]).put("k", "", None).await.unwrap_err();
     assert!(matches!(error, Error::Unavailable(_)) && error.message() == "etcdserver: no leader", "{error}");
     writer.get("k", Some(GetOptions::new().with_serializable())).await.unwrap();
+    let compares = Txn::new().when([Compare::version("k", CompareOp::Equal, 0)]);
+    assert_eq!(writer.at(&bad[0]).txn(compares).await.unwrap_err().message(), "etcdserver: no leader");
+    let way = Way::to(&bad[0]).await;
+    let alone = connect(&way.urls(), options()).await;
+    tokio::select! {
+        biased;
+        read = alone.get("k", None) => panic!("{read:?}"),
+        () = until(async || 1 < way.state().dials) => {}
+    }
     for client in [&writer, &hanging, &stuck, &listener] {
         client.add_endpoint(good).await.unwrap();
     }

@@ -30,7 +30,7 @@ async fn replaced_certificates_are_used(server: Server) {
     issue(&old);
     cluster.start();
     let tls = TlsOptions::new().ca_file(file("ca")).identity_files(file("client"), file("client.key"));
-    let client = connect(&[plain.replace("http://", "")], options().with_tls(tls.clone())).await;
+    let client = connect(&[plain.replace("http://127.0.0.1", "localhost")], options().with_tls(tls.clone())).await;
     let (_, mut changes) = client.watch("k", None).await.unwrap();
 
     cluster.nodes[0].kill();
@@ -82,6 +82,11 @@ async fn a_token_is_renewed_for_calls_and_watches(server: Server) {
     way.cut();
     root.put("k", "", None).await.unwrap();
     told(&mut changes, 3..=3).await;
+    // A caller that begins a login and is then not polled holds up no other.
+    let fresh = Client::from(raw::Channel::balanced(&way.urls(), options().with_user("user", "secret")));
+    let mut parked = Box::pin(fresh.get("k", None));
+    assert!(futures_util::FutureExt::now_or_never(&mut parked).is_none());
+    fresh.get("k", None).await.unwrap();
     let stale = options().with_token("stale.1");
     connect(&way.urls(), stale.clone().with_user("user", "secret")).await.get("k", None).await.unwrap();
 
