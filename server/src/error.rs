@@ -75,6 +75,8 @@ errors! {
     LeaseExists = FailedPrecondition, "etcdserver: lease already exists";
     /// A lease may not live that long.
     LeaseTtlTooLarge = OutOfRange, "etcdserver: too large lease TTL";
+    /// The client ended its watch stream.
+    WatchCanceled = Cancelled, "etcdserver: watch canceled";
     /// There is such a member already.
     MemberExists = FailedPrecondition, "etcdserver: member ID already exist";
     /// Another member has these URLs.

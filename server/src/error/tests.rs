@@ -23,6 +23,7 @@ const ETCD: [(RequestError, Code, &str); 66] = {
         (LeaseNotFound, C::NotFound, "etcdserver: requested lease not found"),
         (LeaseExists, C::FailedPrecondition, "etcdserver: lease already exists"),
         (LeaseTtlTooLarge, C::OutOfRange, "etcdserver: too large lease TTL"),
+        (WatchCanceled, C::Cancelled, "etcdserver: watch canceled"),
         (MemberExists, C::FailedPrecondition, "etcdserver: member ID already exist"),
         (PeerUrlExists, C::FailedPrecondition, "etcdserver: Peer URLs already exists"),
         (NotEnoughStartedMembers, C::FailedPrecondition, "etcdserver: re-configuration failed due to not enough started members"),
