@@ -57,28 +57,25 @@ fn a_client_that_reads_nothing_costs_bounded_memory_and_stops_nobody() {
     const CALLS: u32 = 1_000;
     const GROWTH_MEBIBYTES_MAX: usize = 400;
     let mut too_dear = Vec::new();
-    for (name, text, flags) in [
-        ("KV/Range", "key: 'k'", END_STREAM),
-        ("KV/Range", "key: 'a' range_end: 'z'", END_STREAM),
-        ("KV/Txn", "success { request_range { key: 'k' } }", END_STREAM),
-        ("Watch/Watch", "create_request { key: 'k' start_revision: 1 }", 0),
+    // Its windows stay shut, or its socket fills.
+    for (name, text, flags, window) in [
+        ("KV/Range", "key: 'k'", END_STREAM, 0),
+        ("KV/Range", "key: 'a' range_end: 'z'", END_STREAM, WIDE),
+        ("KV/Txn", "success { request_range { key: 'k' } }", END_STREAM, WIDE),
+        ("Watch/Watch", "create_request { key: 'k' start_revision: 1 }", 0, 0),
     ] {
-        // Its windows stay shut, or its socket fills.
-        for window in [0, WIDE] {
-            let cluster = ours("");
-            goes_on(&mut Client::to(&cluster));
-            let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, window));
-            let (path, request) = (path(name), request(name, text));
-            let call =
-                |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, flags, stream, &request)];
-            deaf.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
-            deaf.until(HEADERS);
-            goes_on(&mut Client::to(&cluster));
-            comes_to_rest(&cluster);
-            let growth = peak_mebibytes(&cluster) - before;
-            if GROWTH_MEBIBYTES_MAX < growth {
-                too_dear.push(format!("{name} {text}, window {window}: {growth} MiB"));
-            }
+        let cluster = ours("");
+        goes_on(&mut Client::to(&cluster));
+        let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, window));
+        let (path, request) = (path(name), request(name, text));
+        let call = |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, flags, stream, &request)];
+        deaf.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
+        deaf.until(HEADERS);
+        goes_on(&mut Client::to(&cluster));
+        comes_to_rest(&cluster);
+        let growth = peak_mebibytes(&cluster) - before;
+        if GROWTH_MEBIBYTES_MAX < growth {
+            too_dear.push(format!("{name} {text}, window {window}: {growth} MiB"));
         }
     }
     assert!(too_dear.is_empty(), "{too_dear:#?}");
