@@ -18,7 +18,7 @@ use tonic::{Code, Status};
 
 use super::connection::{Visitor, request_of};
 use crate::service::Outlet;
-use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart};
+use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -79,6 +79,11 @@ fn call(server: &mut dyn FnMut(Request<Body>) -> Responding, mut head: Request<(
     let pieces = server(head.map(|()| body)).map(move |Ok(response)| match failure(response.headers()) {
         Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => {
             stream::iter([Piece::Failed(unknown_method(uri.path()))]).boxed()
+        }
+        Some(status)
+            if status.code() == Code::Internal && status.message().starts_with("failed to decode Protobuf") =>
+        {
+            stream::iter([malformed_request(status.message())]).boxed()
         }
         Some(status) => stream::iter([Piece::Failed(status)]).boxed(),
         None => stream::iter([Piece::Opened { is_bulk: false }]).chain(answers(response.into_body())).boxed(),

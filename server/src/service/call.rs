@@ -55,6 +55,11 @@ impl Encoded {
     }
 }
 
+/// The end of a call whose request cannot be decoded, as gRPC for Go says it.
+pub fn malformed_request(why: impl std::fmt::Display) -> Piece {
+    Piece::Failed(Status::internal(format!("grpc: error unmarshalling request: {why}")))
+}
+
 /// The same work in a task of its own, so that the other calls of its connection do not wait for it. One piece is made ahead.
 pub fn apart(mut work: Work) -> Work {
     let (give, mut take) = mpsc::channel(1);

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use prost::Message;
 use tonic::Status;
 
-use super::call::{Encoded, Piece, Requests, Route, Work, apart};
+use super::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
 use super::rpc::{Answers, Call, Method};
 use super::stats::{Counted, Described};
 use super::{Asker, Services, kv, lease, relay};
@@ -140,10 +140,7 @@ impl Short for pb::TxnRequest {
 fn unary<Q: Short>(services: Arc<Services>, asker: Asker, bytes: Bytes) -> Work {
     let request = match Q::decode(bytes.clone()) {
         Ok(request) => request,
-        Err(error) => {
-            let status = Status::internal(format!("grpc: error unmarshalling request: {error}"));
-            return Box::pin(stream::iter([Piece::Failed(status)]));
-        }
+        Err(error) => return Box::pin(stream::iter([malformed_request(error)])),
     };
     let is_long = request.is_long(&services);
     let work = Box::pin(stream::once(async move {

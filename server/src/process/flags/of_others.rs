@@ -160,7 +160,7 @@ fn checks_and_limits_reach_the_member() {
     let config = serve(
         "--feature-gates=CompactHashCheck=true,AllAlpha=false --corrupt-check-time=2s --compact-hash-check-time=3s
         --auto-repair=false --max-watchers=1 --max-watchers-per-stream=2 --max-watch-streams=3 --max-leases=4
-        --max-calls-in-flight=8 --max-calls-per-connection=9 --max-bytes-in-flight=10 --max-bytes-per-connection=11 \
+        --max-calls-in-flight=8 --max-calls-per-connection=9 --max-bytes-in-flight=10 --max-bytes-per-connection=11
         --max-long-reads=5 --max-client-connections=6 --max-apply-backlog=7 --max-waiting-reads=64 --metrics=extensive",
     )
     .config;
