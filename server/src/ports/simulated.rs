@@ -1,38 +1,32 @@
 //! The client port in simulation: the network's byte streams, served as sockets are. No TLS, no plain HTTP.
+//!
+//! Clients that come before the member serves are refused, where a socket lets them wait: what scenarios claim about latencies
+//! and errors does not count the time of a start.
 
 use std::io;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
 use super::connection::{self, Site};
 use crate::config::Config;
-use crate::env::{Accepted, Env};
+use crate::env::{Accepted, Env, Network};
 use crate::service::inspect::Inspect;
 use crate::service::{Origin, Services};
 
-/// Why a port could not be taken.
-#[derive(Debug)]
-pub struct BindError(String);
+/// Nobody else has a port of a simulated machine.
+pub type BindError = std::convert::Infallible;
 
-impl std::fmt::Display for BindError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "cannot listen at {}: in simulation the network has to give the ports", self.0)
-    }
-}
-
-impl std::error::Error for BindError {}
-
-/// Ports that are taken.
+/// Addresses to serve.
 pub struct Listeners {
-    clients: Vec<mpsc::Receiver<Accepted>>,
+    clients: Vec<String>,
+    network: Arc<dyn Network>,
 }
 
-/// Takes the ports.
+/// The ports are taken when they are served.
 pub async fn bind(config: &Config, env: &Env) -> Result<Listeners, BindError> {
-    let listen = |url: &String| env.network.listen(url).ok_or_else(|| BindError(url.clone()));
-    Ok(Listeners { clients: config.listen_client_urls.iter().map(listen).collect::<Result<_, _>>()? })
+    Ok(Listeners { clients: config.listen_client_urls.clone(), network: env.network.clone() })
 }
 
 impl Listeners {
@@ -43,7 +37,9 @@ impl Listeners {
     pub async fn serve(self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
         let site = Arc::new(Site::for_clients(services));
         let stop = watch::Sender::new(false);
-        let ports = self.clients.into_iter().map(|mut port| stream::poll_fn(move |cx| port.poll_recv(cx)));
+        let ports: Option<Vec<_>> = self.clients.iter().map(|url| self.network.listen(url)).collect();
+        let ports = ports.ok_or_else(|| io::Error::other("in simulation the network has to give the ports"))?;
+        let ports = ports.into_iter().map(|mut port| stream::poll_fn(move |cx| port.poll_recv(cx)));
         let serve = |Accepted { io, name }| {
             let (site, stop) = (site.clone(), stop.subscribe());
             tokio::spawn(

@@ -18,6 +18,10 @@ use tonic::Status;
 use super::wire;
 use crate::timer::Time;
 
+/// A member that serves later in a run is connected to by the first call.
+const OPEN_UNTIL: Duration = Duration::from_secs(3);
+const OPEN_AGAIN: Duration = Duration::from_millis(25);
+
 macro_rules! path {
     ($method:literal) => {
         concat!("/etcdserverpb.", $method)
@@ -105,6 +109,13 @@ impl Connection {
     /// Root's calls through a balancer. What is odd about their answers is kept with this one's.
     pub fn through(&self, balancer: Channel) -> Connection {
         Connection { of_root: balancer, is_balanced: true, ..self.with(Credentials::Root) }
+    }
+
+    /// Connects as soon as the member serves, so that the first call is sent when it is made.
+    pub async fn open(self) {
+        while self.time.now() < OPEN_UNTIL && self.of_root.ready().await.is_err() {
+            self.time.sleep(OPEN_AGAIN).await;
+        }
     }
 
     /// The first answer that none of our requests, which are all valid, may get.

@@ -201,6 +201,7 @@ impl Course {
         let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
         for number in self.cluster.numbers() {
             self.cluster.start(number);
+            self.cluster.spawn(self.shared.connections[number as usize - 1].clone().open());
         }
         self.run_log.observe(Observation::Calm);
         let mut next_client = 1;
