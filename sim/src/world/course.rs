@@ -363,6 +363,8 @@ impl Course {
     }
 
     fn end(mut self, mut broken: Option<Broken>, metrics: Vec<(String, Expr)>) -> Ended {
+        // Also when it broke off: clients that nobody can stop any more would not pause between their calls.
+        self.stop.send_replace(true);
         // Of what was still to come a run says nothing that broke off.
         let broke_off = broken.is_some() && self.loaded.is_none();
         let mut outcomes = Vec::new();
