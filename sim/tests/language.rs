@@ -93,6 +93,7 @@ to = "3.7"
 id = "bye"
 after = "up.done"
 do = "member"
+wait = "healthy"
 change = "remove"
 node = "follower"
 [[step]]

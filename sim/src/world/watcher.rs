@@ -448,9 +448,9 @@ impl<'a> Follow<'a> {
         self.watched(true);
         let events: Vec<Event> = message.events.into_iter().map(wire::event).collect();
         let line = self.line(message.watch_id)?;
-        if let Some(last) = events.last() {
-            let seen = if message.fragment { last.kv.modified } else { last.kv.modified.next() };
-            line.next = line.next.max(seen);
+        // A connection may break between two fragments: then the whole response is asked for again.
+        if let Some(last) = events.last().filter(|_| !message.fragment) {
+            line.next = line.next.max(last.kv.modified.next());
         }
         run_log.observe(Observation::WatchEvents { watch: line.key, header, events, fragment: message.fragment });
         None
