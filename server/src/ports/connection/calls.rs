@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use evenkeel_http2::{Connection, Error, ErrorCode, StreamId};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::answers::Answering;
@@ -22,6 +23,8 @@ use crate::service::call::{Piece, Work};
 const CALLS_PER_TURN: usize = 512;
 /// Or as many as take so long.
 const TURN: Duration = Duration::from_millis(1);
+/// A connection with more takes its turns in a queue with the others of its kind.
+const MANY_CALLS: usize = 256;
 /// Streams that take all the room, and of which none is read for so long, are reset for the sake of the others.
 const CLOGGED_MAX: Duration = Duration::from_secs(30);
 /// What streams may give ahead of what the socket has taken.
@@ -87,8 +90,25 @@ impl Calls {
         }
     }
 
-    pub(super) fn visitor(&self) -> &Visitor {
-        &self.visitor
+    /// So many that a turn may take all its time.
+    pub(super) fn are_many(&self) -> bool {
+        MANY_CALLS < self.open.len()
+    }
+
+    /// With many calls, waits for a place among the runtime's ready tasks. Heartbeats stand in that same queue: behind a
+    /// thousand full turns they would come too late.
+    pub(super) async fn queue_up(&mut self) -> Option<OwnedSemaphorePermit> {
+        let places = self.are_many().then(|| self.site.full_turns.clone())?;
+        let place = places.acquire_owned().await.expect("it is never closed");
+        tokio::task::yield_now().await;
+        Some(place)
+    }
+
+    /// As many as go in one turn, of a connection that has ended.
+    pub(super) fn forget_some(&mut self) {
+        for stream in Vec::from_iter(self.open.keys().copied().take(MANY_CALLS)) {
+            self.forget(stream);
+        }
     }
 
     pub(super) fn next_tick(&self) -> Option<Duration> {
@@ -268,12 +288,5 @@ impl Calls {
         if self.in_flight.responses.set(stream, 0) {
             self.unclog_at = None;
         }
-    }
-}
-
-impl Drop for Calls {
-    fn drop(&mut self) {
-        let open = std::mem::take(&mut self.open);
-        crate::env::block_in_place(&*self.site.clock, CALLS_PER_TURN < open.len(), || drop(open));
     }
 }

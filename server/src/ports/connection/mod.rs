@@ -64,13 +64,26 @@ pub async fn resume(
     let calls = Calls::new(&site, Visitor::new(known));
     let stop = Seldom::new(async move { _ = stop.wait_for(|stop| *stop).await });
     let mut serving = Serving { io, input, read_bytes: READ_BYTES.0, calls, site, stop, cut_at: None, timer: None };
-    loop {
-        match poll_fn(|cx| serving.poll_turn(cx)).await {
+    let end = loop {
+        let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
+        let turns = poll_fn(|cx| {
+            let _place = place.take();
+            let must_queue = !std::mem::take(&mut is_first) && serving.calls.are_many();
+            if must_queue { Poll::Ready(Ok(())) } else { serving.poll_turn(cx) }
+        });
+        match turns.await {
+            Ok(()) if serving.calls.are_many() => {}
             Ok(()) => tokio::task::yield_now().await,
-            Err(End::Lost) => return,
-            Err(End::Done) => break,
-            Err(End::Failed(error)) => break serving.site.tell_closed(serving.calls.visitor(), &error),
+            Err(end) => break end,
         }
+    };
+    while let Some(_place) = serving.calls.queue_up().await {
+        serving.calls.forget_some();
+    }
+    match end {
+        End::Lost => return,
+        End::Done => {}
+        End::Failed(error) => serving.site.tell_closed(&serving.calls.visitor, &error),
     }
     serving.close().await;
 }

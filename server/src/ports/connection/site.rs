@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_http2::{Error, Headers, Limits};
 use futures_core::future::BoxFuture;
+use tokio::sync::Semaphore;
 use tonic::codegen::http::header::HOST;
 use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Response, Uri};
 
@@ -22,6 +23,8 @@ const CLIENT_STREAMS_MAX: u32 = 1 << 21;
 /// Of any other connection.
 const STREAMS_MAX: u32 = 128;
 const HEADER_LIST_BYTES: u32 = 1 << 20;
+/// Connections with many calls that run, or are about to.
+const FULL_TURNS_MAX: usize = 8;
 /// What gRPC for Go does when nothing else was asked for.
 const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,6 +57,7 @@ pub struct Site {
     pub(super) clock: Arc<dyn Clock>,
     /// Of the member whose clients come here.
     pub(super) context: Option<Arc<Context>>,
+    pub(super) full_turns: Arc<Semaphore>,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
@@ -75,6 +79,7 @@ impl Site {
             capacity: Capacity::USUAL,
             clock,
             context: None,
+            full_turns: Arc::new(Semaphore::new(FULL_TURNS_MAX)),
             logged_at: AtomicU64::new(u64::MAX),
         }
     }
