@@ -4,7 +4,7 @@
 //!
 //! Two flavours with one face, [`Listeners`]: real sockets in production (`client`), and in simulation streams of
 //! bytes (`simulated`), without TLS and plain HTTP. Ports are taken first and served later, so that a
-//! port in use is found before anything is touched, and clients that come early wait instead of being refused.
+//! port in use is found before anything is touched, and on sockets clients that come early wait instead of being refused.
 //!
 //! Imports `service` and `env`: ports see the member through the services alone.
 
