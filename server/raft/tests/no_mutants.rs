@@ -14,10 +14,17 @@ fn without_the_feature_no_bug_can_be_switched_on() {
 #[test]
 fn a_release_does_not_ask_for_the_feature() {
     let manifest = |path: &str| std::fs::read_to_string(path).expect("a manifest");
-    for path in ["Cargo.toml", "../mvcc/Cargo.toml", "../storage/Cargo.toml", "../Cargo.toml"] {
+    for path in
+        ["Cargo.toml", "../mvcc/Cargo.toml", "../storage/Cargo.toml", "../Cargo.toml", "../../client/Cargo.toml"]
+    {
         let path = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
-        let asks =
-            manifest(&path).lines().any(|line| line.contains("default =") || line.contains("features = [\"mutants\"]"));
+        // What only tests depend on is in no release.
+        let is_shipped = |table: &&str| !table.lines().next().is_some_and(|name| name.ends_with("dev-dependencies]"));
+        let asks = manifest(&path)
+            .split("\n[")
+            .filter(is_shipped)
+            .flat_map(str::lines)
+            .any(|line| line.contains("default =") || line.contains("features = [\"mutants\"]"));
         assert!(!asks, "{path} switches planted bugs on");
     }
 }
