@@ -104,3 +104,44 @@ async fn three_hundred_large_puts_and_gets_at_once_on_one_connection_all_succeed
     };
     tokio::time::timeout(2 * PATIENCE, join_all((0..CALLS).map(put_and_get))).await.expect("none is stuck");
 }
+
+#[test]
+fn calls_beyond_a_connections_share_wait_and_all_are_answered() {
+    const CALLS: u32 = 50;
+    let cluster = ours("--max-calls-per-connection=2");
+    let (mut socket, path) = (Socket::to(&cluster, WIDE), path("KV/Put"));
+    let call = |stream| [frames::headers(stream, 0, &frames::call(&path)), frame(DATA, END_STREAM, stream, &put(1))];
+    socket.send(&(1..2 * CALLS).step_by(2).flat_map(call).collect::<Vec<_>>().concat());
+    (0..CALLS).for_each(|_| _ = socket.until(DATA));
+    counts(
+        &cluster,
+        &[("evenkeel_limit_used calls_per_connection", 2), ("grpc_server_handled_total Put OK", CALLS.into())],
+    );
+}
+
+#[test]
+fn a_request_beyond_a_connections_bytes_is_refused_and_others_go_on() {
+    let cluster = ours("--max-bytes-per-connection=10000");
+    let mut client = Client::to(&cluster);
+    client.open("KV/Put", &[], &put(30_000)[..20_000], false);
+    let refused = client.call("KV/Put", &[], &put(1)).status();
+    assert_eq!(refused, "200 8 evenkeel: too many bytes in flight on this connection");
+    goes_on(&mut Client::to(&cluster));
+    counts(&cluster, &[("evenkeel_limit_reached_total bytes_per_connection", 1)]);
+}
+
+#[test]
+fn new_watches_of_a_client_that_reads_nothing_wait_for_room() {
+    const STREAMS: u32 = 50;
+    // Room for 2 MiB of responses beside the largest.
+    let cluster = ours(&format!("--max-bytes-per-connection={}", 16 * MIB));
+    assert_eq!(Client::to(&cluster).call("KV/Put", &[], &put(MIB)).status(), "200 0");
+    let (mut deaf, path) = (Socket::to(&cluster, 0), path("Watch/Watch"));
+    let create = request("Watch/Watch", "create_request { key: 'k' start_revision: 2 }");
+    for stream in (1..2 * STREAMS).step_by(2) {
+        deaf.send(&[frames::headers(stream, 0, &frames::call(&path)), frame(DATA, 0, stream, &create)].concat());
+        deaf.until(HEADERS);
+    }
+    // Three were told that they are created, and their event.
+    counts(&cluster, &[("grpc_server_started_total Watch", STREAMS.into()), ("grpc_server_msg_sent_total Watch", 6)]);
+}

@@ -231,7 +231,7 @@ impl Calls {
                     break true;
                 }
             }
-            if STREAM_TURN_BYTES <= given {
+            if STREAM_TURN_BYTES <= given || *is_pulled && !self.in_flight.takes_responses() {
                 *is_listed = true;
                 if *is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
                 break false;
