@@ -32,10 +32,7 @@ fn figure(node: &Node, name: &str) -> u64 {
 /// hundreds.
 #[tokio::test]
 async fn a_thousand_clients_leave_neither_threads_nor_memory_behind() {
-    let mut cluster = Cluster::new(1);
-    // A request's time follows this: on a busy machine the last of so many waits for long.
-    cluster.nodes[0].add("--election-timeout=20000");
-    cluster.start();
+    let cluster = Cluster::serving(1);
     let node = &cluster.nodes[0];
     let before = figure(node, "VmRSS");
     let mut connections = Vec::new();

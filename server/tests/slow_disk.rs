@@ -1,4 +1,4 @@
-//! Three real processes on disks that need 16 ms for a read and 2 s to rename or remove a file. Whoever lists values
+//! Three real processes on disks that need 8 ms for a read and a second to rename or remove a file. Whoever lists values
 //! that no cache holds waits for them, and nobody else does.
 //!
 //! `support/slow_disk.c` makes them slow. It is compiled here, so this needs a C compiler, as building the server does.
@@ -35,7 +35,7 @@ const OTHERS: usize = 9;
 /// They are written in another order than they are read in, or one read would find many of them.
 const STRIDE: usize = 1_597;
 /// Nobody but who lists may wait longer: half of one rename.
-const WAIT_MAX: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 fn channel(endpoint: &str) -> Channel {
     Endpoint::from_shared(endpoint.to_owned()).expect("our own URL").connect_lazy()

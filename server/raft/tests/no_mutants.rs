@@ -18,13 +18,12 @@ fn a_release_does_not_ask_for_the_feature() {
         ["Cargo.toml", "../mvcc/Cargo.toml", "../storage/Cargo.toml", "../Cargo.toml", "../../client/Cargo.toml"]
     {
         let path = format!("{}/{path}", env!("CARGO_MANIFEST_DIR"));
-        // What only tests depend on is in no release.
-        let is_shipped = |table: &&str| !table.lines().next().is_some_and(|name| name.ends_with("dev-dependencies]"));
-        let asks = manifest(&path)
-            .split("\n[")
-            .filter(is_shipped)
-            .flat_map(str::lines)
-            .any(|line| line.contains("default =") || line.contains("features = [\"mutants\"]"));
+        let asks = manifest(&path).split("\n[").any(|table| {
+            // The client's tests plant the client's bugs. That one line is in no release.
+            let is_for_tests = table.lines().next().is_some_and(|name| name.ends_with("dev-dependencies]"));
+            let mut lines = table.lines().filter(|line| !(is_for_tests && line.starts_with("evenkeel-client ")));
+            lines.any(|line| line.contains("default =") || line.contains("features = [\"mutants\"]"))
+        });
         assert!(!asks, "{path} switches planted bugs on");
     }
 }
