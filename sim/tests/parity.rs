@@ -45,10 +45,6 @@ const STORIES: &[Story] = &[
     },
 ];
 
-/// One round of [`JOBS`] for every change. `scripts/check-long` sets `PARITY_ALL`, for all stories.
-const USUAL: [&str; 4] =
-    ["rolling-restart", "watch-survives-leader-change", "downgrade-cancelled", "keep-alive-against-expiry"];
-
 /// Promises of every file that no real server can be seen to keep.
 const UNSEEN: [&str; 3] = ["log_match", "committed_never_lost", "ledger"];
 
@@ -116,9 +112,7 @@ fn wrong(story: &Story, pair: &Value) -> Vec<String> {
 #[test]
 fn scenarios_hold_with_real_servers() {
     let server = server();
-    let named = |name: &str| STORIES.iter().find(|story| story.name == name).expect("one of the stories");
-    let stories: Vec<&Story> =
-        if std::env::var_os("PARITY_ALL").is_some() { STORIES.iter().collect() } else { USUAL.map(named).into() };
+    let stories: Vec<&Story> = STORIES.iter().collect();
     let told = play(&server, &stories, JOBS);
     // Some claims are about time, and other tests may have taken it: what fails is tried again, alone.
     let again: Vec<&Story> =
