@@ -41,12 +41,22 @@ impl<'a> Address<'a> {
         if self.is_unix || self.place.contains('/') { "localhost" } else { self.place }
     }
 
-    /// To whom the member's certificate must be made out.
+    /// To whom the member's certificate must be made out. A socket may be called `HOST:PORT`, too; otherwise it is on `localhost`.
     #[cfg(not(madsim))]
     pub fn host(&self) -> &'a str {
-        match self.place.rsplit_once(':') {
-            Some((host, _)) if !host.contains('/') => host.trim_matches(['[', ']']),
-            _ => "localhost",
-        }
+        let name = self.place.rsplit('/').next().unwrap_or_default();
+        name.rsplit_once(':').map_or("localhost", |(host, _)| host.trim_matches(['[', ']']))
+    }
+}
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_expected_for_the_name_that_members_expect_of_each_other() {
+        let host = |url| Address::parse(url, &ConnectOptions::new()).unwrap().host();
+        let urls = ["https://[::1]:2379", "unixs://db:2379", "unixs:///run/db:2379", "unixs:///run/a:b/db.sock"];
+        assert_eq!(urls.map(host), ["::1", "db", "db", "localhost"]);
     }
 }

@@ -78,7 +78,10 @@ impl TlsOptions {
     pub(crate) async fn secure(&self, socket: Box<dyn Duplex>, host: &str) -> io::Result<Box<dyn Duplex>> {
         let name = self.domain_name.as_deref().unwrap_or(host).to_owned();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(self.config()?)).connect(name, socket).await?))
+        // A file may be on a disk that hangs, and the system's authorities are hundreds of them.
+        let options = self.clone();
+        let config = tokio::task::spawn_blocking(move || options.config()).await.map_err(io::Error::other)??;
+        Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?))
     }
 
     fn config(&self) -> io::Result<rustls::ClientConfig> {

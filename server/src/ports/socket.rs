@@ -8,8 +8,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
+use evenkeel_client::Duplex;
 use socket2::TcpKeepalive;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
 use super::tls::Tls;
@@ -23,11 +23,6 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// A connection of any kind.
 pub type Stream = Box<dyn Duplex>;
-
-/// Bytes both ways.
-pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 /// A socket that is taken. One that is named with both schemes serves both.
 pub struct Port {
