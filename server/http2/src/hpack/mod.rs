@@ -2,7 +2,8 @@
 //!
 //! It is our own because of what it has to do for every call: unpack into one reused buffer, stop at a size, take a new
 //! `grpc-timeout` into the table without allocating, and check a field's spelling once, not each time that it is named.
-//! That ties the table to [`Headers`]; and `h2`, which has the best-kept HPACK, does not export it.
+//! That ties the table to [`Headers`]; and `h2`, which has the best-kept HPACK, does not export it. `loona-hpack`
+//! takes 20 µs for a block with one string in Huffman's code, as each call of Go's has: more than all the rest of a put.
 //!
 //! The encoder writes no Huffman code: what repeats costs one byte anyway, and the rest is not worth the time.
 
