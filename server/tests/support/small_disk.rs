@@ -55,13 +55,17 @@ impl SmallDisk {
         }
     }
 
-    /// There is room again.
+    /// There is room again, also for all that a quick machine has written meanwhile.
     pub fn relieve(&self) {
         let what = match &self.0 {
             Kind::Mounted(at) => at.join("ballast"),
             Kind::Library(full) => full.clone(),
         };
         fs::remove_file(what).expect("it was full");
+        if let Kind::Mounted(at) = &self.0 {
+            let grown = Command::new("mount").args(["-o", "remount,size=2g"]).arg(at).status();
+            assert!(grown.is_ok_and(|status| status.success()), "{at:?} stays small");
+        }
     }
 }
 
