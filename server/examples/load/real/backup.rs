@@ -12,8 +12,8 @@ use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
 use tokio::process::Command;
 
+use super::calls::key;
 use super::cluster::Cluster;
-use super::measure::key;
 use super::{Failure, Options};
 
 const NAMES: [&str; 2] = ["evenkeel", "etcd"];

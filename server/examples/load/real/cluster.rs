@@ -14,7 +14,7 @@ use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Channel;
 
-use super::link::Link;
+use super::link::{Link, RANGE};
 use super::{Failure, Options};
 
 /// For a cluster to serve.
@@ -25,6 +25,8 @@ pub const TICK_MICROS: f64 = 10_000.0;
 /// Running servers; killed when dropped.
 pub struct Cluster {
     pub children: Vec<Child>,
+    /// What started them.
+    commands: Vec<Command>,
     pub endpoints: Vec<String>,
     pub tls: Option<Tls>,
     pub token: Token,
@@ -49,7 +51,8 @@ impl Cluster {
         let url = |index: usize, peer: u16| format!("{scheme}://127.0.0.1:{}", port + 2 * index as u16 + peer);
         let members: Vec<String> = (0..size).map(|index| format!("n{index}={}", url(index, 1))).collect();
         let endpoints = (0..size).map(|index| url(index, 0)).collect();
-        let mut cluster = Cluster { children: Vec::new(), endpoints, tls: own, token: Token(None) };
+        let mut cluster =
+            Cluster { children: Vec::new(), commands: Vec::new(), endpoints, tls: own, token: Token(None) };
         for index in 0..size {
             let log = std::fs::File::create(data.join(format!("n{index}.log")))?;
             let mut command = Command::new(program);
@@ -70,6 +73,7 @@ impl Cluster {
             }));
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
             cluster.children.push(command.spawn().map_err(|error| format!("{}: {error}", program.display()))?);
+            cluster.commands.push(command);
         }
         let deadline = Instant::now() + PATIENCE;
         for endpoint in &cluster.endpoints {
@@ -89,6 +93,27 @@ impl Cluster {
             cluster.token = log_in(cluster.channel().await?).await?;
         }
         Ok(cluster)
+    }
+
+    /// Kills the first member and starts it again. Says how long it is until it answers a linearizable read.
+    pub async fn restart(&mut self) -> Result<Duration, Failure> {
+        self.children[0].kill()?;
+        self.children[0].wait()?;
+        let began = Instant::now();
+        self.children[0] = self.commands[0].spawn()?;
+        let read = async || {
+            let request = RangeRequest { key: "0".into(), ..RangeRequest::default() };
+            // The client library would pause between its attempts.
+            tokio::net::TcpStream::connect(self.endpoints[0].rsplit('/').next().unwrap_or_default()).await?;
+            self.link(0).await?.call::<()>(RANGE, request).await
+        };
+        while let Err(error) = read().await {
+            if PATIENCE < began.elapsed() {
+                return Err(format!("it does not come back: {error}").into());
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(began.elapsed())
     }
 
     pub async fn channel(&self) -> Result<Channel, Failure> {

@@ -12,9 +12,10 @@ use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use tonic::transport::Endpoint;
 
+use super::calls::key;
 use super::cluster::Cluster;
 use super::link::{PUT, RANGE, Watch};
-use super::measure::{CONNECTIONS_MAX, key};
+use super::measure::CONNECTIONS_MAX;
 use super::watchers::create;
 use super::{Failure, Options};
 

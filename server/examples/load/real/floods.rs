@@ -12,11 +12,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::calls::key;
 use super::cluster::Cluster;
 use super::frames::{self, ACK, DATA, END_STREAM, Flood, SETTINGS, WIDE, frame};
-use super::measure::{fill, key};
+use super::measure::fill;
 use super::watchers::{age, create, stamped};
-use super::{Failure, Options, SERVERS};
+use super::{Failure, Options};
 
 const CONNECTIONS: usize = 10;
 /// Calls on a connection that reads nothing. Each asks for all keys.
@@ -55,7 +56,7 @@ pub async fn bench(options: &Options) -> Result<(), Failure> {
     println!("|---|---|---|---|---|---|---|---|");
     let data = options.data.join("data");
     for &(name, kind) in &options.floods {
-        for (server, program) in SERVERS.iter().zip(&options.programs) {
+        for (server, program) in options.names.iter().zip(&options.programs) {
             let _ = std::fs::remove_dir_all(&data);
             let cluster = Cluster::start(program, &data, 1, options).await?;
             fill(&cluster, KEYS).await?;

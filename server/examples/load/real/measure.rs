@@ -1,16 +1,16 @@
 //! Clients in a closed loop, and what they cost.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use evenkeel_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tokio::task::JoinSet;
 
+use super::Failure;
+use super::calls::{Client, Operation, put};
 use super::cluster::{Cluster, TICK_MICROS, process_ticks};
-use super::link::{Link, PUT, RANGE};
-use super::{Failure, Operation, PAGE_KEYS};
+use super::link::{Link, PUT};
 
-/// Bytes of a value; keys have 8.
-pub const VALUE_BYTES: usize = 256;
 /// Before a measurement begins.
 pub const WARM_UP: Duration = Duration::from_secs(1);
 /// Clients that share a connection, as far as [`CONNECTIONS_MAX`] allows.
@@ -74,64 +74,70 @@ fn machine_ticks() -> Result<(u64, u64), Failure> {
 }
 
 /// One client: asks until `end`; returns (when answered, microseconds) of each answer.
-async fn client(
-    link: Link,
-    operation: Operation,
-    keys: u64,
-    mut random: u64,
-    end: Instant,
-) -> Result<Vec<(Instant, u32)>, Failure> {
+async fn client(mut client: Client, operation: Operation, end: Instant) -> Result<Vec<(Instant, u32)>, Failure> {
     let mut answers = Vec::new();
-    let value = bytes::Bytes::from(vec![b'v'; VALUE_BYTES]);
     loop {
-        // A linear congruential generator (Knuth) is random enough to choose a key.
-        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let number = (random >> 33) % keys;
-        let key = key(number);
         let asked = Instant::now();
         if end <= asked {
             return Ok(answers);
         }
-        match operation {
-            Operation::Put => {
-                link.call::<()>(PUT, PutRequest { key, value: value.clone(), ..PutRequest::default() }).await?;
-            }
-            Operation::Get => {
-                link.call::<()>(RANGE, RangeRequest { key, ..RangeRequest::default() }).await?;
-            }
-            Operation::List => {
-                let range_end = self::key(number + PAGE_KEYS);
-                link.call::<()>(RANGE, RangeRequest { key, range_end, ..RangeRequest::default() }).await?;
-            }
-        }
+        client.ask(operation).await?;
         let answered = Instant::now();
         answers.push((answered, answered.duration_since(asked).as_micros() as u32));
     }
 }
 
-pub fn key(number: u64) -> bytes::Bytes {
-    format!("{number:08}").into()
-}
-
 /// Puts every key once.
 pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Failure> {
-    let connections = cluster.links(4).await?;
-    let mut clients = JoinSet::new();
-    const CLIENTS: u64 = 64;
-    for index in 0..CLIENTS {
-        let link = connections[index as usize % connections.len()].clone();
-        clients.spawn(async move {
-            for number in (index..keys).step_by(CLIENTS as usize) {
-                let value = vec![b'v'; VALUE_BYTES].into();
-                link.call::<()>(PUT, PutRequest { key: key(number), value, ..PutRequest::default() }).await?;
+    put_in_turn(cluster, keys, keys, 256).await
+}
+
+/// So many puts by so many clients, round and round the keys.
+pub async fn put_in_turn(cluster: &Cluster, puts: u64, keys: u64, clients: usize) -> Result<(), Failure> {
+    let (links, mut running) = (connect(cluster, clients).await?, JoinSet::new());
+    let next = Arc::new(AtomicU64::new(0));
+    for link in links.iter().cycle().take(clients) {
+        let (link, next) = (link.clone(), next.clone());
+        running.spawn(async move {
+            while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < puts) {
+                link.call::<()>(PUT, put(number % keys)).await?;
             }
             Ok::<_, Failure>(())
         });
     }
-    while let Some(client) = clients.join_next().await {
-        client??;
+    running.join_all().await.into_iter().collect()
+}
+
+async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Link>, Failure> {
+    cluster.links(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await
+}
+
+/// The longest that one of 64 clients waits for a put, while `work` goes on and for a second after it.
+pub async fn worst_put(
+    cluster: &Cluster,
+    keys: u64,
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<Duration, Failure> {
+    const CLIENTS: usize = 64;
+    let (links, mut running) = (connect(cluster, CLIENTS).await?, JoinSet::new());
+    let (begin, is_over) = (Instant::now() + WARM_UP, Arc::new(AtomicBool::new(false)));
+    for (number, link) in links.iter().cycle().take(CLIENTS).enumerate() {
+        let (mut client, is_over) = (Client::new(link.clone(), number, CLIENTS, keys), is_over.clone());
+        running.spawn(async move {
+            let mut worst = Duration::ZERO;
+            while !is_over.load(Ordering::Relaxed) {
+                let asked = Instant::now();
+                client.ask(Operation::Put).await?;
+                worst = worst.max(asked.max(begin).elapsed());
+            }
+            Ok::<_, Failure>(worst)
+        });
     }
-    Ok(())
+    tokio::time::sleep_until(begin.into()).await;
+    work.await?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    is_over.store(true, Ordering::Relaxed);
+    running.join_all().await.into_iter().try_fold(Duration::ZERO, |worst, own| Ok(worst.max(own?)))
 }
 
 pub async fn measure(
@@ -141,13 +147,13 @@ pub async fn measure(
     keys: u64,
     duration: Duration,
 ) -> Result<Sample, Failure> {
-    let connections = cluster.links(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await?;
+    let connections = connect(cluster, clients).await?;
     let begin = Instant::now() + WARM_UP;
     let end = begin + duration;
     let mut running = JoinSet::new();
     for index in 0..clients {
         let link = connections[index % connections.len()].clone();
-        running.spawn(client(link, operation, keys, index as u64, end));
+        running.spawn(client(Client::new(link, index, clients, keys), operation, end));
     }
     tokio::time::sleep_until(begin.into()).await;
     let before = Meters::read(cluster)?;

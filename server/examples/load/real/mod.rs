@@ -1,12 +1,16 @@
 //! The options, and the rounds.
 
 mod backup;
+mod calls;
 mod cluster;
 mod crowd;
+mod figures;
 mod floods;
 mod frames;
 mod link;
 mod measure;
+mod standard;
+mod steady;
 mod table;
 mod watchers;
 
@@ -14,27 +18,25 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use calls::{Operation, PAGE_KEYS};
 use cluster::Cluster;
 use measure::{fill, measure};
 use table::{Row, table};
 
-/// Keys in a page of a list.
-const PAGE_KEYS: u64 = 500;
-
-/// The names of [`Options::programs`].
-const SERVERS: [&str; 2] = ["evenkeel", "etcd"];
-
 const USAGE: &str = "\
-usage: load --ours PROGRAM [--reference PROGRAM|none] --data DIRECTORY
+usage: load --ours PROGRAM [--reference PROGRAM|none] [--before PROGRAM] --data DIRECTORY
             [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000] [--keys 10000]
             [--operations put,get,streams,watchers] [--ahead 16] [--tls false] [--users simple|jwt]
+            [--table [small,three,large] [--large 1000000] [--write PAGE]] [--steady PUTS]
             [--backup VERSIONS | --crowd COUNT [--phases keys,watchers,streams,leases] | --floods [KIND,...]]";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 struct Options {
-    /// Ours, and the reference unless ours runs alone.
+    /// Ours; the reference, unless ours runs alone; an earlier build of ours, if one is given.
     programs: Vec<PathBuf>,
+    /// What tables call them.
+    names: Vec<&'static str>,
     data: PathBuf,
     rounds: usize,
     seconds: u64,
@@ -48,7 +50,15 @@ struct Options {
     tls: bool,
     /// The kind of token, if clients are a user with a role.
     users: Option<String>,
-    /// In the place of operations, a backup of so many versions is measured.
+    /// In the place of operations, these parts of the standard table.
+    table: Vec<(&'static str, standard::Part)>,
+    /// Keys of its large store.
+    large: u64,
+    /// The page whose table is replaced.
+    write: Option<PathBuf>,
+    /// Or the memory during so many puts.
+    steady: Option<u64>,
+    /// Or a backup of so many versions is measured.
     backup: Option<u64>,
     /// Or what so many keys, watchers and leases do to a bystander.
     crowd: Option<u64>,
@@ -59,9 +69,14 @@ struct Options {
 
 impl Options {
     fn parse() -> Result<Options, Failure> {
-        let (mut ours, mut reference, mut data) = (None, None, None);
+        let (mut ours, mut reference, mut before, mut data) = (None, None, None, None);
         let mut options = Options {
             programs: Vec::new(),
+            names: Vec::new(),
+            table: Vec::new(),
+            large: 1_000_000,
+            write: None,
+            steady: None,
             data: PathBuf::new(),
             rounds: 3,
             seconds: 4,
@@ -85,13 +100,22 @@ impl Options {
                 options.floods = floods::KINDS.to_vec();
                 continue;
             }
+            if name == "--table" && value.is_none() {
+                options.table = standard::PARTS.to_vec();
+                continue;
+            }
             let value = value.ok_or_else(|| format!("{name} takes a value"))?;
             let list = || value.split(',').map(str::parse).collect::<Result<Vec<usize>, _>>();
             match name.as_str() {
                 "--ours" => ours = Some(value.into()),
                 "--reference" => reference = (value != "none").then(|| value.into()),
+                "--before" => before = Some(value.into()),
+                "--table" => options.table = chosen(&standard::PARTS, &value)?,
+                "--large" => options.large = value.parse::<u64>()?.max(calls::RANGE_KEYS),
+                "--steady" => options.steady = Some(value.parse()?),
+                "--write" => options.write = Some(value.into()),
                 "--data" => data = Some(value.into()),
-                "--rounds" => options.rounds = value.parse()?,
+                "--rounds" => options.rounds = value.parse::<usize>()?.max(1),
                 "--seconds" => options.seconds = value.parse()?,
                 "--members" => options.members = list()?,
                 "--clients" => options.clients = list()?,
@@ -108,11 +132,15 @@ impl Options {
                 _ => return Err(format!("{name} is unknown").into()),
             }
         }
-        if options.backup.is_some() && reference.is_none() {
-            return Err("--backup needs --reference".into());
+        if options.backup.is_some() && (reference.is_none() || before.is_some()) {
+            return Err("--backup needs --reference, and takes no --before".into());
         }
-        options.programs.push(ours.ok_or("--ours is missing")?);
-        options.programs.extend(reference);
+        if options.write.is_some() && options.table.len() != standard::PARTS.len() {
+            return Err("--write needs the whole --table".into());
+        }
+        let programs = [("evenkeel", Some(ours.ok_or("--ours is missing")?)), ("etcd", reference), ("before", before)];
+        (options.names, options.programs) =
+            programs.into_iter().filter_map(|(name, program): (_, Option<PathBuf>)| Some((name, program?))).unzip();
         options.data = data.ok_or("--data is missing")?;
         Ok(options)
     }
@@ -125,13 +153,6 @@ fn chosen<T: Copy>(all: &[(&'static str, T)], names: &str) -> Result<Vec<(&'stat
     names.split(',').map(named).collect()
 }
 
-#[derive(Clone, Copy)]
-enum Operation {
-    Put,
-    Get,
-    List,
-}
-
 /// What a row measures.
 #[derive(Clone, Copy)]
 enum Load {
@@ -139,12 +160,16 @@ enum Load {
     Events { watchers: usize, streams: usize },
 }
 
-const LOADS: [(&str, Load); 5] = [
+const LOADS: [(&str, Load); 9] = [
     ("put", Load::Calls(Operation::Put)),
     ("get", Load::Calls(Operation::Get)),
     ("list", Load::Calls(Operation::List)),
+    ("page", Load::Calls(Operation::Page)),
+    ("range", Load::Calls(Operation::Range)),
+    ("k8s", Load::Calls(Operation::Kubernetes)),
     ("streams", Load::Events { watchers: 1_000, streams: 1_000 }),
     ("watchers", Load::Events { watchers: 10_000, streams: 16 }),
+    ("watchers10x", Load::Events { watchers: 100_000, streams: 160 }),
 ];
 
 async fn bench(options: &Options) -> Result<(), Failure> {
@@ -156,6 +181,12 @@ async fn bench(options: &Options) -> Result<(), Failure> {
     }
     if !options.floods.is_empty() {
         return floods::bench(options).await;
+    }
+    if let Some(puts) = options.steady {
+        return steady::bench(options, puts).await;
+    }
+    if !options.table.is_empty() {
+        return standard::bench(options).await;
     }
     let mut rows = Vec::new();
     for &members in &options.members {
@@ -190,7 +221,7 @@ async fn bench(options: &Options) -> Result<(), Failure> {
         }
     }
     std::fs::remove_dir_all(options.data.join("data"))?;
-    print!("{}", table(&rows));
+    print!("{}", table(&rows, &options.names));
     Ok(())
 }
 

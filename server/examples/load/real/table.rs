@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
+use super::Load;
 use super::measure::Sample;
-use super::{Load, SERVERS};
 
 fn median(samples: &[Sample], figure: impl Fn(&Sample) -> f64) -> f64 {
     let mut figures: Vec<f64> = samples.iter().map(figure).collect();
@@ -20,13 +20,13 @@ pub struct Row {
     pub samples: Vec<Vec<Sample>>,
 }
 
-pub fn table(rows: &[Row]) -> String {
+pub fn table(rows: &[Row], servers: &[&str]) -> String {
     let mut text = format!(
-        "{:>7} {:>7} {:>8} {:<9} {:>9} {:>8} {:>8} {:>9} {:>15} {:>9} {:>7}\n",
+        "{:>7} {:>7} {:>11} {:<9} {:>9} {:>8} {:>8} {:>9} {:>15} {:>9} {:>7}\n",
         "members", "clients", "op", "server", "ops/s", "p50 ms", "p99 ms", "CPU us/op", "spread", "ops/CPU-s", "others"
     );
     for Row { members, clients, name, load, samples } in rows {
-        for (server, samples) in SERVERS.iter().zip(samples) {
+        for (server, samples) in servers.iter().zip(samples) {
             let cpu = |pick: fn(f64, f64) -> f64| samples.iter().map(|sample| sample.cpu_micros).reduce(pick).unwrap();
             let spread = format!("{:.2}..{:.2}", cpu(f64::min), cpu(f64::max));
             let others = samples.iter().map(|sample| sample.others_percent).fold(0.0, f64::max);
@@ -36,7 +36,7 @@ pub fn table(rows: &[Row]) -> String {
             };
             writeln!(
                 text,
-                "{members:>7} {clients:>7} {name:>8} {server:<9} {:>9.0} {:>8.2} {:>8.2} {:>9.2} {spread:>15} {:>9.0} {others:>6.0}%{note}",
+                "{members:>7} {clients:>7} {name:>11} {server:<9} {:>9.0} {:>8.2} {:>8.2} {:>9.2} {spread:>15} {:>9.0} {others:>6.0}%{note}",
                 median(samples, |sample| sample.operations_per_second),
                 median(samples, |sample| sample.p50_millis),
                 median(samples, |sample| sample.p99_millis),
@@ -45,7 +45,7 @@ pub fn table(rows: &[Row]) -> String {
             )
             .expect("a string takes everything");
         }
-        let [ours, reference] = &samples[..] else { continue };
+        let ([ours, reference, ..], [_, "etcd", ..]) = (&samples[..], servers) else { continue };
         let ratio = |figure: fn(&Sample) -> f64| median(reference, figure) / median(ours, figure);
         writeln!(
             text,

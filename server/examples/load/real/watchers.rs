@@ -15,9 +15,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Failure;
+use super::calls::VALUE_BYTES;
 use super::cluster::Cluster;
 use super::link::{Link, PUT, Watch};
-use super::measure::{CONNECTIONS_MAX, Meters, Sample, VALUE_BYTES, WARM_UP};
+use super::measure::{CONNECTIONS_MAX, Meters, Sample, WARM_UP};
 
 const KEY: &str = "9watched";
 /// For an event to reach everybody.
