@@ -134,6 +134,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log.clone()))));
     tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
     tasks.push(("time-outs", Box::pin(consensus.clone().time_out())));
+    tasks.push(("memory", Box::pin(shared.clone().give_back_when_idle())));
     tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
         let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);

@@ -11,10 +11,6 @@ fn main() {
 mod process;
 
 #[cfg(not(madsim))]
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-#[cfg(not(madsim))]
 fn main() -> std::process::ExitCode {
     process::main()
 }

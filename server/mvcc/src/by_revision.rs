@@ -66,7 +66,7 @@ impl ByRevision {
         let (from, resume) = (self.from, self.resume.take());
         let mut walk = store.keys.scan::<[u8], _>(resume.as_deref(), Bound::Unbounded, |keys| from.main <= keys.newest);
         for (key, history) in walk.by_ref().take(keys) {
-            for stored in history.since(from) {
+            for stored in history.kept(from, store.compacted) {
                 if self.below <= stored.at {
                     break;
                 }

@@ -20,6 +20,7 @@ use crate::history::VersionKind;
 use crate::interval::Key;
 use crate::revision::{LeaseId, Revision};
 use crate::value::ValueRef;
+use crate::varint::{signed, take_signed, take_u32, take_unsigned, unsigned};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -104,9 +105,9 @@ pub fn decode_lease(input: &mut &[u8]) -> Result<LeaseRecord, CodecError> {
 }
 
 /// Appends a version.
-pub fn encode_version(row: &VersionRow, out: &mut Vec<u8>) {
-    unsigned(row.key.len() as u64, out);
-    out.extend_from_slice(&row.key);
+pub fn encode_version<K: AsRef<[u8]>>(row: &VersionRow<K>, out: &mut Vec<u8>) {
+    unsigned(row.key.as_ref().len() as u64, out);
+    out.extend_from_slice(row.key.as_ref());
     signed(row.main.0, out);
     unsigned(u64::from(row.sub), out);
     match row.kind {
@@ -126,6 +127,7 @@ pub fn encode_version(row: &VersionRow, out: &mut Vec<u8>) {
 }
 
 /// Takes a version off the front.
+#[inline]
 pub fn decode_version(input: &mut &[u8]) -> Result<VersionRow, CodecError> {
     let len = usize::try_from(take_unsigned(input)?).map_err(|_| CodecError::TooLarge)?;
     let key = Key::from(input.split_off(..len).ok_or(CodecError::Truncated)?);
@@ -143,52 +145,17 @@ pub fn decode_version(input: &mut &[u8]) -> Result<VersionRow, CodecError> {
     Ok(VersionRow { key, main, sub, create, version, lease, kind })
 }
 
-fn encode_value(value: &ValueRef, out: &mut Vec<u8>) {
+#[inline]
+pub(crate) fn encode_value(value: &ValueRef, out: &mut Vec<u8>) {
     unsigned(u64::from(value.segment), out);
     unsigned(u64::from(value.offset), out);
     unsigned(u64::from(value.len), out);
     out.extend_from_slice(&value.crc.to_le_bytes());
 }
 
-fn decode_value(input: &mut &[u8]) -> Result<ValueRef, CodecError> {
+#[inline]
+pub(crate) fn decode_value(input: &mut &[u8]) -> Result<ValueRef, CodecError> {
     let (segment, offset, len) = (take_u32(input)?, take_u32(input)?, take_u32(input)?);
     let crc = input.split_off(..4).and_then(|crc| crc.try_into().ok()).ok_or(CodecError::Truncated)?;
     Ok(ValueRef { segment, offset, len, crc: u32::from_le_bytes(crc) })
-}
-
-fn unsigned(mut number: u64, out: &mut Vec<u8>) {
-    while 0x80 <= number {
-        out.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    out.push(number as u8);
-}
-
-fn signed(number: i64, out: &mut Vec<u8>) {
-    unsigned(((number << 1) ^ (number >> 63)).cast_unsigned(), out);
-}
-
-fn take_unsigned(input: &mut &[u8]) -> Result<u64, CodecError> {
-    let mut number = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *input.split_off_first().ok_or(CodecError::Truncated)?;
-        let bits = u64::from(byte & 0x7f);
-        if bits << shift >> shift != bits {
-            return Err(CodecError::TooLarge);
-        }
-        number |= bits << shift;
-        if byte < 0x80 {
-            return Ok(number);
-        }
-    }
-    Err(CodecError::TooLarge)
-}
-
-fn take_signed(input: &mut &[u8]) -> Result<i64, CodecError> {
-    let number = take_unsigned(input)?;
-    Ok((number >> 1).cast_signed() ^ -((number & 1).cast_signed()))
-}
-
-fn take_u32(input: &mut &[u8]) -> Result<u32, CodecError> {
-    u32::try_from(take_unsigned(input)?).map_err(|_| CodecError::TooLarge)
 }

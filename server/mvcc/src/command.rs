@@ -323,6 +323,4 @@ pub struct Outcome {
     pub revision: Revision,
     /// What changed, when the revision moved.
     pub events: Option<Arc<RevisionEvents>>,
-    /// Values no version refers to any more.
-    pub freed: Vec<ValueRef>,
 }

@@ -3,6 +3,7 @@
 //! The records are the whole state: a store restored from them has the same answers and the same state hash. Restoring
 //! checks what it is given; a store is made from records that make sense, or not at all.
 
+use crate::expiry::{Expiry, Page, Tally};
 use crate::hash;
 use crate::history::{History, Stored, Version, VersionKind};
 use crate::interval::Key;
@@ -10,7 +11,10 @@ use crate::lease::Lease;
 use crate::revision::{At, LeaseId, Revision};
 use crate::store::Store;
 use crate::tree::Builder;
+use crate::value::ValueRef;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
 
 /// The counters of a store.
@@ -28,9 +32,9 @@ pub struct Header {
 
 /// One stored version of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VersionRow {
+pub struct VersionRow<K = Key> {
     /// The key.
-    pub key: Key,
+    pub key: K,
     /// The revision of the change.
     pub main: Revision,
     /// Its place among the changes of that revision, from 0.
@@ -47,9 +51,22 @@ pub struct VersionRow {
 
 impl VersionRow {
     pub(crate) fn new(key: &Key, stored: Stored) -> VersionRow {
-        let Stored { at, version } = stored;
+        VersionRow::with(Key::clone(key), stored)
+    }
+}
+
+impl VersionRow<&Key> {
+    /// The same with a key of its own.
+    pub fn owned(&self) -> VersionRow {
+        let VersionRow { key, main, sub, create, version, lease, kind } = *self;
+        VersionRow { key: Key::clone(key), main, sub, create, version, lease, kind }
+    }
+}
+
+impl<K> VersionRow<K> {
+    fn with(key: K, Stored { at, version }: Stored) -> VersionRow<K> {
         VersionRow {
-            key: Key::clone(key),
+            key,
             main: Revision(at.main),
             sub: at.sub,
             create: Revision(version.create),
@@ -82,7 +99,34 @@ impl Store {
 
     /// All stored versions, by key and then by revision.
     pub fn versions(&self) -> impl Iterator<Item = VersionRow> {
-        self.keys.iter().flat_map(|(key, history)| history.all().map(move |stored| VersionRow::new(key, stored)))
+        self.borrowed_versions().map(|row| row.owned())
+    }
+
+    /// The same without touching a count of references.
+    pub fn borrowed_versions(&self) -> impl Iterator<Item = VersionRow<&Key>> {
+        self.kept().map(|(key, stored)| VersionRow::with(key, stored))
+    }
+
+    fn kept(&self) -> impl Iterator<Item = (&Key, Stored)> {
+        let of_key =
+            |(key, history)| History::kept(history, At::BEFORE_ALL, self.compacted).map(move |stored| (key, stored));
+        self.keys.iter().flat_map(of_key)
+    }
+
+    /// Every value that [`Store::sweep`] has yet to free, once.
+    pub fn each_value(&self, mut each: impl FnMut(ValueRef)) {
+        for (_, history) in self.keys.iter() {
+            if let History::Fresh { value, .. } = history {
+                Some(*value).filter(|value| !value.is_empty()).into_iter().for_each(&mut each);
+                continue;
+            }
+            let mut before = ValueRef::EMPTY;
+            for value in history.all().map(|stored| stored.version.value()) {
+                if core::mem::replace(&mut before, value) != value && !value.is_empty() {
+                    each(value);
+                }
+            }
+        }
     }
 
     /// The stored versions from revision `from` to `to`, both included, in the order they were made. Takes memory for
@@ -91,7 +135,8 @@ impl Store {
         let mut found = Vec::new();
         for (key, history) in self.keys.scan::<[u8], _>(None, core::ops::Bound::Unbounded, |keys| from.0 <= keys.newest)
         {
-            let versions = history.since(At::start_of(from.0)).take_while(|stored| stored.at.main <= to.0);
+            let versions =
+                history.kept(At::start_of(from.0), self.compacted).take_while(|stored| stored.at.main <= to.0);
             found.extend(versions.map(|stored| (stored.at, key, history)));
         }
         found.sort_unstable_by_key(|(at, ..)| *at);
@@ -148,6 +193,10 @@ pub struct Restore {
     store: Store,
     keys: Builder<Key, History>,
     open: Option<(Key, History)>,
+    /// Of the version that came last.
+    last: Tally,
+    /// Of the [`Expiry`], by their numbers.
+    pages: BTreeMap<i64, Page>,
 }
 
 impl Restore {
@@ -164,7 +213,7 @@ impl Restore {
         store.revision = header.revision.0;
         store.compacted = header.compacted.0;
         store.applied = (header.applied_index, header.applied_term);
-        Ok(Restore { store, keys: Builder::new(), open: None })
+        Ok(Restore { store, keys: Builder::new(), open: None, last: Tally::default(), pages: BTreeMap::new() })
     }
 
     /// Adds a lease.
@@ -178,25 +227,37 @@ impl Restore {
     }
 
     /// Adds a version.
+    #[inline]
     pub fn version(&mut self, row: VersionRow) -> Result<(), RestoreError> {
         let stored = self.checked(&row)?;
-        match &mut self.open {
-            Some((key, history)) if *key == row.key => {
-                if stored.at <= history.latest().at {
+        let tally = Tally::of(&row.key, &stored);
+        let mut book = |floor, tally: &Tally| self.pages.entry(Page::number_of(floor)).or_default().book(floor, tally);
+        if !stored.version.is_live() {
+            book(stored.dead_at(None), &tally);
+        }
+        match self.open.as_mut().map(|(key, history)| (row.key.cmp(key), history)) {
+            Some((Ordering::Equal, history)) => {
+                let latest = history.latest();
+                if stored.at <= latest.at {
                     return Err(RestoreError::OutOfOrder);
+                }
+                if latest.version.is_live() {
+                    book(latest.dead_at(Some(&stored)), &self.last);
                 }
                 history.push(stored.at, stored.version);
             }
-            Some((key, _)) if row.key < *key => return Err(RestoreError::OutOfOrder),
+            Some((Ordering::Less, _)) => return Err(RestoreError::OutOfOrder),
             _ => {
                 self.close_key()?;
-                self.open = Some((Key::clone(&row.key), History::one(stored.at, stored.version)));
+                self.open = Some((row.key, History::one(stored.at, stored.version)));
             }
         }
-        self.store.count_in(&row.key, &stored);
+        self.store.tally.add(&tally);
+        self.last = tally;
         Ok(())
     }
 
+    #[inline]
     fn checked(&self, row: &VersionRow) -> Result<Stored, RestoreError> {
         let version = Version { create: row.create.0, version: row.version, lease: row.lease.0, kind: row.kind };
         let makes_sense = match row.kind {
@@ -209,6 +270,7 @@ impl Restore {
         Ok(Stored { at: At { main: row.main.0, sub: row.sub }, version })
     }
 
+    #[inline]
     fn close_key(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.open.take() else { return Ok(()) };
         if history.dead_at() <= self.store.compacted {
@@ -226,7 +288,7 @@ impl Restore {
     /// The store.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
         self.close_key()?;
-        Ok(Store { keys: self.keys.finish(), ..self.store })
+        Ok(Store { keys: self.keys.finish(), expiry: Expiry::of(self.pages), ..self.store })
     }
 }
 
@@ -244,10 +306,7 @@ pub fn restore(
 
 /// Recomputes the state hash from the records alone. For checks: it must equal [`Store::state_hash`].
 pub fn state_hash_of(store: &Store) -> u128 {
-    let versions = store
-        .keys
-        .iter()
-        .flat_map(|(key, history)| history.all().map(move |stored| hash::version(key, stored.at, &stored.version)));
+    let versions = store.kept().map(|(key, stored)| hash::version(key, stored.at, &stored.version));
     let leases = store.leases().map(|(id, lease)| lease.share(id));
     let shares = versions.chain(leases).fold(0u128, u128::wrapping_add);
     hash::state(shares, store.revision, store.compacted, store.applied)

@@ -1,12 +1,14 @@
 //! The newest revisions' events, shared by all watchers and bounded.
 
-use crate::event::RevisionEvents;
+use crate::event::{Event, RevisionEvents};
 use crate::revision::Revision;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
 /// Beyond so many bytes of keys the oldest revisions go: events hold keys, which may be large, but no values.
 const KEY_BYTES_MAX: usize = 32 << 20;
+/// Without watchers, events are kept only for one that may come and begin a moment ago.
+const UNWATCHED_EVENTS_MAX: usize = 4_096;
 
 /// A ring of the events of the newest revisions, without a gap between them.
 pub(crate) struct EventLog {
@@ -33,7 +35,7 @@ impl EventLog {
         self.ring.front().map_or(self.head + 1, |oldest| oldest.revision.0)
     }
 
-    pub fn append(&mut self, events: Arc<RevisionEvents>) {
+    pub fn append(&mut self, events: Arc<RevisionEvents>, is_watched: bool) {
         let next = self.head + 1;
         assert_eq!(events.revision.0, next, "revisions are published in order, each once");
         self.head = next;
@@ -41,7 +43,8 @@ impl EventLog {
         self.key_bytes += key_bytes(&events);
         self.ring.push_back(events);
         // Even the newest goes when it alone is too large: it is in the store's history.
-        while self.events_max < self.events || KEY_BYTES_MAX < self.key_bytes {
+        let events_max = if is_watched { self.events_max } else { self.events_max.min(UNWATCHED_EVENTS_MAX) };
+        while events_max < self.events || KEY_BYTES_MAX < self.key_bytes {
             let oldest = self.ring.pop_front().expect("events are counted while they are in the ring");
             self.events -= oldest.events.len();
             self.key_bytes -= key_bytes(&oldest);
@@ -51,7 +54,13 @@ impl EventLog {
     /// The revisions from `revision` on, which the ring must still hold.
     pub fn since(&self, revision: i64) -> impl Iterator<Item = &Arc<RevisionEvents>> {
         let skip = revision.checked_sub(self.first()).and_then(|skip| usize::try_from(skip).ok());
-        self.ring.iter().skip(skip.expect("the ring holds the revision asked for"))
+        self.ring.range(skip.expect("the ring holds the revision asked for").min(self.ring.len())..)
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        /// A revision's own allocation, and the head of a key's.
+        const OVERHEAD_BYTES: usize = 80;
+        self.events * (size_of::<Event>() + OVERHEAD_BYTES) + self.key_bytes
     }
 
     pub fn clear(&mut self, head: Revision) {

@@ -11,9 +11,11 @@ use crate::interval::Key;
 use crate::revision::{At, LeaseId, Revision};
 use crate::tree::{Summarize, Summary};
 use crate::value::ValueRef;
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+mod pack;
 mod versions;
 
 use versions::Versions;
@@ -61,8 +63,17 @@ pub(crate) struct Stored {
 impl Stored {
     /// The row a client sees; `None` for a tombstone.
     pub fn row(&self, key: &Key) -> Option<Row> {
+        self.row_with(|| Key::clone(key))
+    }
+
+    #[inline]
+    pub fn borrowed_row<'a>(&self, key: &'a Key) -> Option<Row<&'a Key>> {
+        self.row_with(|| key)
+    }
+
+    fn row_with<K>(&self, key: impl FnOnce() -> K) -> Option<Row<K>> {
         self.version.is_live().then(|| Row {
-            key: Key::clone(key),
+            key: key(),
             create: Revision(self.version.create),
             modified: Revision(self.at.main),
             version: self.version.version,
@@ -84,9 +95,9 @@ impl Stored {
 
 /// A key as it was at some revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct Row<K = Key> {
     /// The key.
-    pub key: Key,
+    pub key: K,
     /// The revision that created the key.
     pub create: Revision,
     /// The revision of this version.
@@ -99,6 +110,14 @@ pub struct Row {
     pub value: ValueRef,
 }
 
+impl Row {
+    /// The same with its key borrowed.
+    pub fn borrowed(&self) -> Row<&Key> {
+        let Row { ref key, create, modified, version, lease, value } = *self;
+        Row { key, create, modified, version, lease, value }
+    }
+}
+
 /// The versions of one key; never empty while it is in the index.
 #[derive(Clone)]
 pub(crate) enum History {
@@ -107,7 +126,7 @@ pub(crate) enum History {
     /// Any other single version.
     One(Arc<Stored>),
     /// Two versions or more.
-    Many(Versions),
+    Many(Arc<Versions>),
 }
 
 impl History {
@@ -120,6 +139,7 @@ impl History {
         }
     }
 
+    #[inline]
     fn single(&self) -> Option<Stored> {
         match self {
             History::Fresh { main, sub, value } => Some(Stored {
@@ -131,6 +151,7 @@ impl History {
         }
     }
 
+    #[inline]
     pub fn latest(&self) -> Stored {
         match self {
             History::Many(versions) => versions.last(),
@@ -139,25 +160,43 @@ impl History {
     }
 
     /// The newest version of revision `main` or before.
+    #[inline]
     pub fn at(&self, main: i64) -> Option<Stored> {
+        self.floor(At::end_of(main))
+    }
+
+    #[inline]
+    fn floor(&self, at: At) -> Option<Stored> {
         match self {
-            History::Many(versions) => versions.floor(At::end_of(main)),
-            single => single.single().filter(|single| single.at.main <= main),
+            History::Many(versions) => versions.floor(at),
+            single => single.single().filter(|single| single.at <= at),
         }
     }
 
     /// The versions from position `from` on, oldest first.
+    #[inline]
     pub fn since(&self, from: At) -> impl Iterator<Item = Stored> {
-        let many = match self {
-            History::Many(versions) => Some(versions),
-            _ => None,
+        // Not one chain of both: a walk over a million keys would build the long one for each.
+        let (mut single, mut many) = match self {
+            History::Many(versions) if from < versions.last().at => (None, Some(Box::new(versions.since(from)))),
+            _ => (Some(self.latest()).filter(|latest| from <= latest.at), None),
         };
-        let many = many.into_iter().flat_map(move |versions| versions.since(from));
-        self.single().into_iter().filter(move |single| from <= single.at).chain(many)
+        core::iter::from_fn(move || single.take().or_else(|| many.as_mut()?.next()))
     }
 
+    /// Dead ones too, until they are swept.
     pub fn all(&self) -> impl Iterator<Item = Stored> {
-        self.since(At { main: i64::MIN, sub: 0 })
+        self.since(At::BEFORE_ALL)
+    }
+
+    /// The versions from position `from` on that a compaction at `floor` keeps.
+    #[inline]
+    pub fn kept(&self, from: At, floor: i64) -> impl Iterator<Item = Stored> {
+        if floor < self.dead_at() {
+            return self.since(from);
+        }
+        let readable = self.at(floor).filter(|stored| stored.version.is_live() && stored.at.main < floor);
+        self.since(from.max(readable.map_or(At::start_of(floor), |readable| readable.at)))
     }
 
     /// Adds a version after all others.
@@ -165,14 +204,14 @@ impl History {
         match self {
             History::Many(versions) => {
                 debug_assert!(versions.last().at < at);
-                versions.push(at, version);
+                Arc::make_mut(versions).push(Stored { at, version });
             }
             _ => {
                 let first = self.latest();
                 assert!(first.at < at, "versions come in order: {:?} then {at:?}", first.at);
                 let mut versions = Versions::one(first);
-                versions.push(at, version);
-                *self = History::Many(versions);
+                versions.push(Stored { at, version });
+                *self = History::Many(Arc::new(versions));
             }
         }
     }
@@ -181,7 +220,7 @@ impl History {
     pub fn pop(&mut self) -> bool {
         match self {
             History::Many(versions) => {
-                versions.pop();
+                Arc::make_mut(versions).pop();
                 self.settle();
                 true
             }
@@ -190,20 +229,22 @@ impl History {
     }
 
     /// The lowest floor at which something is dead.
+    #[inline]
     pub fn dead_at(&self) -> i64 {
-        let mut oldest = self.all();
-        let first = oldest.next().expect("a history is not empty");
-        first.dead_at(oldest.next().as_ref())
+        match self {
+            History::Many(versions) => versions.dead_at(),
+            single => single.latest().dead_at(None),
+        }
     }
 
-    /// Drops what is dead at `floor`. Returns the dropped versions, with whether each one's value goes with it (a
+    /// Drops what is dead at `floor`, `most` versions at most. Returns the dropped versions, with whether each one's value goes with it (a
     /// later version may share the bytes), and whether any version is left.
-    pub fn compact(&mut self, floor: i64) -> (Vec<(Stored, bool)>, bool) {
+    pub fn compact(&mut self, floor: i64, most: usize) -> (Vec<(Stored, bool)>, bool) {
         let mut dead = Vec::new();
         let mut versions = self.all().peekable();
         while let Some(version) = versions.next() {
             let next = versions.peek();
-            if floor < version.dead_at(next) {
+            if floor < version.dead_at(next) || dead.len() == most {
                 break; // Later versions die later.
             }
             let value = version.version.value();
@@ -213,32 +254,39 @@ impl History {
         drop(versions);
         let left = dead.last().is_none_or(|(last, _)| last.at != self.latest().at);
         if left && let History::Many(versions) = self {
-            versions.drop_oldest(dead.iter().map(|(version, _)| version.at));
+            Arc::make_mut(versions).drop_oldest(dead.len());
             self.settle();
         }
         (dead, left)
     }
 
-    /// Points every version that has its value at `from` to `to`, beginning at position `at` or the first one after.
-    pub fn relocate(&mut self, at: At, from: ValueRef, to: ValueRef) -> bool {
+    /// Points every version that has its value at `from` to `to`, if the first one from position `at` on is such.
+    pub fn relocate(&mut self, mut at: At, from: ValueRef, to: ValueRef) -> bool {
         // Versions that keep a value share its place; they follow each other.
         let sharing = |stored: &Stored| stored.version.value() == from && stored.version.is_live();
+        if !self.since(at).next().is_some_and(|first| sharing(&first)) {
+            return false;
+        }
+        // Dead ones before it too: the value is freed once, with the last of them all.
+        while let Some(before) = self.floor(at.before()).filter(sharing) {
+            at = before.at;
+        }
         let moved: Vec<Stored> = self.since(at).take_while(sharing).collect();
         for Stored { at, version } in &moved {
             match self {
-                History::Many(versions) => versions.moved(*at, to),
+                History::Many(versions) => Arc::make_mut(versions).moved(*at, to),
                 _ => *self = History::one(*at, Version { kind: VersionKind::Put(to), ..*version }),
             }
         }
-        !moved.is_empty()
+        true
     }
 
     /// Stores a lone version the short way.
     fn settle(&mut self) {
         if let History::Many(versions) = self
-            && versions.len() == 1
+            && versions.is_single()
         {
-            let Stored { at, version } = versions.first();
+            let Stored { at, version } = versions.last();
             *self = History::one(at, version);
         }
     }
@@ -288,142 +336,9 @@ impl Summarize for History {
 
     fn summarize(&self) -> KeySummary {
         let latest = self.latest();
-        let dead_at = if let History::Many(_) = self { self.dead_at() } else { latest.dead_at(None) };
-        KeySummary { live: u64::from(latest.version.is_live()), newest: latest.at.main, dead_at }
+        KeySummary { live: u64::from(latest.version.is_live()), newest: latest.at.main, dead_at: self.dead_at() }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A history from text: `2` is a put at (2, 0), `3t` a tombstone, `3.1` a put at (3, 1).
-    fn history(text: &str) -> History {
-        let mut history: Option<History> = None;
-        for word in text.split_whitespace() {
-            let (word, tombstone) = word.strip_suffix('t').map_or((word, false), |word| (word, true));
-            let (main, sub) = word.split_once('.').unwrap_or((word, "0"));
-            let at = At { main: main.parse().unwrap(), sub: sub.parse().unwrap() };
-            let before = history.as_ref().map(History::latest).filter(|latest| latest.version.is_live());
-            let value = ValueRef { segment: 1, offset: at.main as u32 * 10 + at.sub, len: 1, crc: 0 };
-            let version = match before {
-                _ if tombstone => Version::TOMBSTONE,
-                Some(Stored { version, .. }) => {
-                    Version { version: version.version + 1, kind: VersionKind::Put(value), ..version }
-                }
-                None => Version { create: at.main, version: 1, lease: 0, kind: VersionKind::Put(value) },
-            };
-            match &mut history {
-                Some(history) => history.push(at, version),
-                None => history = Some(History::one(at, version)),
-            }
-        }
-        history.unwrap()
-    }
-
-    fn print(history: &History) -> String {
-        let words = history.all().map(|Stored { at, version }| {
-            let sub = if at.sub == 0 { String::new() } else { format!(".{}", at.sub) };
-            format!("{}{sub}{}", at.main, if version.is_live() { "" } else { "t" })
-        });
-        words.collect::<Vec<_>>().join(" ")
-    }
-
-    #[track_caller]
-    fn check(versions: &str, floor: i64, kept: &str) {
-        let mut history = history(versions);
-        let dead_at = history.summarize().dead_at;
-        let (dead, left) = history.compact(floor);
-        assert_eq!(if left { print(&history) } else { String::new() }, kept);
-        assert_eq!(dead_at <= floor, !dead.is_empty(), "the summary says when there is something to drop");
-        if left {
-            assert!(floor < history.summarize().dead_at, "compacting once is enough");
-        }
-    }
-
-    #[test]
-    fn the_last_put_before_the_floor_stays() {
-        check("2 4 7", 1, "2 4 7");
-        check("2 4 7", 3, "2 4 7");
-        check("2 4 7", 4, "4 7");
-        check("2 4 7", 6, "4 7");
-        check("2 4 7", 7, "7");
-        check("2 4 7", 90, "7");
-    }
-
-    #[test]
-    fn a_tombstone_at_the_floor_stays_and_below_it_goes() {
-        check("2 4 5t", 4, "4 5t");
-        check("2 4 5t", 5, "5t");
-        check("2 4 5t", 6, "");
-        check("2 5t 9", 5, "5t 9");
-        check("2 5t 9", 6, "9");
-        check("2 5t 9", 9, "9");
-    }
-
-    #[test]
-    fn a_revision_is_kept_whole_or_not_at_all() {
-        check("2 5.0t 5.1", 5, "5t 5.1");
-        check("2 5.0t 5.1", 6, "5.1");
-        check("5.0 5.1t", 5, "5 5.1t");
-        check("5.0 5.1t", 6, "");
-        check("5.0 5.1 5.2 9", 5, "5 5.1 5.2 9");
-        check("5.0 5.1 5.2 9", 6, "5.2 9");
-    }
-
-    #[test]
-    fn etcds_own_example_of_generations() {
-        for (floor, kept) in [(1, "1 2 3t 4 5t"), (2, "2 3t 4 5t"), (4, "4 5t"), (5, "5t"), (6, "")] {
-            check("1 2 3t 4 5t", floor, kept);
-        }
-        check("1 2 3t 4 5t", 3, "3t 4 5t");
-    }
-
-    #[test]
-    fn a_shared_value_goes_with_its_last_version() {
-        let mut history = history("2 4 6");
-        let value = history.latest().version.value();
-        let keep = Version { lease: 7, ..history.latest().version };
-        history.push(At { main: 8, sub: 0 }, keep);
-        history.push(At { main: 9, sub: 0 }, Version::TOMBSTONE);
-        let freed = |history: &mut History, floor| {
-            let (dead, _) = history.compact(floor);
-            dead.iter().filter(|(_, frees)| *frees).map(|(stored, _)| stored.version.value()).collect::<Vec<_>>()
-        };
-        assert_eq!(freed(&mut history, 7).len(), 2, "versions 2 and 4");
-        assert_eq!(freed(&mut history, 8), [], "6 goes, 8 still has its value");
-        assert_eq!(freed(&mut history, 9), [value]);
-    }
-
-    #[test]
-    fn a_shared_value_moves_for_all_its_versions() {
-        let mut history = history("2 4");
-        let from = history.latest().version.value();
-        let to = ValueRef { segment: 8, ..from };
-        history.push(At { main: 6, sub: 0 }, Version { version: 3, ..history.latest().version });
-        assert!(!history.relocate(At { main: 2, sub: 0 }, from, to), "version 2 has another value");
-        assert!(history.relocate(At { main: 4, sub: 0 }, from, to));
-        let places: Vec<_> = history.all().map(|stored| stored.version.value().segment).collect();
-        assert_eq!(places, [1, 8, 8]);
-        assert!(!history.relocate(At { main: 4, sub: 0 }, from, to), "nothing is left at the old place");
-    }
-
-    #[test]
-    fn the_single_version_case_takes_no_allocation_and_32_bytes() {
-        assert_eq!(size_of::<History>(), 32);
-        assert!(matches!(history("2"), History::Fresh { .. }));
-        let mut compacted = history("2 3t 4");
-        compacted.compact(9);
-        assert!(matches!(compacted, History::Fresh { .. }));
-    }
-
-    #[test]
-    fn reads_between_versions_see_the_older_one() {
-        let history = history("2 4 5t 8");
-        let version_at = |main| history.at(main).map(|stored| stored.at.main);
-        assert_eq!(
-            (1..10).map(version_at).collect::<Vec<_>>(),
-            [None, Some(2), Some(2), Some(4), Some(5), Some(5), Some(5), Some(8), Some(8)]
-        );
-    }
-}
+mod tests;

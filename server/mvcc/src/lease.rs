@@ -100,7 +100,7 @@ impl Store {
     }
 
     pub(crate) fn lease_add(&mut self, id: LeaseId, lease: Lease) {
-        self.shares = self.shares.wrapping_add(lease.share(id));
+        self.tally.shares = self.tally.shares.wrapping_add(lease.share(id));
         self.leases.insert(id, lease);
     }
 
@@ -121,7 +121,7 @@ impl Store {
         let events = writer.commit();
         let removed = self.leases.remove(&id);
         assert!(removed.is_some_and(|lease| lease.keys.len() == 0), "deleting a key takes it off its lease");
-        self.shares = self.shares.wrapping_sub(share);
+        self.tally.shares = self.tally.shares.wrapping_sub(share);
         self.done(Response::LeaseRevoke { deleted: keys.len() as i64 }, events)
     }
 
@@ -136,7 +136,7 @@ impl Store {
                 lease.share(id).wrapping_sub(old)
             };
             let change = self.leases.update(&id, change).expect("it was found");
-            self.shares = self.shares.wrapping_add(change);
+            self.tally.shares = self.tally.shares.wrapping_add(change);
         }
         Response::LeaseCheckpoint
     }

@@ -27,7 +27,7 @@
 //! # Costs
 //!
 //! With n keys, a put or a read of one key takes O(log n), and so does an exact count. A key with one version takes 48
-//! bytes and the key itself. Compaction costs what it drops. A delete of many keys is one long command: it keeps one
+//! bytes and the key itself. A compaction takes O(log n) too, and [`Store::sweep`] what it drops. A delete of many keys is one long command: it keeps one
 //! tombstone per key until the next compaction.
 #![cfg_attr(not(test), no_std)]
 
@@ -41,18 +41,23 @@ mod dump;
 mod error;
 mod event;
 mod eventlog;
+mod expiry;
+mod guarded;
 mod hash;
 mod history;
 mod interval;
 mod lease;
+mod list;
 mod planted;
 mod range;
 mod revision;
+mod slots;
 mod store;
 mod tree;
 mod txn;
 mod txn_check;
 mod value;
+mod varint;
 mod watch;
 mod write;
 
@@ -67,7 +72,9 @@ pub use event::{Event, EventKind, RevisionEvents};
 pub use history::{Row, VersionKind};
 pub use interval::{End, Interval, Key};
 pub use lease::{LEASE_TTL_SECONDS_MAX, Lease};
+pub use list::List;
 pub use revision::{LeaseId, Revision};
+pub use slots::Slots;
 pub use store::{Store, Usage};
 pub use txn_check::TXN_DEPTH_MAX;
 pub use value::{ValueRef, Values};

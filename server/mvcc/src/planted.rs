@@ -2,8 +2,10 @@
 //! has no switch.
 
 use crate::command::{Op, Txn};
+use crate::expiry::Tally;
 use crate::history::History;
 use crate::interval::Key;
+use crate::revision::At;
 use crate::store::Store;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -14,8 +16,8 @@ impl Store {
     pub fn drop_tombstones_of_floor(&mut self) -> usize {
         let floor = self.compacted;
         let is_due = |history: &History| {
-            let mut versions = history.all();
-            let first = versions.next().expect("a history is not empty");
+            let mut versions = history.kept(At::BEFORE_ALL, floor);
+            let Some(first) = versions.next() else { return false };
             first.at.main == floor
                 && !first.version.is_live()
                 && versions.next().is_none_or(|next| next.at.main > floor)
@@ -23,10 +25,11 @@ impl Store {
         let all = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |_| true);
         let due: Vec<Key> = all.filter(|(_, history)| is_due(history)).map(|(key, _)| Key::clone(key)).collect();
         for key in &due {
-            let (dead, left) = self.keys.update(&**key, |history| history.compact(floor + 1)).expect("just found");
-            for (stored, _) in &dead {
-                self.count_out(key, stored);
-            }
+            let (dead, left) =
+                self.keys.update(&**key, |history| history.compact(floor + 1, usize::MAX)).expect("just found");
+            let gone = Tally::of(key, &dead.last().expect("the tombstone").0).negated();
+            self.tally.add(&gone);
+            self.expiry.book(floor + 1, &gone);
             if !left {
                 self.keys.remove(&**key);
             }

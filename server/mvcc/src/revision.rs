@@ -32,9 +32,16 @@ pub(crate) struct At {
 }
 
 impl At {
+    pub const BEFORE_ALL: At = At { main: i64::MIN, sub: 0 };
+
     /// The last position a revision can have.
     pub fn end_of(main: i64) -> At {
         At { main, sub: u32::MAX }
+    }
+
+    /// The position just before this one.
+    pub fn before(self) -> At {
+        self.sub.checked_sub(1).map_or(At::end_of(self.main.saturating_sub(1)), |sub| At { sub, ..self })
     }
 
     /// The first position of a revision.

@@ -3,8 +3,9 @@
 use crate::command::{Command, Outcome, Response};
 use crate::error::Error;
 use crate::event::RevisionEvents;
+use crate::expiry::{BOOKING_BYTES, Expiry, Tally};
 use crate::hash;
-use crate::history::{History, Row, Stored};
+use crate::history::{History, Row};
 use crate::interval::Key;
 use crate::lease::Lease;
 use crate::revision::{At, LeaseId, Revision};
@@ -12,7 +13,6 @@ use crate::tree::Tree;
 use crate::value::{ValueRef, Values};
 use crate::write::Writer;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use core::fmt;
 
 /// The replicated state. A clone is O(1) and a consistent snapshot: it shares everything with the original until one
@@ -24,9 +24,9 @@ pub struct Store {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
     pub(crate) applied: (u64, u64),
-    pub(crate) usage: Usage,
-    /// The sum of the hash shares of all versions and leases.
-    pub(crate) shares: u128,
+    /// Of all versions that are not dead; its shares are those of the leases too.
+    pub(crate) tally: Tally,
+    pub(crate) expiry: Expiry,
 }
 
 /// How much is stored, for metrics and quota.
@@ -48,7 +48,7 @@ impl Default for Store {
 
 impl fmt::Debug for Store {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Store").field("header", &self.header()).field("usage", &self.usage).finish_non_exhaustive()
+        f.debug_struct("Store").field("header", &self.header()).field("usage", &self.usage()).finish_non_exhaustive()
     }
 }
 
@@ -61,8 +61,8 @@ impl Store {
             revision: Revision::EMPTY_STORE.0,
             compacted: Revision::NEVER_COMPACTED.0,
             applied: (0, 0),
-            usage: Usage::default(),
-            shares: 0,
+            tally: Tally::default(),
+            expiry: Expiry::of([]),
         }
     }
 
@@ -137,11 +137,11 @@ impl Store {
     }
 
     pub(crate) fn done(&self, response: Response, events: Option<Arc<RevisionEvents>>) -> Outcome {
-        Outcome { result: Ok(response), revision: self.revision(), events, freed: Vec::new() }
+        Outcome { result: Ok(response), revision: self.revision(), events }
     }
 
     pub(crate) fn refused(&self, error: Error) -> Outcome {
-        Outcome { result: Err(error), revision: self.revision(), events: None, freed: Vec::new() }
+        Outcome { result: Err(error), revision: self.revision(), events: None }
     }
 
     /// One key as of a revision (the current one when `revision` is 0 or less). `None` when it did not exist then, and
@@ -173,7 +173,7 @@ impl Store {
 
     /// The canonical hash of the state: equal on all members at an equal applied index, and after a restore.
     pub fn state_hash(&self) -> u128 {
-        hash::state(self.shares, self.revision, self.compacted, self.applied)
+        hash::state(self.tally.shares, self.revision, self.compacted, self.applied)
     }
 
     /// Notes that the bytes of a value were moved, for every version of `key` that shares it, from position
@@ -195,32 +195,32 @@ impl Store {
 
     /// How many versions are stored, tombstones included.
     pub fn version_count(&self) -> u64 {
-        self.usage.versions
+        self.tally.usage.versions
     }
 
     /// The logical size of the store: keys and values of all stored versions.
     pub fn live_bytes(&self) -> u64 {
-        self.usage.key_bytes + self.usage.value_bytes
+        self.tally.usage.key_bytes + self.tally.usage.value_bytes
     }
 
     /// The parts of the size.
     pub fn usage(&self) -> Usage {
-        self.usage
+        self.tally.usage
     }
 
-    /// Accounts for a version that is stored from now on.
-    pub(crate) fn count_in(&mut self, key: &[u8], stored: &Stored) {
-        self.shares = self.shares.wrapping_add(hash::version(key, stored.at, &stored.version));
-        self.usage.versions += 1;
-        self.usage.key_bytes += key.len() as u64;
-        self.usage.value_bytes += u64::from(stored.version.value().len);
-    }
-
-    /// Accounts for a version that is gone.
-    pub(crate) fn count_out(&mut self, key: &[u8], stored: &Stored) {
-        self.shares = self.shares.wrapping_sub(hash::version(key, stored.at, &stored.version));
-        self.usage.versions -= 1;
-        self.usage.key_bytes -= key.len() as u64;
-        self.usage.value_bytes -= u64::from(stored.version.value().len);
+    /// About how much memory the index takes, by its counts: keys, what is kept of their older versions, and leases.
+    pub fn memory_bytes(&self) -> u64 {
+        /// An entry in a leaf that is mostly full, the head of the key's own allocation, and a share of the inner nodes.
+        const KEY_BYTES: u64 = 88;
+        /// Of a key that was written more than once.
+        const HISTORY_BYTES: u64 = 160;
+        const OLDER_BYTES: u64 = 24 + BOOKING_BYTES as u64;
+        const LEASE_BYTES: u64 = 128;
+        let (keys, Usage { versions, key_bytes, .. }) = (self.keys.len() as u64, self.usage());
+        let older = versions.saturating_sub(keys);
+        keys * (KEY_BYTES + key_bytes / versions.max(1))
+            + older.min(keys) * HISTORY_BYTES
+            + older * OLDER_BYTES
+            + self.leases.len() as u64 * LEASE_BYTES
     }
 }

@@ -12,6 +12,7 @@
 
 use crate::command::{Compare, CompareResult, CompareTarget, Op, Outcome, Response, Txn};
 use crate::error::Error;
+use crate::guarded::Guarded;
 use crate::history::Row;
 use crate::revision::Revision;
 use crate::store::Store;
@@ -52,7 +53,10 @@ impl Store {
 
     pub(crate) fn apply_txn<V: Values>(&mut self, txn: &Txn, values: &V) -> Result<Outcome, V::Error> {
         let mut writer = Writer::begin(self);
-        let result = writer.txn(txn, values);
+        let result = match Guarded::of(txn) {
+            Some(guarded) => writer.guarded(&guarded, values),
+            None => writer.txn(txn, values),
+        };
         match result {
             Ok(Ok(response)) => {
                 let events = writer.commit();

@@ -11,6 +11,7 @@ use crate::interval::End;
 use crate::revision::LeaseId;
 use crate::store::Store;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 
 /// How deep transactions nest: the outer one counts as one. A deeper one has too many operations.
 pub const TXN_DEPTH_MAX: usize = 8;
@@ -39,9 +40,9 @@ impl Store {
     /// levels around it have used up.
     pub fn check_txn(txn: &Txn, max_ops: usize) -> Result<(), Error> {
         check_lists(txn, max_ops, 0)?;
-        changes(&txn.success)?;
-        changes(&txn.failure)?;
-        Ok(())
+        // One operation has nothing to collide with.
+        let may_collide = |ops: &&Vec<Op>| !matches!(ops[..], [] | [Op::Put(_) | Op::DeleteRange(_) | Op::Range(_)]);
+        [&txn.success, &txn.failure].into_iter().filter(may_collide).try_for_each(|ops| changes(ops).map(drop))
     }
 }
 

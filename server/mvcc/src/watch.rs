@@ -7,7 +7,7 @@
 //!
 //! A watcher is *synced* when nothing it wants is waiting. Then its cursor is not touched for revisions it does not
 //! want; it is behind again when [`Watchers::publish`] meets an event for it. Only [`Watchers::pull`], by finding
-//! nothing, makes a watcher synced. So whoever sends what was pulled, in order, may send progress exactly while the
+//! nothing, and [`Watchers::caught_up`] make a watcher synced. So whoever sends what was pulled, in order, may send progress exactly while the
 //! watcher is synced, and never promises more than it has sent.
 //!
 //! A start in the future is a cursor above the newest revision: nothing wakes the watcher before that revision comes,
@@ -19,8 +19,8 @@ use crate::event::{Event, EventKind, RevisionEvents};
 use crate::eventlog::EventLog;
 use crate::interval::Interval;
 use crate::revision::Revision;
+use crate::slots::Slots;
 use crate::store::Store;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -82,7 +82,8 @@ impl WatchSpec {
     }
 }
 
-struct Watcher {
+struct Watcher<O> {
+    owner: O,
     spec: WatchSpec,
     /// The next revision to look at.
     cursor: i64,
@@ -121,44 +122,48 @@ pub struct Missed {
     pub to: Revision,
 }
 
-/// All watchers of one member.
-pub struct Watchers {
+/// All watchers of one member, each with what its owner wants to have at hand.
+pub struct Watchers<O = ()> {
     log: EventLog,
-    watchers: BTreeMap<WatcherId, Watcher>,
+    watchers: Slots<Watcher<O>>,
     index: Index,
-    next_id: u64,
     behind: usize,
 }
 
 impl Watchers {
+    /// Adds a watcher that has no owner.
+    pub fn create(&mut self, spec: WatchSpec) -> WatcherId {
+        self.create_for(spec, ())
+    }
+}
+
+impl<O> Watchers<O> {
     /// No watchers; the next revision to be published is the one after `head`. The newest revisions are kept for quick
     /// reading as long as they have no more than `events_max` events in all.
-    pub fn new(head: Revision, events_max: usize) -> Watchers {
+    pub fn new(head: Revision, events_max: usize) -> Self {
         Watchers {
             log: EventLog::new(head, events_max),
-            watchers: BTreeMap::new(),
+            watchers: Slots::default(),
             index: Index::default(),
-            next_id: 1,
             behind: 0,
         }
     }
 
     /// Adds a watcher. When it starts in the past it is behind: pull until it is up to date.
-    pub fn create(&mut self, spec: WatchSpec) -> WatcherId {
-        let id = WatcherId(self.next_id);
-        self.next_id += 1;
+    pub fn create_for(&mut self, spec: WatchSpec, owner: O) -> WatcherId {
         let head = self.log.head();
         let cursor = if spec.start_revision == 0 { head + 1 } else { spec.start_revision };
         let behind = cursor <= head;
-        self.index.insert(&spec.interval, id);
+        let interval = spec.interval.clone();
+        let id = WatcherId(self.watchers.insert(Watcher { owner, spec, cursor, behind, live: !behind }));
+        self.index.insert(&interval, id);
         self.behind += usize::from(behind);
-        self.watchers.insert(id, Watcher { spec, cursor, behind, live: !behind });
         id
     }
 
     /// Removes a watcher. False when there is none.
     pub fn cancel(&mut self, id: WatcherId) -> bool {
-        let Some(watcher) = self.watchers.remove(&id) else { return false };
+        let Some(watcher) = self.watchers.remove(id.0) else { return false };
         self.index.remove(&watcher.spec.interval, id);
         self.behind -= usize::from(watcher.behind);
         true
@@ -166,12 +171,12 @@ impl Watchers {
 
     /// Takes the events of the next revision. Returns the watchers that were synced and now have something to pull.
     pub fn publish(&mut self, events: &Arc<RevisionEvents>) -> Vec<WatcherId> {
-        self.log.append(Arc::clone(events));
+        self.log.append(Arc::clone(events), !self.watchers.is_empty());
         let revision = events.revision.0;
         let mut ready = Vec::new();
         for event in &events.events {
             self.index.each(&event.row.key, |id| {
-                let watcher = self.watchers.get_mut(&id).expect("the index names watchers that exist");
+                let watcher = self.watchers.get_mut(id.0).expect("the index names watchers that exist");
                 if !watcher.behind && watcher.cursor <= revision && watcher.spec.admits(event.kind) {
                     watcher.behind = true;
                     watcher.cursor = revision; // Nothing before was for it.
@@ -193,7 +198,7 @@ impl Watchers {
                 Ok(pull) => return pull,
                 Err(missed) => missed,
             };
-            let spec = self.watchers[&id].spec.clone();
+            let spec = self.spec(id).expect("it has missed something").clone();
             let mut slice = Slice::new(store.clone(), spec, from, to, limit);
             while !slice.look(usize::MAX) {}
             let (revisions, next) = slice.take(limit, store.compacted());
@@ -208,7 +213,7 @@ impl Watchers {
     /// without them, and then says how far with [`Watchers::advance`].
     pub fn pull_recent(&mut self, id: WatcherId, compacted: Revision, limit: PullLimit) -> Result<Pull, Missed> {
         let head = self.log.head();
-        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(Pull::Gone) };
+        let Some(watcher) = self.watchers.get_mut(id.0) else { return Ok(Pull::Gone) };
         if watcher.behind {
             let in_ring = self.log.first() <= watcher.cursor;
             if watcher.cursor < compacted.0 && !(watcher.live && in_ring) {
@@ -230,10 +235,35 @@ impl Watchers {
         Ok(Pull::UpToDate { revision: Revision(head) })
     }
 
+    /// The events that wait for a watcher, each as its revision and its place there. None unless all are in the ring, above
+    /// the floor, and found by looking at so many `events`. Who has sent them all says so with [`Watchers::caught_up`].
+    pub fn peek(
+        &self,
+        id: WatcherId,
+        compacted: Revision,
+        events: usize,
+    ) -> Option<impl Iterator<Item = (&Arc<RevisionEvents>, usize)>> {
+        let Watcher { spec, cursor, .. } = self.watchers.get(id.0).filter(|watcher| watcher.behind)?;
+        let few = |left: usize, source: &Arc<RevisionEvents>| left.checked_sub(source.events.len());
+        let is_in_ring = self.log.first() <= *cursor && compacted.0 < *cursor;
+        let is_near = is_in_ring && self.log.since(*cursor).try_fold(events, few).is_some();
+        is_near.then(|| {
+            let all = self.log.since(*cursor).flat_map(|source| (0..source.events.len()).map(move |at| (source, at)));
+            all.filter(|(source, at)| spec.wants(&source.events[*at]))
+        })
+    }
+
+    /// A watcher was sent all that [`Watchers::peek`] showed, and nothing was published since.
+    pub fn caught_up(&mut self, id: WatcherId) {
+        let watcher = self.watchers.get_mut(id.0).filter(|watcher| watcher.behind).expect("it was peeked at");
+        (watcher.cursor, watcher.behind, watcher.live) = (watcher.cursor.max(self.log.head() + 1), false, true);
+        self.behind -= 1;
+    }
+
     /// Notes that a watcher behind the ring, whose cursor was `from`, was given everything below `next`. Gives the
     /// newest published revision; none when there is no such watcher there any more.
     pub fn advance(&mut self, id: WatcherId, from: Revision, next: Revision) -> Option<Revision> {
-        let watcher = self.watchers.get_mut(&id).filter(|watcher| watcher.behind && watcher.cursor == from.0)?;
+        let watcher = self.watchers.get_mut(id.0).filter(|watcher| watcher.behind && watcher.cursor == from.0)?;
         assert!(from <= next, "a cursor never goes back");
         watcher.cursor = next.0;
         Some(Revision(self.log.head()))
@@ -242,14 +272,14 @@ impl Watchers {
     /// The revision up to which a watcher may be told that it has seen everything: only when it is synced, and its
     /// start has come.
     pub fn progress(&self, id: WatcherId) -> Option<Revision> {
-        let watcher = self.watchers.get(&id)?;
+        let watcher = self.watchers.get(id.0)?;
         let head = self.log.head();
         (!watcher.behind && watcher.spec.start_revision <= head).then_some(Revision(head))
     }
 
     /// True when nothing a watcher wants is waiting for it.
     pub fn synced(&self, id: WatcherId) -> bool {
-        self.watchers.get(&id).is_some_and(|watcher| !watcher.behind)
+        self.watchers.get(id.0).is_some_and(|watcher| !watcher.behind)
     }
 
     /// Continues with a store that came from elsewhere (a snapshot): what led to it was never published here. Cursors
@@ -258,12 +288,12 @@ impl Watchers {
         let seen = self.log.head();
         self.log.clear(store.revision());
         let mut ready = Vec::new();
-        for (id, watcher) in &mut self.watchers {
+        for (id, watcher) in self.watchers.iter_mut() {
             if !watcher.behind {
                 // Not back to where it was created (etcd #15271), and a future start stays in the future (#20221).
                 watcher.cursor = watcher.cursor.max(seen + 1);
                 watcher.behind = watcher.cursor <= store.revision;
-                ready.extend(watcher.behind.then_some(*id));
+                ready.extend(watcher.behind.then_some(WatcherId(id)));
             }
         }
         self.behind += ready.len();
@@ -273,7 +303,7 @@ impl Watchers {
     /// Sets a watcher's cursor back, which nobody does but planted bugs. True when it was synced and no longer is.
     pub fn rewind(&mut self, id: WatcherId, cursor: Revision) -> bool {
         let head = self.log.head();
-        let Some(watcher) = self.watchers.get_mut(&id) else { return false };
+        let Some(watcher) = self.watchers.get_mut(id.0) else { return false };
         watcher.cursor = watcher.cursor.min(cursor.0);
         let fell_behind = !watcher.behind && watcher.cursor <= head;
         watcher.behind |= fell_behind;
@@ -283,14 +313,29 @@ impl Watchers {
 
     /// Moves a watcher's cursor over what it has not seen, which nobody does but planted bugs.
     pub fn skip(&mut self, id: WatcherId, cursor: Revision) {
-        if let Some(watcher) = self.watchers.get_mut(&id) {
+        if let Some(watcher) = self.watchers.get_mut(id.0) {
             watcher.cursor = watcher.cursor.max(cursor.0);
         }
     }
 
     /// What a watcher was created with.
     pub fn spec(&self, id: WatcherId) -> Option<&WatchSpec> {
-        self.watchers.get(&id).map(|watcher| &watcher.spec)
+        self.watchers.get(id.0).map(|watcher| &watcher.spec)
+    }
+
+    /// Whose it is.
+    pub fn owner(&mut self, id: WatcherId) -> Option<&mut O> {
+        self.watchers.get_mut(id.0).map(|watcher| &mut watcher.owner)
+    }
+
+    /// All of them.
+    pub fn ids(&self) -> impl Iterator<Item = WatcherId> {
+        self.watchers.iter().map(|(id, _)| WatcherId(id))
+    }
+
+    /// About how much memory the ring of events takes.
+    pub fn ring_bytes(&self) -> usize {
+        self.log.memory_bytes()
     }
 
     /// The newest revision that was published.

@@ -7,10 +7,11 @@
 use crate::command::{DeleteRange, Put, Response};
 use crate::error::Error;
 use crate::event::{Event, RevisionEvents};
+use crate::expiry::Tally;
 use crate::history::{History, Row, Stored, Version, VersionKind};
 use crate::interval::{Interval, Key};
 use crate::revision::{At, LeaseId, Revision};
-use crate::store::{Store, Usage};
+use crate::store::Store;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -19,13 +20,14 @@ use alloc::vec::Vec;
 pub(crate) struct Writer<'a> {
     pub store: &'a mut Store,
     events: Vec<Event>,
-    before: (u128, Usage),
+    before: Tally,
+    /// The versions that die with this revision as the floor, and those that die with the one after.
+    dying: [Tally; 2],
 }
 
 impl<'a> Writer<'a> {
     pub fn begin(store: &'a mut Store) -> Writer<'a> {
-        let before = (store.shares, store.usage);
-        Writer { store, events: Vec::new(), before }
+        Writer { before: store.tally, store, events: Vec::new(), dying: Default::default() }
     }
 
     /// The revision that reads see: the next one as soon as something has changed.
@@ -37,6 +39,8 @@ impl<'a> Writer<'a> {
     pub fn commit(self) -> Option<Arc<RevisionEvents>> {
         let revision = Revision(self.seen());
         self.store.revision = revision.0;
+        self.store.expiry.book(revision.0, &self.dying[0]);
+        self.store.expiry.book(revision.0 + 1, &self.dying[1]);
         (!self.events.is_empty()).then(|| Arc::new(RevisionEvents { revision, events: self.events }))
     }
 
@@ -52,7 +56,7 @@ impl<'a> Writer<'a> {
             let now = store.keys.get(key).map_or(0, |history| history.latest().version.lease);
             store.lease_move(key, event.row.lease.0, now);
         }
-        (store.shares, store.usage) = self.before;
+        store.tally = self.before;
     }
 
     /// Where the next change goes.
@@ -116,7 +120,14 @@ impl<'a> Writer<'a> {
     }
 
     fn changed(&mut self, key: &Key, stored: &Stored, latest: Option<Stored>, before: Option<Row>) {
-        self.store.count_in(key, stored);
+        let tally = Tally::of(key, stored);
+        self.store.tally.add(&tally);
+        if !stored.version.is_live() {
+            self.dying[1].add(&tally);
+        }
+        if let Some(replaced) = latest.filter(|latest| latest.version.is_live()) {
+            self.dying[usize::from(replaced.at.main == stored.at.main)].add(&Tally::of(key, &replaced));
+        }
         self.store.lease_move(key, latest.map_or(0, |latest| latest.version.lease), stored.version.lease);
         if self.events.is_empty() {
             self.events.reserve_exact(1); // Most commands change one key.

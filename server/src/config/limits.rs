@@ -129,7 +129,11 @@ limits! {
     unapplied_bytes: usize = 64 << 20, least 1;
     /// Entries between what is committed and what is applied, beyond which requests are refused (etcd's).
     apply_backlog: usize = 5_000, least 1;
+    /// Dead versions dropped in one step after a compaction, beside two for each new one. Entries and reads wait for it.
+    swept_versions: usize = 1_024, least 4;
 
+    /// Bytes of a list that is made at once. A larger one is made in parts, as its client takes them.
+    whole_list_bytes: usize = 4 << 20, least 1;
     /// Linearizable reads waiting for an index; more are refused.
     waiting_reads: usize = 65_536, least 64;
     /// Requests waiting for a leader.

@@ -68,7 +68,7 @@ pub struct Config {
     pub check_quorum: bool,
     /// Fast-forward the first election clock.
     pub initial_election_tick_advance: bool,
-    /// Applied entries between two checkpoints.
+    /// Applied entries between two checkpoints; more in a large store.
     pub snapshot_count: u64,
     /// Entries kept in memory behind a checkpoint for slow followers.
     pub snapshot_catchup_entries: u64,
@@ -140,6 +140,11 @@ pub struct Config {
 }
 
 impl Config {
+    /// Watch responses of this size are split for clients that ask for that.
+    pub fn watch_fragment_limit(&self) -> usize {
+        self.watch_fragment_bytes.unwrap_or(self.max_request_bytes + REQUEST_OVERHEAD_BYTES)
+    }
+
     /// The election timeout in ticks.
     pub fn election_ticks(&self) -> u32 {
         let ticks = self.election_timeout.as_millis() / self.heartbeat_interval.as_millis().max(1);
@@ -214,7 +219,7 @@ impl Default for Config {
             grpc_keepalive_interval: Duration::from_secs(7200),
             grpc_keepalive_timeout: Duration::from_secs(20),
             wal_segment_bytes: 64 * 1024 * 1024,
-            value_cache_bytes: 64 * 1024 * 1024,
+            value_cache_bytes: 32 * 1024 * 1024,
             warning_apply_duration: Duration::from_millis(100),
             lease_checkpoint_interval: Some(LEASE_CHECKPOINT_INTERVAL),
             strict_reconfig_check: true,

@@ -57,6 +57,7 @@ pub struct Consensus {
     term: AtomicU64,
     committed: AtomicU64,
     last_index: AtomicU64,
+    kept_bytes: AtomicU64,
 }
 
 impl Consensus {
@@ -79,6 +80,7 @@ impl Consensus {
             term: AtomicU64::new(0),
             committed: AtomicU64::new(shared.applied_index().0),
             last_index: AtomicU64::new(shared.applied_index().0),
+            kept_bytes: AtomicU64::new(0),
         };
         (Arc::new(consensus), driver)
     }
@@ -211,6 +213,16 @@ impl Consensus {
             TrySendError::Full(_) => RequestError::TooManyRequests,
             TrySendError::Closed(_) => RequestError::Stopped,
         })
+    }
+
+    /// Payload bytes of the entries in memory, as of the driver's last tick.
+    pub fn kept_bytes(&self) -> u64 {
+        self.kept_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The driver says so.
+    pub fn publish_kept_bytes(&self, bytes: usize) {
+        self.kept_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
     /// The driver's queue.

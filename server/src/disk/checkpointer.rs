@@ -4,13 +4,17 @@
 //! they are large. Only when it is durable may older log segments go. What is in memory does not wait for it: see
 //! `retention`.
 //!
+//! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
+//! lie between two: an entry pays for [`VERSIONS_PER_ENTRY`] versions at most, whatever the store holds, and a restart applies
+//! one entry for as many versions that it reads. Files of changes alone would need a new format and their merging, and to find
+//! ten thousand scattered changes among a million keys they would still walk a third of the index.
+//!
 //! One that does not fit on the disk leaves nothing behind, and is tried again.
 //!
 //! The background task ends with the task that applies, and that one with the server: a successor in the same directory
 //! never meets it.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,10 +32,10 @@ use crate::state::State;
 
 /// A checkpoint that is wanted to free segments comes after this part of the usual distance.
 const EARLIER_MAX: u64 = 8;
-/// A checkpoint writes the whole index. In a burst of writes that would happen several times a second: so within this time of
-/// the last one, a count in this range is stretched to its end. A lower count is meant as it is.
-const BURST: Duration = Duration::from_secs(5);
-const BURST_COUNTS: Range<u64> = 10_000..100_000;
+/// Fewer make writes cheaper, and a restart slower.
+const VERSIONS_PER_ENTRY: u64 = 16;
+/// A lower `snapshot_count` than the usual one is meant as it is.
+const STRETCHED_COUNT_MIN: u64 = 10_000;
 /// On a full disk a checkpoint is tried this often.
 const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -40,8 +44,6 @@ pub struct Checkpointer {
     /// Weak: the log task ends when the driver is gone, and must not wait for the task that applies.
     log: WeakLog,
     last: Index,
-    /// When that one was begun, if by this process.
-    began: Option<Duration>,
     /// Payload bytes applied since.
     bytes: u64,
     running: Option<JoinHandle<()>>,
@@ -50,7 +52,7 @@ pub struct Checkpointer {
 impl Checkpointer {
     /// A checkpointer whose newest checkpoint holds the state after `last`.
     pub fn new(log: &Log, last: Index) -> Checkpointer {
-        Checkpointer { log: log.downgrade(), last, began: None, bytes: 0, running: None }
+        Checkpointer { log: log.downgrade(), last, bytes: 0, running: None }
     }
 
     /// A snapshot has replaced the state, and came with a checkpoint of its own. What was here before may go, and what
@@ -67,19 +69,21 @@ impl Checkpointer {
     pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
-        let age = self.began.map(|began| stored.context.since(began));
-        let many = self.last.0.saturating_add(distance(config.snapshot_count, age)) <= index.0;
+        let distance = distance(config.snapshot_count, stored.shared.published().versions());
+        let many = self.last.0.saturating_add(distance) <= index.0;
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // A compaction may have made room, and little else is written by now.
-        let pressed = Room::Low <= stored.context.space.room() && self.last < index;
-        if !(many || large || wanted || pressed) || self.running.as_ref().is_some_and(|running| !running.is_finished())
-        {
+        let is_low = Room::Low <= stored.context.space.room();
+        let pressed = is_low && self.last < index;
+        // One that is to free segments waits until their values are swept.
+        let is_due =
+            if stored.shared.is_swept() { many || large || wanted || pressed } else { (many || large) && !is_low };
+        if !is_due || self.running.as_ref().is_some_and(|running| !running.is_finished()) {
             return;
         }
         (self.last, self.bytes) = (index, 0);
-        self.began = Some(stored.context.now());
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
         self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
@@ -102,33 +106,46 @@ impl Drop for Checkpointer {
     }
 }
 
-/// Entries from a checkpoint of this age to the next.
-fn distance(snapshot_count: u64, age: Option<Duration>) -> u64 {
-    let is_burst = age.is_some_and(|age| age < BURST) && BURST_COUNTS.contains(&snapshot_count);
-    if is_burst { BURST_COUNTS.end } else { snapshot_count }
+/// Entries between two checkpoints of so many versions.
+fn distance(snapshot_count: u64, versions: u64) -> u64 {
+    if snapshot_count < STRETCHED_COUNT_MIN {
+        snapshot_count
+    } else {
+        snapshot_count.max(versions / VERSIONS_PER_ENTRY)
+    }
 }
 
 async fn take(stored: Arc<Stored>, log: WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
     misname(&stored, &mut state).await;
     loop {
-        let (index, _) = state.store.applied();
-        save(&stored, &log, state, unused).await;
+        let (index, mut was_swept) = save(&stored, &log, state, unused).await;
         // While the log has hardly any room, the next entry may be the compaction that makes some, and the last for long.
         loop {
             if stored.context.space.room() < Room::Low {
                 return;
             }
             stored.context.timer(ROOM_INTERVAL).await;
-            if index < stored.shared.applied_index().0 {
+            if !stored.shared.is_swept() {
+                continue;
+            }
+            if index < stored.shared.applied_index() {
                 break;
+            }
+            // That checkpoint has freed too little, and no entry may fit that would bring another.
+            if !was_swept {
+                match checkpoint::renew(&stored, &log).await {
+                    Ok(()) => was_swept = true,
+                    Err(error) if lacks_room(&error) => log.give_room().await,
+                    Err(error) => return stored.context.fail(format!("a checkpoint could not be written: {error}")),
+                }
             }
         }
         (state, unused) = stored.shared.checkpoint_state();
     }
 }
 
-/// Saves the state, or a later one when the disk had no room before.
-async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
+/// Saves the state, or a later one when the disk had no room before. Says of which entry, and whether it was swept.
+async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTreeSet<u32>) -> (Index, bool) {
     let mut written = checkpoint::write(stored, &state).await;
     while written.as_ref().is_err_and(lacks_room) {
         drop(state);
@@ -148,6 +165,7 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTre
         }
         Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
     }
+    (Index(state.store.applied().0), state.store.is_swept())
 }
 
 /// The planted bug: the checkpoint is named after what is applied by the time its records could be durable.
@@ -166,8 +184,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_burst_stretches_the_distance_and_never_a_short_one() {
-        let at = |seconds| [100, 10_000, 500_000].map(|count| distance(count, Some(Duration::from_secs(seconds))));
-        assert_eq!([at(1), at(5)], [[100, 100_000, 500_000], [100, 10_000, 500_000]]);
+    fn the_distance_grows_with_the_store_unless_it_is_meant_to_be_short() {
+        let with = |versions| [100, 10_000, 500_000].map(|count| distance(count, versions));
+        assert_eq!([with(50_000), with(1_600_000)], [[100, 10_000, 500_000], [100, 100_000, 500_000]]);
     }
 }

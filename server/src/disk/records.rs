@@ -7,7 +7,7 @@ use std::fmt;
 
 use bytes::{BufMut, Bytes};
 use evenkeel_auth::Auth;
-use evenkeel_mvcc::{Header, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
+use evenkeel_mvcc::{Header, Key, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
 use evenkeel_proto::store as storepb;
 use evenkeel_storage::{Place, value_crc};
 use prost::Message;
@@ -54,7 +54,7 @@ enum Part<'a> {
     Header(Header),
     Auth(&'a Auth),
     Lease(LeaseRecord),
-    Version(VersionRow),
+    Version(VersionRow<&'a Key>),
 }
 
 /// So many records come before those of users, leases and versions.
@@ -66,7 +66,7 @@ pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
     assert!(state.cluster().level() <= level, "a level stores what the cluster version turns on");
     let head: [_; HEAD] = [Part::Cluster(state), Part::Header(state.store.header())];
     let leases = state.store.lease_records().map(Part::Lease);
-    let versions = state.store.versions().map(Part::Version);
+    let versions = state.store.borrowed_versions().map(Part::Version);
     let auth = state.auth().map(|auth| Part::Auth(auth));
     head.into_iter().chain(auth).chain(leases).chain(versions).map(move |part| Record { part, level })
 }

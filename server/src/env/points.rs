@@ -58,6 +58,7 @@ pub const POINTS: &[Point] = &[
     ("collect.carried", "moved values are durable at the end of the log; the index points to their old places"),
     ("collect.moved", "the index points to their new places"),
     ("compaction.before_propose", "a compaction is about to be proposed"),
+    ("compaction.sweeping", "a compaction is applied; some of the versions that it has left dead are still in memory"),
     ("lease.before_checkpoint", "what long leases have left is about to be proposed"),
     ("lease.before_revoke", "a leader that was just confirmed is about to propose the revocation of due leases"),
     ("lease.before_take_back", "a renewal is about to take back what the log says the lease has left"),

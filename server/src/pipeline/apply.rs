@@ -6,6 +6,7 @@
 //! Nobody waits for a disk while the state is locked: an entry that lacks a value is tried again when it has been read.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,6 +37,7 @@ use crate::state::{State, auth, format, from_wire, level};
 use crate::watch::hub::Hub;
 
 mod replace;
+mod sweep;
 
 /// Values read before their entries are applied; a single entry may look at more.
 const READ_AHEAD_MAX: usize = 1_024;
@@ -77,6 +79,8 @@ pub struct Applier {
     writer: Writer,
     works: mpsc::Receiver<ApplyWork>,
     checkpointer: Checkpointer,
+    /// Versions that this batch has made.
+    written: AtomicUsize,
 }
 
 /// An entry about to be applied.
@@ -112,12 +116,13 @@ impl Applier {
             writer,
             works,
             checkpointer: Checkpointer::new(log, parts.shared.applied_index()),
+            written: AtomicUsize::new(0),
         }
     }
 
     /// Runs until the member stops.
     pub async fn run(mut self) {
-        while let Some(work) = self.works.recv().await {
+        while let Some(work) = self.next_work().await {
             match work {
                 ApplyWork::Entries(entries) => {
                     if let Err(reason) = self.apply_all(entries).await {
@@ -184,6 +189,7 @@ impl Applier {
         if let Some(index) = last {
             self.tell(&mut answers, index);
             self.space_alarm.applied();
+            self.sweep();
             self.checkpointer.applied(&self.stored, index, bytes);
         }
         point!(self.context, "apply.answered");
@@ -351,12 +357,11 @@ impl Applier {
                 let before = event.prev.as_ref().map(|prev| &prev.value);
                 if before != Some(&event.row.value) {
                     self.shared.values().written(&event.row.value);
-                    before.into_iter().for_each(|before| self.shared.values().outdated(before));
                 }
             }
+            self.written.fetch_add(events.events.len(), Ordering::Relaxed);
             self.hub.publish(events);
         }
-        self.shared.values().freed(&outcome.freed);
         self.leases.deadlines().applied(command, store, self.leases.now());
         if let Ok(response) = &outcome.result {
             self.context.metrics.applied_command(response);

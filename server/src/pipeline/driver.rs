@@ -177,7 +177,11 @@ impl Driver {
                     self.tick();
                 }
                 ticks = first_ticks.due(|| network.active_peers()), if !first_ticks.are_over() => {
-                    (0..ticks).for_each(|_| self.raft.step(RaftInput::Tick));
+                    for _ in 0..ticks {
+                        if self.raft.standing().role == Role::Follower {
+                            self.raft.step(RaftInput::Tick);
+                        }
+                    }
                 }
                 changed = self.persisted.changed() => if changed.is_err() { return },
                 // In steady reign nobody is kept waiting by what was applied: the next tick is soon enough to see it.
@@ -259,6 +263,7 @@ impl Driver {
             metrics.heartbeat_send_failures.inc_by(self.raft.progress().count() as u64);
         }
         metrics.read_indexes_failed.inc_by(self.reads.expire(now, self.context.request_timeout()));
+        self.consensus.publish_kept_bytes(self.raft.log_bytes());
         metrics.limits.waiting_reads.used.set(self.reads.len() as i64);
         for id in self.parking.expire(now, self.context.request_timeout()) {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));

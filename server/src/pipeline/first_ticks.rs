@@ -1,7 +1,7 @@
 //! The first ticks of a process life: when they come, and how many of them at once.
 //!
 //! A member that starts need not wait out a whole election timeout (etcd's `initial-election-tick-advance`). Alone it
-//! never had a leader: all ticks of the timeout but one pass at once. Among others it looks every 50 ms, for at most 5 s,
+//! never had a leader: ticks pass at once until it campaigns. Among others it looks every 50 ms, for at most 5 s,
 //! how many members it is connected to; with more than one it would soon hear from a leader, and all ticks but two pass
 //! at once. With a single other member that never happens: a leader that is merely slow must not be deposed by the only
 //! one whose vote it needs.
@@ -64,7 +64,7 @@ impl FirstTicks {
         matches!(self.state, State::Over)
     }
 
-    /// Resolves with the ticks that pass at once, when that is to happen; never again after that. May be dropped and
+    /// Resolves with the most ticks that pass at once, when that is to happen; never again after that. May be dropped and
     /// asked again.
     pub async fn due(&mut self, connected: impl Fn() -> usize) -> u32 {
         loop {
@@ -72,7 +72,7 @@ impl FirstTicks {
                 State::Over => return pending().await,
                 State::Alone => {
                     self.state = State::Over;
-                    return self.election_ticks - 1;
+                    return 2 * self.election_ticks;
                 }
                 State::Looks { left, next } => {
                     next.as_mut().await;

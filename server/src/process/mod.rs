@@ -29,6 +29,7 @@ use flags::{Command, LogSettings, Settings};
 
 use watchdog::Watchdog;
 
+mod allocator;
 mod discovery;
 mod flags;
 mod judge;
@@ -118,14 +119,17 @@ fn run(settings: &Settings) -> Result<End, String> {
     }
     files::raise_limit();
     machine::refuse_huge_pages();
+    allocator::give_back_soon();
     if settings.memory_mlock {
         machine::lock_memory();
     }
     files::of_this_process().allow_clients(settings.config.capacity.client_connections);
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = cores.max(THREADS_MIN);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build();
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(threads).on_thread_park(allocator::collect_if_due).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
+    runtime.spawn(allocator::keep_collecting(threads));
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);
     // A thread that hangs in a call to a dying disk is not waited for.
     runtime.shutdown_background();

@@ -1,14 +1,15 @@
 //! Who makes a call: what it says of itself in its metadata, and what the port knows of its connection.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Extensions, Request};
 
 use super::Origin;
+use crate::watch::hub::feed::Feed;
 
 /// Answers that may be large, and are made for one connection at a time.
 const LARGE_ANSWERS_MAX: usize = 16;
@@ -27,6 +28,8 @@ pub struct Asker {
     pub(super) remote: Option<SocketAddr>,
     /// When its connection will end the call.
     pub(super) deadline: Option<Duration>,
+    /// What its connection calls it, if bytes go to its client as they are: then an answer may come in parts, and events by the feed.
+    pub call: Option<u32>,
     /// Of its connection.
     pub outlet: Arc<Outlet>,
 }
@@ -42,6 +45,7 @@ impl Asker {
             certified: known.get::<Origin>().and_then(|origin| origin.name.clone()),
             remote: known.get().copied(),
             deadline: None,
+            call: None,
             outlet: Arc::default(),
         }
     }
@@ -56,7 +60,7 @@ impl Asker {
 
     /// Of a call to a generated service, which may have come without a connection.
     pub(super) fn of<Q>(request: &Request<Q>) -> Asker {
-        request.extensions().get().cloned().unwrap_or_else(|| {
+        request.extensions().get().map(|asker: &Asker| Asker { call: None, ..asker.clone() }).unwrap_or_else(|| {
             let mut asker = Asker::new(request.extensions());
             asker.hear(Asker::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())), None);
             asker
@@ -90,15 +94,18 @@ impl Asker {
 /// the store, and other large answers before their values are fetched.
 pub struct Outlet {
     is_open: watch::Sender<bool>,
-    large: Semaphore,
+    large: Arc<Semaphore>,
     rare: Arc<Semaphore>,
+    /// From its first watch stream on.
+    pub feed: OnceLock<Arc<Feed>>,
 }
 
 impl Default for Outlet {
     fn default() -> Outlet {
         Outlet {
             is_open: watch::Sender::new(true),
-            large: Semaphore::new(LARGE_ANSWERS_MAX),
+            large: Arc::new(Semaphore::new(LARGE_ANSWERS_MAX)),
+            feed: OnceLock::new(),
             rare: Arc::new(Semaphore::new(RARE_CALLS_MAX)),
         }
     }
@@ -116,8 +123,8 @@ impl Outlet {
     }
 
     /// The right to make a large answer.
-    pub(super) async fn room(&self) -> SemaphorePermit<'_> {
-        let permit = self.large.acquire().await.expect("it is never closed");
+    pub(super) async fn room(&self) -> OwnedSemaphorePermit {
+        let permit = self.large.clone().acquire_owned().await.expect("it is never closed");
         if !*self.is_open.borrow() {
             let _ = self.is_open.subscribe().wait_for(|is_open| *is_open).await.is_ok();
         }

@@ -34,6 +34,15 @@ pub enum Piece {
     Message(Encoded),
     /// An answer, and the end.
     Last(Encoded),
+    /// An answer of this length follows in parts.
+    Begins {
+        /// Bytes of all parts.
+        len: usize,
+    },
+    /// The next bytes of that answer.
+    Part(Bytes),
+    /// The call goes on as this work.
+    Then(Work),
     /// The end.
     Failed(Status),
     /// The whole answer to what is no gRPC call.

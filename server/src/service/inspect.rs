@@ -86,6 +86,12 @@ impl Inspect for Inspector {
             quota_bytes: self.context.config.quota_backend_bytes,
             used_bytes: database_bytes(&state),
             log_disk_bytes: self.shared.values().disk_bytes(),
+            memory_bytes: [
+                state.store.memory_bytes(),
+                self.hub.event_bytes() as u64,
+                self.shared.values().log().cached_bytes() as u64,
+                self.consensus.kept_bytes(),
+            ],
             room: self.context.space.room(),
             data_format: state.format(),
             auth_revision: state.auth().cloned().unwrap_or_default().revision(),

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{RangeQuery, Response as Applied, Row, Store, Txn};
+use evenkeel_mvcc::{Response as Applied, Row, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
 use evenkeel_storage::Purpose;
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Request, Response, Status};
 
 use super::access::Judged;
@@ -28,6 +28,9 @@ use crate::release::Release;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 use crate::state::{from_wire, lookup, to_wire};
+
+mod long_list;
+pub(super) mod range;
 
 const SERVICE: &str = "etcdserverpb.KV";
 pub(super) const PUT: Method = Method::unary(SERVICE, "Put");
@@ -104,12 +107,6 @@ impl KvService {
         }
     }
 
-    /// Whether a read would take long now.
-    pub(super) fn is_long(&self, request: &pb::RangeRequest) -> bool {
-        !request.range_end.is_empty()
-            && from_wire::range_query(request).is_ok_and(|query| self.long_reads.is_long(&query))
-    }
-
     /// Waits until a read of the asked kind may be answered here.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
         if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
@@ -117,11 +114,7 @@ impl KvService {
 
     /// Room for an answer that shows so many bytes, unless the call has it (`None`). Its values may be pinned meanwhile, so a
     /// client that reads nothing is not waited for long.
-    async fn room<'a>(
-        &self,
-        outlet: Option<&'a Outlet>,
-        bytes: usize,
-    ) -> Result<Option<SemaphorePermit<'a>>, RequestError> {
+    async fn room(&self, outlet: Option<&Outlet>, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, RequestError> {
         let Some(outlet) = outlet.filter(|_| SMALL_ANSWER_BYTES < bytes) else { return Ok(None) };
         // On the heap: every call would carry room for it.
         let waited = Box::pin(async {
@@ -132,55 +125,6 @@ impl KvService {
             }
         });
         waited.await
-    }
-
-    async fn ranged(
-        &self,
-        turn: &Turn<'_>,
-        store: Store,
-        query: &RangeQuery,
-        outlet: Option<&Outlet>,
-    ) -> Result<pb::RangeResponse, RequestError> {
-        let result = turn.work(lookup::range(&store, query, self.shared.values())).await;
-        drop(store);
-        let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
-        let _room = self.room(outlet, row_bytes(&result.rows)).await?;
-        Ok(pb::RangeResponse {
-            header: Some(self.consensus.header(result.revision.0)),
-            kvs: to_wire::key_values(&result.rows, &self.shared).await?,
-            more: result.more,
-            count: result.count,
-        })
-    }
-
-    /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values
-    /// held: so `Compacted` is the answer only where the request names a revision that is.
-    pub(super) async fn answer_range(
-        &self,
-        request: pb::RangeRequest,
-        caller: Caller,
-        outlet: &Outlet,
-    ) -> Result<pb::RangeResponse, Status> {
-        let query = from_wire::range_query(&request).map_err(RequestError::from)?;
-        if !request.serializable && self.shared.published().is_learner() {
-            return Err(RequestError::NotSupportedForLearner.into());
-        }
-        self.timed(RequestKind::Range, async {
-            self.barrier(request.serializable).await?;
-            let room = if request.range_end.is_empty() { None } else { Some(outlet.room().await) };
-            let outlet = room.is_none().then_some(outlet);
-            let (turn, began, metrics) =
-                (self.long_reads.range(&query).await, self.context.now(), &self.context.metrics);
-            metrics.ranges.inc();
-            let mut answer = self.ranged(&turn, self.shared.view_for(&caller, &request)?, &query, outlet).await;
-            if matches!(answer, Err(RequestError::Compacted)) {
-                let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-                answer = self.ranged(&turn, store, &query, outlet).await;
-            }
-            self.range_duration[usize::from(answer.is_ok())].observe(self.context.since(began).as_secs_f64());
-            answer
-        })
-        .await
     }
 
     /// Counts the time of a read. Writes are timed on their way through the log.
@@ -316,15 +260,19 @@ impl KvService {
         }
     }
 
-    /// Compaction drops versions while it is applied, so `physical` asks for nothing more.
+    /// The quota sees a compaction once it is applied. `physical` waits until this member has swept up after it, too.
     pub(super) async fn answer_compact(
         &self,
         request: pb::CompactionRequest,
         caller: Caller,
     ) -> Result<pb::CompactionResponse, Status> {
+        let is_physical = request.physical;
         let request = &mut pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         point!(self.context, "compaction.before_propose");
         let (_, header, _) = self.write(request, caller).await?;
+        if is_physical {
+            self.shared.swept().await?;
+        }
         Ok(pb::CompactionResponse { header: Some(header) })
     }
 }
@@ -335,8 +283,10 @@ impl Kv for KvService {
         if !request.get_ref().serializable {
             hand_on!(&self.relay, request);
         }
-        let (method, outlet) = (range_method(request.get_ref()), Asker::of(&request).outlet);
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &outlet)).await
+        let (method, asker) = (range_method(request.get_ref()), Asker::of(&request));
+        let ranged =
+            rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &asker));
+        Ok(ranged.await?.map(|ranged| to_wire::block_in_place(&self.shared, ranged.rows, || ranged.decoded())))
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;

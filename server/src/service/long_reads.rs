@@ -15,6 +15,8 @@ use crate::state::shared::Shared;
 
 /// A read that may look at more keys is long: some milliseconds.
 const KEYS_MAX: i64 = 4_096;
+/// A list only walks its keys at once: a millisecond.
+const LISTED_KEYS_MAX: i64 = 16_384;
 /// More bytes take as long to fetch, and to encode.
 const BYTES_MAX: usize = 4 << 20;
 
@@ -37,12 +39,17 @@ impl LongReads {
         LongReads { context: context.clone(), shared: shared.clone(), turns }
     }
 
-    pub(super) fn is_long(&self, query: &RangeQuery) -> bool {
-        query.interval.end != End::Single && Work::default().is_long_with(&self.shared.view(), query)
+    /// For a client that `takes_parts`, a list's bytes are made a few at a time.
+    pub(super) fn is_long(&self, query: &RangeQuery, takes_parts: bool) -> bool {
+        match query.interval.end {
+            End::Single => false,
+            _ if takes_parts && query.is_list() => LISTED_KEYS_MAX < keys_of_range(&self.shared.view(), query),
+            _ => Work::default().is_long_with(&self.shared.view(), query),
+        }
     }
 
-    pub(super) fn range(&self, query: &RangeQuery) -> impl Future<Output = Turn<'_>> {
-        self.turn(self.is_long(query))
+    pub(super) fn range(&self, query: &RangeQuery, takes_parts: bool) -> impl Future<Output = Turn<'_>> {
+        self.turn(self.is_long(query, takes_parts))
     }
 
     pub(super) fn txn(&self, txn: &Txn) -> impl Future<Output = Turn<'_>> {
@@ -122,7 +129,7 @@ fn keys_of_range(store: &Store, query: &RangeQuery) -> i64 {
         return 1;
     } else if query.count_only {
         0
-    } else if 0 < query.limit && query.limit <= KEYS_MAX && !query.needs_all() {
+    } else if 0 < query.limit && query.limit <= LISTED_KEYS_MAX && !query.needs_all() {
         query.limit
     } else if 0 < revisions_since {
         store.usage().versions as i64

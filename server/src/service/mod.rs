@@ -31,7 +31,7 @@ mod stats;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
-mod rig;
+pub(crate) mod rig;
 #[cfg(all(test, not(madsim)))]
 mod small_disk;
 #[cfg(all(test, not(madsim)))]

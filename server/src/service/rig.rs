@@ -9,9 +9,10 @@ use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;
+use futures_core::future::BoxFuture;
 use futures_core::stream::BoxStream;
 use futures_util::stream;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tonic::Status;
 
 use super::Services;
@@ -22,7 +23,7 @@ use crate::consensus::Consensus;
 use crate::disk::stored::Stored;
 use crate::env::clock::RealClock;
 use crate::env::secrets::RealSecrets;
-use crate::env::{Context, Env, Nobody};
+use crate::env::{Clock, Context, Env, Nobody};
 use crate::ports::peers::RealNetwork;
 use crate::serve;
 use crate::state::shared::Shared;
@@ -55,6 +56,15 @@ impl Rig {
 
     /// On a disk that is made of the real one.
     pub async fn start_on(wrap: impl FnOnce(Arc<dyn Disk>) -> Arc<dyn Disk>, change: impl FnOnce(&mut Config)) -> Rig {
+        Rig::start_in(Arc::new(RealClock::new()), wrap, change).await
+    }
+
+    /// And with this clock.
+    pub async fn start_in(
+        clock: Arc<dyn Clock>,
+        wrap: impl FnOnce(Arc<dyn Disk>) -> Arc<dyn Disk>,
+        change: impl FnOnce(&mut Config),
+    ) -> Rig {
         let number = RIGS.fetch_add(1, Ordering::Relaxed);
         let dir = std::env::temp_dir().join(format!("evenkeel-services-{}-{number}", std::process::id()));
         let any_port = || vec!["http://127.0.0.1:0".to_owned()];
@@ -71,7 +81,7 @@ impl Rig {
         let env = Env {
             disk: wrap(Arc::new(RealDisk::open(&dir, true).expect("a directory of our own"))),
             network: Arc::new(RealNetwork::bind(&config).expect("any port")),
-            clock: Arc::new(RealClock::new()),
+            clock,
             seed: u64::from(number),
             secrets: Arc::new(RealSecrets::open(&config.auth).unwrap()),
             observer: Arc::new(Nobody),
@@ -103,6 +113,31 @@ impl Drop for Rig {
     }
 }
 
+/// Moves only when it is told to.
+#[derive(Default)]
+pub struct StillClock(watch::Sender<Duration>);
+
+impl StillClock {
+    pub fn pass(&self, time: Duration) {
+        self.0.send_modify(|now| *now += time);
+    }
+}
+
+impl Clock for StillClock {
+    fn monotonic(&self) -> Duration {
+        *self.0.borrow()
+    }
+
+    fn wall(&self) -> Duration {
+        self.monotonic()
+    }
+
+    fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
+        let (mut now, due) = (self.0.subscribe(), self.monotonic().saturating_add(duration));
+        Box::pin(async move { _ = now.wait_for(|now| due <= *now).await })
+    }
+}
+
 /// A client's half of a stream.
 pub struct Asking<Q>(mpsc::UnboundedSender<Result<Q, Status>>);
 
@@ -123,13 +158,13 @@ impl<Q: Send + 'static> Asking<Q> {
 }
 
 /// The next answer of a stream.
-pub async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
+pub(super) async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
     // As in the task of a connection.
     tokio::time::timeout(PATIENCE, tokio::task::unconstrained(source.next())).await.expect("the stream says something")
 }
 
 /// True when the stream has nothing to say for now.
-pub async fn is_quiet<S: Source>(source: &mut S) -> bool {
+pub(super) async fn is_quiet<S: Source>(source: &mut S) -> bool {
     tokio::time::timeout(Duration::from_millis(50), source.next()).await.is_err()
 }
 
@@ -143,4 +178,9 @@ pub fn put(key: &str, value: &str) -> pb::PutRequest {
 
 pub fn range(key: &str, range_end: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: bytes(key), range_end: bytes(range_end), ..Default::default() }
+}
+
+/// One without a connection.
+pub fn asker() -> super::Asker {
+    super::Asker::new(&Default::default())
 }

@@ -326,6 +326,11 @@ pub(super) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
     requests.inspect(move |request| received.inc_by(u64::from(request.is_ok())))
 }
 
+/// Counts the responses of a method's streams that take another way than their [`Source`].
+pub(super) fn responses(gate: &Gate, method: Method) -> prometheus::IntCounter {
+    gate.context.metrics.sent(method.service, method.name, method.kind)
+}
+
 /// Why a long-lived stream must end although its client wants it to go on.
 pub(super) struct Ending(Seldom<RequestError>);
 

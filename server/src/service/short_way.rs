@@ -13,10 +13,11 @@ use prost::Message;
 use tonic::Status;
 
 use super::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
+use super::kv::range::{Body, Ranged};
 use super::rpc::{Answers, Call, Method};
 use super::stats::{Counted, Described};
 use super::{Asker, Services, kv, lease, relay};
-use crate::env::block_in_place;
+use crate::env::{Clock, block_in_place};
 use crate::state::auth::needs::Needs;
 
 /// A larger answer takes milliseconds to encode.
@@ -55,12 +56,12 @@ pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Rout
 
 /// The request of a unary call that goes this way.
 trait Short: Message + Default + Needs + Described + 'static {
-    type Answer: Message + Counted;
+    type Answer: Sendable;
 
     fn method(&self) -> Method;
 
     /// It would keep the other calls of its connection waiting.
-    fn is_long(&self, _: &Services) -> bool {
+    fn is_long(&self, _: &Services, _: &Asker) -> bool {
         false
     }
 
@@ -70,6 +71,46 @@ trait Short: Message + Default + Needs + Described + 'static {
         caller: Caller,
         asker: &Asker,
     ) -> impl Future<Output = Result<Self::Answer, Status>> + Send;
+}
+
+/// Its answer.
+trait Sendable: Counted {
+    fn len(&self, clock: &dyn Clock) -> usize;
+
+    fn piece(self, len: usize, clock: &dyn Clock) -> Piece;
+}
+
+macro_rules! messages {
+    ($($answer:ident),*) => {$(
+        impl Sendable for pb::$answer {
+            fn len(&self, clock: &dyn Clock) -> usize {
+                block_in_place(clock, QUICKLY_MEASURED_ROWS < self.rows(), || self.encoded_len())
+            }
+
+            fn piece(self, len: usize, clock: &dyn Clock) -> Piece {
+                block_in_place(clock, QUICKLY_ENCODED_BYTES < len, move || {
+                    let mut own = Vec::with_capacity(len);
+                    self.encode_raw(&mut own);
+                    Piece::Last(Encoded { own, shared: Bytes::new() })
+                })
+            }
+        }
+    )*};
+}
+
+messages!(PutResponse, DeleteRangeResponse, TxnResponse, LeaseGrantResponse, LeaseRevokeResponse);
+
+impl Sendable for Ranged {
+    fn len(&self, _: &dyn Clock) -> usize {
+        self.len
+    }
+
+    fn piece(self, _: usize, _: &dyn Clock) -> Piece {
+        match self.body {
+            Body::Whole(own) => Piece::Last(Encoded { own, shared: Bytes::new() }),
+            Body::Parts(parts) => Piece::Then(parts),
+        }
+    }
 }
 
 macro_rules! writes {
@@ -96,14 +137,14 @@ writes! {
 }
 
 impl Short for pb::RangeRequest {
-    type Answer = pb::RangeResponse;
+    type Answer = Ranged;
 
     fn method(&self) -> Method {
         kv::range_method(self)
     }
 
-    fn is_long(&self, services: &Services) -> bool {
-        services.kv.is_long(self)
+    fn is_long(&self, services: &Services, asker: &Asker) -> bool {
+        services.kv.is_long(self, asker)
     }
 
     fn answer(
@@ -112,7 +153,7 @@ impl Short for pb::RangeRequest {
         caller: Caller,
         asker: &Asker,
     ) -> impl Future<Output = Result<Self::Answer, Status>> {
-        services.kv.answer_range(self, caller, &asker.outlet)
+        services.kv.answer_range(self, caller, asker)
     }
 }
 
@@ -123,7 +164,7 @@ impl Short for pb::TxnRequest {
         kv::TXN
     }
 
-    fn is_long(&self, _: &Services) -> bool {
+    fn is_long(&self, _: &Services, _: &Asker) -> bool {
         kv::has_intervals(self)
     }
 
@@ -142,7 +183,7 @@ fn unary<Q: Short>(services: Arc<Services>, asker: Asker, bytes: Bytes) -> Work 
         Ok(request) => request,
         Err(error) => return Box::pin(stream::iter([malformed_request(error)])),
     };
-    let is_long = request.is_long(&services);
+    let is_long = request.is_long(&services, &asker);
     let work = Box::pin(stream::once(async move {
         let mut call = Call::begin(&services.gate, request.method(), &asker);
         call.stats.asked::<Q>(bytes);
@@ -153,17 +194,13 @@ fn unary<Q: Short>(services: Arc<Services>, asker: Asker, bytes: Bytes) -> Work 
             Err(status) => return Piece::Failed(status),
         };
         let clock = &*services.context().env.clock;
-        let len = block_in_place(clock, QUICKLY_MEASURED_ROWS < answer.rows(), || answer.encoded_len());
+        let len = answer.len(clock);
         call.stats.answered(&answer, len);
         if ANSWER_BYTES_MAX < len {
             let text = format!("grpc: trying to send message larger than max ({len} vs. {ANSWER_BYTES_MAX})");
             return Piece::Failed(Status::resource_exhausted(text));
         }
-        block_in_place(clock, QUICKLY_ENCODED_BYTES < len, move || {
-            let mut own = Vec::with_capacity(len);
-            answer.encode_raw(&mut own);
-            Piece::Last(Encoded { own, shared: Bytes::new() })
-        })
+        answer.piece(len, clock)
     }));
     if is_long { apart(work) } else { work }
 }

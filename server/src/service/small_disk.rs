@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::io;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tonic::Code;
 
-use super::rig::{self, Rig};
+use super::rig::{self, Rig, StillClock};
 use crate::env::space::Room;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
@@ -26,6 +27,8 @@ type Lengths = Arc<Mutex<BTreeMap<String, u64>>>;
 struct SmallDisk {
     disk: Arc<dyn Disk>,
     lengths: Lengths,
+    /// As when they are large.
+    refuses_checkpoints: Arc<AtomicBool>,
 }
 
 struct SmallFile {
@@ -57,6 +60,9 @@ impl Disk for SmallDisk {
         self.disk.list(dir)
     }
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
+        if path.ends_with(".tmp") && self.refuses_checkpoints.load(Ordering::Relaxed) {
+            return Box::pin(ready(Err(io::ErrorKind::StorageFull.into())));
+        }
         let (opened, lengths, name) = (self.disk.open(path, mode), Arc::clone(&self.lengths), path.to_owned());
         lengths.lock().unwrap().entry(name.clone()).or_default();
         Box::pin(async move {
@@ -109,7 +115,7 @@ impl File for SmallFile {
 #[tokio::test]
 async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
     let rig = Rig::start_on(
-        |disk| Arc::new(SmallDisk { disk, lengths: Lengths::default() }),
+        |disk| Arc::new(SmallDisk { disk, lengths: Lengths::default(), refuses_checkpoints: Arc::default() }),
         |config| config.wal_segment_bytes = SEGMENT_BYTES,
     )
     .await;
@@ -134,5 +140,38 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
         tokio::time::timeout(Duration::from_secs(30), relief).await.expect("there is room again");
     }
     assert_eq!(rig.context.life.outcome(), None);
+    rig.stop();
+}
+
+#[tokio::test]
+async fn a_checkpoint_that_comes_to_fit_in_the_middle_of_a_sweep_is_not_the_last() {
+    let (clock, refuses) = (Arc::new(StillClock::default()), Arc::new(AtomicBool::new(false)));
+    let rig = Rig::start_in(
+        clock.clone(),
+        |disk| Arc::new(SmallDisk { disk, lengths: Lengths::default(), refuses_checkpoints: refuses.clone() }),
+        |config| (config.wal_segment_bytes, config.limits.swept_versions) = (SEGMENT_BYTES, 4),
+    );
+    let rig = rig.await;
+    let (kv, value) = (&rig.services.kv, "x".repeat(500));
+    // By key, as the sweep goes, every segment has something until the end.
+    for number in (0..20).cycle() {
+        refuses.store(1 < rig.shared.view().revision().0, Ordering::Relaxed);
+        clock.pass(Duration::from_millis(10));
+        if kv.answer_put(rig::put(&number.to_string(), &value), Caller::Nobody, &Default::default()).await.is_err() {
+            break;
+        }
+    }
+    let revision = rig.shared.view().revision().0;
+    kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.expect("it is taken");
+    assert_eq!((rig.shared.is_swept(), rig.context.space.room()), (false, Room::Low));
+    refuses.store(false, Ordering::Relaxed);
+    let relief = async {
+        // One step of the sweep for each look of the checkpointer.
+        while rig.context.space.room() != Room::Enough {
+            clock.pass(Duration::from_secs(2));
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), relief).await.expect("there is room again");
     rig.stop();
 }

@@ -12,6 +12,7 @@ use pb::request_op::Request as Op;
 use pb::response_op::Response as Done;
 use prost::Message;
 
+use super::kv::range::Ranged;
 use crate::env::Context;
 
 /// A count or size of a call that has none.
@@ -154,13 +155,13 @@ impl Counted for pb::PutResponse {}
 impl Counted for pb::LeaseGrantResponse {}
 impl Counted for pb::LeaseRevokeResponse {}
 
-impl Counted for pb::RangeResponse {
+impl Counted for Ranged {
     fn count(&self) -> i64 {
         self.count
     }
 
     fn rows(&self) -> usize {
-        self.kvs.len()
+        self.rows
     }
 }
 
@@ -177,7 +178,7 @@ impl Counted for pb::DeleteRangeResponse {
 impl Counted for pb::TxnResponse {
     fn rows(&self) -> usize {
         let rows = self.responses.iter().map(|op| match &op.response {
-            Some(Done::ResponseRange(answer)) => answer.rows(),
+            Some(Done::ResponseRange(answer)) => answer.kvs.len(),
             Some(Done::ResponseDeleteRange(answer)) => answer.rows(),
             Some(Done::ResponseTxn(answer)) => answer.rows(),
             Some(Done::ResponsePut(_)) | None => 0,

@@ -215,7 +215,7 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
     }
     for is_compacted in [false, true] {
         let whole =
-            rig.services.kv.answer_range(rig::range("k", "l"), Caller::Nobody, &Default::default()).await.unwrap();
+            rig.services.kv.answer_range(rig::range("k", "l"), Caller::Nobody, &rig::asker()).await.unwrap().decoded();
         let request = Request::new(rig::range("k", "l"));
         let mut stream = rig.services.kv.range_stream(request).await.unwrap().into_inner();
         let mut kvs = stream.next().await.unwrap().unwrap().range_response.unwrap().kvs;
@@ -256,7 +256,8 @@ async fn a_range_in_pieces_is_the_same_range() {
         [(0, vec![10, 20, 40, 30], false), (25, vec![10, 15], true), (100, vec![10, 20, 40, 30], false)]
     {
         let request = pb::RangeRequest { limit, ..rig::range("k", "l") };
-        let whole = rig.services.kv.answer_range(request.clone(), Caller::Nobody, &Default::default()).await.unwrap();
+        let whole =
+            rig.services.kv.answer_range(request.clone(), Caller::Nobody, &rig::asker()).await.unwrap().decoded();
         let stream = rig.services.kv.range_stream(Request::new(request)).await.unwrap().into_inner();
         let pieces: Vec<_> = stream.map(|piece| piece.unwrap().range_response.unwrap()).collect().await;
         assert_eq!(pieces.iter().map(|piece| piece.kvs.len()).collect::<Vec<_>>(), sizes);

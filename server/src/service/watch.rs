@@ -21,10 +21,11 @@ use crate::error::RequestError;
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
+use crate::watch::hub::feed::Feed;
 use crate::watch::response::Response;
 use crate::watch::stream::WatchStream;
 
-const SERVICE: &str = "etcdserverpb.Watch";
+const WATCH: Method = Method::bidi_stream("etcdserverpb.Watch", "Watch");
 
 /// `etcdserverpb.Watch`.
 #[derive(Clone)]
@@ -50,19 +51,28 @@ impl WatchService {
         }
     }
 
-    fn stream(&self) -> WatchStream {
-        WatchStream::new(&self.context, &self.shared, &self.consensus, &self.hub)
+    fn stream(&self, asker: &Asker) -> WatchStream {
+        let WatchService { context, shared, consensus, hub, .. } = self;
+        let new = || Arc::new(Feed::new(context, shared, consensus, hub, rpc::responses(&self.gate, WATCH)));
+        let feed = asker.call.map(|call| (asker.outlet.feed.get_or_init(new).clone(), call));
+        WatchStream::new(context, shared, consensus, hub, feed)
     }
 
     pub(super) async fn open(&self, asker: &Asker, requests: impl Requests) -> Result<Answers<Response>, Status> {
-        let method = Method::bidi_stream(SERVICE, "Watch");
-        rpc::streaming_for(&self.gate, method, asker, StreamOfRequests, |_, client, ending| async move {
+        rpc::streaming_for(&self.gate, WATCH, asker, StreamOfRequests, |_, client, ending| async move {
             let Ok(seat) = self.seats.clone().try_acquire_owned() else {
                 self.context.metrics.limits.watch_streams.reached.inc();
                 return Err(RequestError::TooManyWatchStreams.into());
             };
-            let requests = Some(rpc::counted(&self.gate, method, requests));
-            Ok(WatchSource { requests, ending, stream: self.stream(), gate: self.gate.clone(), client, _seat: seat })
+            let requests = Some(rpc::counted(&self.gate, WATCH, requests));
+            Ok(WatchSource {
+                requests,
+                ending,
+                stream: self.stream(asker),
+                gate: self.gate.clone(),
+                client,
+                _seat: seat,
+            })
         })
         .await
     }

@@ -75,8 +75,7 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
                 _ => false,
             })
     }
-    request.compaction.is_some()
-        || request.lease_revoke.is_some()
+    request.lease_revoke.is_some()
         || request.delete_range.as_ref().is_some_and(deletes_many)
         || request.txn.as_ref().is_some_and(has_long)
 }

@@ -2,7 +2,7 @@
 //!
 //! Applying reads nothing local: equal entries give equal states, and equal hashes, on every member.
 //!
-//! Begin with [`entry`], what a request does, and [`shared`], how everybody else reads. [`from_wire`] and [`to_wire`] translate;
+//! Begin with [`entry`], what a request does, and [`shared`], how everybody else reads. [`from_wire`], [`to_wire`] and [`rows`] translate;
 //! the bytes of values stay in the log ([`values`], [`lookup`]).
 //!
 //! Imports `env`.
@@ -19,6 +19,7 @@ pub mod published;
 pub mod quota;
 pub mod received;
 pub mod recent_hashes;
+pub mod rows;
 pub mod shared;
 pub mod to_wire;
 pub mod values;

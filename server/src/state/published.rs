@@ -20,6 +20,7 @@ use crate::release::Version;
 #[derive(Default)]
 pub struct Published {
     used_bytes: AtomicU64,
+    versions: AtomicU64,
     leases: AtomicU64,
     revision: AtomicI64,
     compacted: AtomicI64,
@@ -35,6 +36,7 @@ pub struct Published {
     auth: RwLock<Option<Arc<Auth>>>,
     /// Twice their revision, and 1 while authentication is on: another number after each change. 0 without them.
     auth_mark: AtomicU64,
+    auth_changes: AtomicU64,
     expects_users: AtomicBool,
 }
 
@@ -51,6 +53,7 @@ impl Published {
     pub(super) fn update(&self, state: &State) {
         let packed = |version: Version| u64::from(version.major) << 32 | u64::from(version.minor);
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
+        self.versions.store(state.store.version_count(), Ordering::Release);
         self.leases.store(state.store.lease_count() as u64, Ordering::Release);
         self.revision.store(state.store.revision().0, Ordering::Release);
         self.compacted.store(state.store.compacted().0, Ordering::Release);
@@ -59,11 +62,19 @@ impl Published {
         if mark != self.auth_mark.load(Ordering::Relaxed) {
             self.set_auth(state.auth().cloned());
             self.auth_mark.store(mark, Ordering::Release);
+            // Once more: until now a reader may have seen no users at all.
+            self.auth_changes.fetch_add(1, Ordering::Release);
         }
     }
 
     pub(super) fn set_auth(&self, auth: Option<Arc<Auth>>) {
         *self.auth.write().expect("not poisoned") = auth;
+        self.auth_changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Another number whenever [`Published::auth`] may say something else.
+    pub fn auth_changes(&self) -> u64 {
+        self.auth_changes.load(Ordering::Acquire)
     }
 
     /// The members have changed.
@@ -103,6 +114,11 @@ impl Published {
     /// What the store takes of the quota.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Acquire)
+    }
+
+    /// How many versions of keys there are.
+    pub fn versions(&self) -> u64 {
+        self.versions.load(Ordering::Acquire)
     }
 
     /// How many leases there are.

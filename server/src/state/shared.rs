@@ -8,7 +8,7 @@ use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{Store, ValueRef, VersionRow};
+use evenkeel_mvcc::{Revision, Store, ValueRef, VersionRow};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant};
 use evenkeel_storage::{Place, ValueError, ValueLog};
@@ -26,11 +26,16 @@ use crate::env::{Clock, Context};
 use crate::error::RequestError;
 use crate::release::Version;
 
+/// A cache that was not used for so long, or twice that, is emptied.
+const IDLE: Duration = Duration::from_secs(60);
+
 /// The state, for whoever reads it.
 pub struct Shared {
     context: Arc<Context>,
     state: RwLock<State>,
     applied: watch::Sender<Index>,
+    /// The floor below which no dead version is left.
+    swept: watch::Sender<Revision>,
     values: ValueReader,
     published: Published,
     sessions: Sessions,
@@ -60,6 +65,7 @@ impl Shared {
             context: context.clone(),
             values: ValueReader::new(log, &state.store)?,
             applied: watch::Sender::new(Index(state.store.applied().0)),
+            swept: watch::Sender::new(state.store.compacted()),
             published: Published::of(&state, context),
             state: RwLock::new(state),
             sessions: Sessions::default(),
@@ -116,6 +122,22 @@ impl Shared {
         }
     }
 
+    /// No dead version is left.
+    pub fn is_swept(&self) -> bool {
+        self.published.compacted() <= self.swept.borrow().0
+    }
+
+    /// Resolves once what the compactions so far have left is swept.
+    pub(crate) async fn swept(&self) -> Result<(), RequestError> {
+        let (mut swept, floor) = (self.swept.subscribe(), self.published.compacted());
+        tokio::select! {
+            biased;
+            // A repair may lower the floor.
+            _ = swept.wait_for(|swept| floor.min(self.published.compacted()) <= swept.0) => Ok(()),
+            () = self.context.life.stopped() => Err(RequestError::Stopped),
+        }
+    }
+
     /// A pinned copy of the key space, cheap to make.
     pub fn view(&self) -> Store {
         self.read().store.clone()
@@ -130,8 +152,18 @@ impl Shared {
 
     /// As [`Shared::view`], if `caller` may ask that very state for `request`.
     pub fn view_for(&self, caller: &Caller, request: &impl Needs) -> Result<Store, RequestError> {
+        self.look_for(caller, request, Store::clone)
+    }
+
+    /// A short look at the key space, likewise. Entries wait for it, but have to copy nothing for its sake.
+    pub fn look_for<R>(
+        &self,
+        caller: &Caller,
+        request: &impl Needs,
+        look: impl FnOnce(&Store) -> R,
+    ) -> Result<R, RequestError> {
         let state = self.read();
-        state.authorise(caller, request).map(|()| state.store.clone())
+        state.authorise(caller, request).map(|()| look(&state.store))
     }
 
     /// As [`Shared::held_view`], likewise.
@@ -171,6 +203,13 @@ impl Shared {
     /// The state, to be changed.
     fn write(&self) -> RwLockWriteGuard<'_, State> {
         taken(self.clock(), || self.state.try_write(), || self.state.write())
+    }
+
+    /// Gives the cache of values back when nobody has used it for a while, for as long as the member lives.
+    pub async fn give_back_when_idle(self: Arc<Self>) {
+        while self.context.sleep(IDLE).await.is_ok() {
+            self.values.log().clear_cache_if_unused();
+        }
     }
 
     /// The members, by id.
@@ -235,6 +274,16 @@ impl Writer {
         outcome
     }
 
+    /// Drops at most so many dead versions, and frees their values.
+    pub fn sweep(&self, versions: usize) {
+        let store = &mut self.0.write().store;
+        // Under the state's lock: whoever pins the state sees counts that fit.
+        self.0.values.freed(&store.sweep(versions));
+        if store.is_swept() {
+            self.0.swept.send_replace(store.compacted());
+        }
+    }
+
     /// Replaces the state by a snapshot's; `follow` sees the new one before anybody else does. Says in which segments none of
     /// its values lies.
     pub fn replace(&self, state: State, follow: impl FnOnce(&Store)) -> BTreeSet<u32> {
@@ -244,6 +293,7 @@ impl Writer {
         self.0.hashes.forget();
         let before = self.0.published.auth();
         self.0.published.update(&current);
+        self.0.swept.send_replace(current.store.compacted());
         // Those of a damaged state may have had the same revision.
         self.0.published.set_auth(current.auth().cloned());
         self.0.recent.begin(&current);

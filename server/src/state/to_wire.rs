@@ -81,7 +81,7 @@ async fn from_disk(shared: &Shared, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, R
 
 /// A pinned state does not pin the log: while it was looked at, the value may have been moved, or dropped by a compaction.
 /// The newest state knows which.
-async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
+pub(super) async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
     let (store, _hold) = shared.held_view();
     match store.get(shown.key, shown.modified.max(store.compacted()).0) {
         Some(now) if now.modified == shown.modified && now.value != *shown.at => {
@@ -173,18 +173,27 @@ pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Resu
         shown.extend(event.prev.as_ref().filter(|_| with_prev).map(Shown::from));
     }
     let mut values = Values::of(&shown, shared).await?;
-    let compose = |event: &&Event| {
-        let kind = match event.kind {
-            EventKind::Put => mvccpb::event::EventType::Put,
-            EventKind::Delete => mvccpb::event::EventType::Delete,
-        };
-        mvccpb::Event {
-            r#type: kind as i32,
-            kv: Some(key_value(&event.row, &mut values)),
-            prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, &mut values)),
-        }
-    };
+    let compose = |event: &&Event| self::event(event, with_prev, &mut values);
     Ok(block_in_place(shared, shown.len(), || events.iter().map(compose).collect()))
+}
+
+/// One change, if its values are in memory.
+pub fn event_at_hand(event: &Event, with_prev: bool, shared: &Shared) -> Option<mvccpb::Event> {
+    let rows = [Some(&event.row), event.prev.as_ref().filter(|_| with_prev)];
+    let values = shared.values().recall_all(rows.into_iter().flatten().map(|row| &row.value))?;
+    Some(self::event(event, with_prev, &mut Values(values.into_iter())))
+}
+
+fn event(event: &Event, with_prev: bool, values: &mut Values) -> mvccpb::Event {
+    let kind = match event.kind {
+        EventKind::Put => mvccpb::event::EventType::Put,
+        EventKind::Delete => mvccpb::event::EventType::Delete,
+    };
+    mvccpb::Event {
+        r#type: kind as i32,
+        kv: Some(key_value(&event.row, values)),
+        prev_kv: event.prev.as_ref().filter(|_| with_prev).map(|row| key_value(row, values)),
+    }
 }
 
 type Header = Option<pb::ResponseHeader>;

@@ -20,20 +20,26 @@ impl ValueReader {
     /// A reader of `log`, whose counts become those of `store`.
     pub fn new(log: Arc<ValueLog>, store: &Store) -> Result<ValueReader, ValueError> {
         let reader = ValueReader { log, suspects: Default::default() };
-        for (_, at) in values_of(store) {
-            reader.log.add_live(at.segment, u64::from(at.len))?;
+        for (segment, bytes) in bytes_by_segment(store) {
+            reader.log.add_live(segment, bytes)?;
         }
         Ok(reader)
     }
 
     /// A value, if it is in memory.
     pub fn recall(&self, at: &ValueRef) -> Option<Bytes> {
-        self.log.recall(place(at))
+        self.log.in_memory().get(place(at)).cloned()
     }
 
     /// These values, if all of them are in memory.
-    pub fn recall_all<'a>(&self, all: impl ExactSizeIterator<Item = &'a ValueRef>) -> Option<Vec<Bytes>> {
-        self.log.recall_all(all.map(place))
+    pub fn recall_all<'a>(&self, all: impl Iterator<Item = &'a ValueRef>) -> Option<Vec<Bytes>> {
+        let mut memory = self.log.in_memory();
+        all.map(|at| memory.get(place(at)).cloned()).collect()
+    }
+
+    /// The values in memory, to be copied. Nobody else reads any meanwhile.
+    pub fn in_memory(&self) -> InMemory<'_> {
+        InMemory(self.log.in_memory())
     }
 
     /// The values, in their order; those that are not in memory are read together. An error means that this member's disk
@@ -66,13 +72,6 @@ impl ValueReader {
     pub fn remember(&self, at: &ValueRef, value: &[u8]) {
         if at.len > 0 {
             self.log.remember(at.segment, at.offset, value);
-        }
-    }
-
-    /// The key with this value has another one now.
-    pub fn outdated(&self, at: &ValueRef) {
-        if at.len > 0 {
-            self.log.outdated(at.segment, at.offset);
         }
     }
 
@@ -118,9 +117,7 @@ impl ValueReader {
 
     /// The state `old` was replaced by one whose values were pinned.
     pub fn replaced(&self, old: &Store) {
-        for (_, at) in values_of(old) {
-            self.log.sub_live(at.segment, u64::from(at.len));
-        }
+        bytes_by_segment(old).into_iter().for_each(|(segment, bytes)| self.log.sub_live(segment, bytes));
     }
 
     /// The log underneath.
@@ -132,6 +129,23 @@ impl ValueReader {
     pub fn disk_bytes(&self) -> u64 {
         self.log.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum()
     }
+}
+
+/// See [`ValueReader::in_memory`].
+pub struct InMemory<'a>(evenkeel_storage::InMemory<'a>);
+
+impl InMemory<'_> {
+    /// One of them.
+    pub fn get(&mut self, at: &ValueRef) -> Option<&[u8]> {
+        self.0.get(place(at)).map(|value| &value[..])
+    }
+}
+
+/// What the index points to, dead versions that are not swept yet included.
+fn bytes_by_segment(store: &Store) -> BTreeMap<u32, u64> {
+    let mut bytes = BTreeMap::new();
+    store.each_value(|at| *bytes.entry(at.segment).or_default() += u64::from(at.len));
+    bytes
 }
 
 impl std::fmt::Debug for ValueReader {

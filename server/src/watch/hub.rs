@@ -4,17 +4,20 @@
 //! something to pull, each at most once. So what a stream can owe is bounded by its watchers, however slow its client
 //! is, and events themselves are never queued: they stay in the shared log, or in the store's history.
 //!
-//! What the log no longer holds is looked for by the stream itself, outside the hub: see [`super::catch_up`].
+//! What the log no longer holds is looked for by the stream itself, outside the hub: see [`super::catch_up`]. And most
+//! events do not wake their stream at all: see [`feed`].
 //!
 //! Lock order: the member's state before the hub. The apply task publishes while it changes the state, so nothing
 //! here takes a look at the state while it holds the hub.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use evenkeel_mvcc::{Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, Store, WatchSpec, WatcherId, Watchers};
+use evenkeel_mvcc::{
+    Batch, Missed, Pull, PullLimit, Revision, RevisionEvents, Slots, Store, WatchSpec, WatcherId, Watchers,
+};
 use evenkeel_raft::{Mutant, Mutants};
 use futures_util::task::AtomicWaker;
 use tokio::sync::Semaphore;
@@ -23,6 +26,8 @@ use super::response::Encodings;
 use crate::config::WatchLimits;
 use crate::config::care::Capacity;
 use crate::env::{Clock, block_in_place, lock};
+
+pub mod feed;
 
 /// Work on more watchers than this keeps no other task from its thread.
 const MANY: usize = 16_384;
@@ -41,10 +46,18 @@ pub struct Hub {
 }
 
 struct Inner {
-    watchers: Watchers,
-    owners: BTreeMap<WatcherId, StreamId>,
-    streams: BTreeMap<StreamId, Stream>,
-    next_stream: u64,
+    watchers: Watchers<Owner>,
+    streams: Slots<Stream>,
+    feeds: Slots<feed::Queue>,
+}
+
+/// Whose a watcher is.
+struct Owner {
+    stream: StreamId,
+    /// What its client calls it.
+    watch_id: i64,
+    /// A feed has sent it events since [`Hub::take_fed`].
+    was_fed: bool,
 }
 
 /// Names a stream, for as long as the process runs.
@@ -57,19 +70,21 @@ struct Stream {
     /// Exactly those of `watchers` that are not synced.
     ready: VecDeque<WatcherId>,
     signal: Arc<Signal>,
+    /// Once it has rested.
+    seat: Option<feed::Seat>,
 }
 
 impl Stream {
-    fn push(&mut self, watcher: WatcherId) {
-        self.ready.push_back(watcher);
-        if !self.signal.is_ready() {
-            self.signal.is_ready.store(true, Ordering::Release);
-            self.signal.waker.wake();
+    /// It pulls for itself from now on.
+    fn rouse(&mut self) {
+        self.seat.iter_mut().for_each(|seat| seat.rests_on = None);
+        if !self.ready.is_empty() {
+            self.signal.ring();
         }
     }
 }
 
-/// Tells a stream, without the hub's lock, that it may have something to pull.
+/// Tells a stream or a feed, without the hub's lock, that it may have something to pull.
 #[derive(Default)]
 pub struct Signal {
     is_ready: AtomicBool,
@@ -77,6 +92,17 @@ pub struct Signal {
 }
 
 impl Signal {
+    fn set(&self, is_ready: bool) {
+        self.is_ready.store(is_ready, Ordering::Release);
+    }
+
+    fn ring(&self) {
+        if !self.is_ready() {
+            self.set(true);
+            self.waker.wake();
+        }
+    }
+
     /// Whether a pull is worth it.
     pub fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Acquire)
@@ -146,9 +172,8 @@ impl Hub {
     pub fn new(store: &Store, limits: WatchLimits, capacity: Capacity, clock: Arc<dyn Clock>) -> Hub {
         let inner = Inner {
             watchers: Watchers::new(store.revision(), limits.log_events),
-            owners: BTreeMap::new(),
-            streams: BTreeMap::new(),
-            next_stream: 0,
+            streams: Slots::default(),
+            feeds: Slots::default(),
         };
         let large_slices = Arc::new(Semaphore::new(limits.large_slices));
         Hub { inner: Mutex::new(inner), encodings: Encodings::default(), large_slices, limits, capacity, clock }
@@ -188,13 +213,24 @@ impl Hub {
 
     /// Adds a stream.
     pub fn open(&self) -> (StreamId, Arc<Signal>) {
-        let mut inner = self.inner();
-        let id = StreamId(inner.next_stream);
-        inner.next_stream += 1;
         let stream = Stream::default();
         let signal = Arc::clone(&stream.signal);
-        inner.streams.insert(id, stream);
-        (id, signal)
+        (StreamId(self.inner().streams.insert(stream)), signal)
+    }
+
+    /// Ends a stream's [rest](feed::Feed::rest).
+    pub fn rouse(&self, stream: StreamId) {
+        self.inner().streams.get_mut(stream.0).expect("the stream is open").rouse();
+    }
+
+    /// Whether a feed has sent a watcher events since the last call.
+    pub fn take_fed(&self, watcher: WatcherId) -> bool {
+        self.inner().watchers.owner(watcher).is_some_and(|owner| std::mem::take(&mut owner.was_fed))
+    }
+
+    /// About how much memory the newest events take, as they are and encoded.
+    pub fn event_bytes(&self) -> usize {
+        self.inner().watchers.ring_bytes() + self.encodings.bytes()
     }
 
     /// How much is watched.
@@ -205,39 +241,45 @@ impl Hub {
             watchers: inner.watchers.len() as u64,
             slow: behind,
             streams: inner.streams.len() as u64,
-            pending: inner.streams.values().map(|stream| stream.ready.len() as u64).sum(),
-            largest_stream: inner.streams.values().map(|stream| stream.watchers.len() as u64).max().unwrap_or(0),
+            pending: inner.streams.iter().map(|(_, stream)| stream.ready.len() as u64).sum(),
+            largest_stream: inner.streams.iter().map(|(_, stream)| stream.watchers.len() as u64).max().unwrap_or(0),
         }
     }
 
     /// Removes a stream and its watchers.
     pub fn close(&self, stream: StreamId) {
-        let mut inner = self.inner();
-        let Some(Stream { watchers, .. }) = inner.streams.remove(&stream) else { return };
+        let inner = &mut *self.inner();
+        let Some(Stream { watchers, seat, .. }) = inner.streams.remove(stream.0) else { return };
+        if let Some(queue) = seat.and_then(|seat| inner.feeds.get_mut(seat.feed)) {
+            queue.closed(|stream| inner.streams.get(stream.0).is_some());
+        }
         block_in_place(&*self.clock, MANY < watchers.len(), || {
             for watcher in watchers {
                 inner.watchers.cancel(watcher);
-                inner.owners.remove(&watcher);
             }
         });
     }
 
-    /// Adds a watcher to a stream. Tells the revision it was created at.
-    pub fn create(&self, stream: StreamId, spec: WatchSpec) -> Result<(WatcherId, Revision), TooManyWatchers> {
+    /// Adds a watcher to a stream, whose client calls it `watch_id`. Tells the revision it was created at.
+    pub fn create(
+        &self,
+        stream: StreamId,
+        watch_id: i64,
+        spec: WatchSpec,
+    ) -> Result<(WatcherId, Revision), TooManyWatchers> {
         let mut inner = self.inner();
         let inner = &mut *inner;
-        let stream_watchers = inner.streams.get_mut(&stream).expect("the stream is open");
+        let stream_watchers = inner.streams.get_mut(stream.0).expect("the stream is open");
         if self.capacity.watchers_per_stream <= stream_watchers.watchers.len() {
             return Err(TooManyWatchers::OnStream);
         }
         if self.capacity.watchers <= inner.watchers.len() {
             return Err(TooManyWatchers::OnMember);
         }
-        let watcher = inner.watchers.create(spec);
+        let watcher = inner.watchers.create_for(spec, Owner { stream, watch_id, was_fed: false });
         stream_watchers.watchers.insert(watcher);
-        inner.owners.insert(watcher, stream);
         if !inner.watchers.synced(watcher) {
-            stream_watchers.push(watcher);
+            inner.wake(vec![watcher]);
         }
         Ok((watcher, inner.watchers.head()))
     }
@@ -276,7 +318,7 @@ impl Hub {
     /// Up to where all watchers of a stream have seen everything.
     pub fn progress_all(&self, stream: StreamId) -> Progress {
         let inner = self.inner();
-        let Some(stream) = inner.streams.get(&stream) else { return Progress::None };
+        let Some(stream) = inner.streams.get(stream.0) else { return Progress::None };
         if !stream.ready.is_empty() {
             return Progress::Behind;
         }
@@ -288,7 +330,7 @@ impl Hub {
 impl Inner {
     /// The planted bugs of watchers that a snapshot sends back, or forward too early.
     fn misremember(&mut self, seen: Revision, store: &Store, mutants: Mutants) -> Vec<WatcherId> {
-        let ids: Vec<WatcherId> = self.owners.keys().copied().collect();
+        let ids: Vec<WatcherId> = self.watchers.ids().collect();
         let mut fell_behind = Vec::new();
         for id in ids {
             let start = self.watchers.spec(id).map_or(0, |spec| spec.start_revision);
@@ -303,16 +345,23 @@ impl Inner {
 
     fn wake(&mut self, ready: Vec<WatcherId>) {
         for watcher in ready {
-            let owner = self.owners[&watcher];
-            let stream = self.streams.get_mut(&owner).expect("a watcher's stream is open");
-            stream.push(watcher);
+            let id = self.watchers.owner(watcher).expect("it was just named").stream;
+            let stream = self.streams.get_mut(id.0).expect("a watcher's stream is open");
+            stream.ready.push_back(watcher);
+            match stream.seat.as_mut().filter(|seat| seat.rests_on.is_some()) {
+                Some(seat) if seat.is_queued => {}
+                Some(seat) => {
+                    seat.is_queued = true;
+                    self.feeds.get_mut(seat.feed).expect("a feed outlives its streams").push(id);
+                }
+                None => stream.signal.ring(),
+            }
         }
     }
 
     fn cancel(&mut self, stream: StreamId, watcher: WatcherId) {
         self.watchers.cancel(watcher);
-        self.owners.remove(&watcher);
-        let stream = self.streams.get_mut(&stream).expect("the stream is open");
+        let stream = self.streams.get_mut(stream.0).expect("the stream is open");
         stream.watchers.remove(&watcher);
         stream.ready.retain(|ready| *ready != watcher);
     }
@@ -324,7 +373,8 @@ impl Inner {
         limit: PullLimit,
         mutants: Mutants,
     ) -> Vec<(WatcherId, Delivery)> {
-        let Some(stream) = self.streams.get_mut(&id) else { return Vec::new() };
+        let Some(stream) = self.streams.get_mut(id.0) else { return Vec::new() };
+        stream.seat.iter_mut().for_each(|seat| seat.rests_on = None);
         // No watcher twice: what it is given may end it.
         let turns = stream.ready.len().min(PULLED_MAX);
         let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
@@ -354,7 +404,6 @@ impl Inner {
                 }
                 Ok(Pull::Compacted { compact_revision }) => {
                     self.watchers.cancel(watcher);
-                    self.owners.remove(&watcher);
                     stream.watchers.remove(&watcher);
                     pulled.push((watcher, Delivery::Compacted { compact_revision }));
                 }
@@ -364,7 +413,7 @@ impl Inner {
                 break;
             }
         }
-        stream.signal.is_ready.store(!stream.ready.is_empty(), Ordering::Release);
+        stream.signal.set(!stream.ready.is_empty());
         pulled
     }
 }

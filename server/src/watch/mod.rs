@@ -9,5 +9,6 @@ pub mod catch_up;
 pub mod fragment;
 pub mod hub;
 pub mod response;
+mod rest;
 mod right;
 pub mod stream;

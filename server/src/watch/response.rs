@@ -16,6 +16,8 @@ use crate::state::to_wire;
 /// Field numbers in a watch response.
 const WATCH_ID_FIELD: u32 = 2;
 const EVENTS_FIELD: u32 = 11;
+/// Of a response with events: a header, and the id of its watcher.
+pub(super) const HEAD_BYTES_MAX: usize = 64;
 /// Encoded events that are kept, and their bytes. The oldest go first.
 const KEPT_MAX: usize = 4_096;
 const KEPT_BYTES_MAX: usize = 8 << 20;
@@ -40,9 +42,7 @@ impl Response {
     pub(super) fn to(&self, watch_id: i64) -> Response {
         let mut head = Vec::with_capacity(self.head.len() + int64::encoded_len(WATCH_ID_FIELD, &watch_id));
         head.extend_from_slice(&self.head);
-        if watch_id != 0 {
-            int64::encode(WATCH_ID_FIELD, &watch_id, &mut head);
-        }
+        name_watcher(watch_id, &mut head);
         Response { head, events: self.events.clone() }
     }
 
@@ -50,6 +50,13 @@ impl Response {
     #[cfg(test)]
     pub fn decoded(&self) -> pb::WatchResponse {
         pb::WatchResponse::decode(&[&self.head[..], &self.events].concat()[..]).expect("well formed")
+    }
+}
+
+/// Says in a response whose it is.
+pub(super) fn name_watcher(watch_id: i64, head: &mut Vec<u8>) {
+    if watch_id != 0 {
+        int64::encode(WATCH_ID_FIELD, &watch_id, head);
     }
 }
 
@@ -75,15 +82,14 @@ struct Kept {
 type Name = (i64, usize, bool);
 
 impl Kept {
-    fn get(&self, revision: &BatchRevision, at: usize, with_prev: bool) -> Option<Bytes> {
-        let (source, encoded) = self.events.get(&(revision.revision().0, at, with_prev))?;
-        (source.as_ptr() == Arc::as_ptr(&revision.source)).then(|| encoded.clone())
+    fn get(&self, revision: &Arc<RevisionEvents>, at: usize, with_prev: bool) -> Option<Bytes> {
+        let (source, encoded) = self.events.get(&(revision.revision.0, at, with_prev))?;
+        (source.as_ptr() == Arc::as_ptr(revision)).then(|| encoded.clone())
     }
 
-    fn put(&mut self, revision: &BatchRevision, at: usize, with_prev: bool, encoded: Bytes) {
+    fn put(&mut self, revision: &Arc<RevisionEvents>, at: usize, with_prev: bool, encoded: Bytes) {
         self.bytes += encoded.len();
-        let before =
-            self.events.insert((revision.revision().0, at, with_prev), (Arc::downgrade(&revision.source), encoded));
+        let before = self.events.insert((revision.revision.0, at, with_prev), (Arc::downgrade(revision), encoded));
         self.bytes -= before.map_or(0, |(_, encoded)| encoded.len());
         while KEPT_MAX < self.events.len() || KEPT_BYTES_MAX < self.bytes {
             let (_, (_, encoded)) = self.events.pop_first().expect("not empty");
@@ -97,7 +103,7 @@ impl Encodings {
     pub(super) async fn of(&self, batch: &Batch, with_prev: bool, shared: &Shared) -> Result<Bytes, RequestError> {
         if let [revision] = &batch.revisions[..]
             && revision.source.events.len() == 1
-            && let Some(encoded) = self.kept().get(revision, 0, with_prev)
+            && let Some(encoded) = self.kept().get(&revision.source, 0, with_prev)
         {
             return Ok(encoded);
         }
@@ -115,7 +121,7 @@ impl Encodings {
         }
         let mut parts: Vec<Bytes> = {
             let kept = self.kept();
-            places.iter().map(|(revision, at)| kept.get(revision, *at, with_prev).unwrap_or_default()).collect()
+            places.iter().map(|(revision, at)| kept.get(&revision.source, *at, with_prev).unwrap_or_default()).collect()
         };
         let absent = Vec::from_iter(places.iter().zip(&mut parts).filter(|(_, part)| part.is_empty()));
         let events = Vec::from_iter(absent.iter().map(|((revision, at), _)| &revision.source.events[*at]));
@@ -123,9 +129,35 @@ impl Encodings {
             absent.into_iter().zip(to_wire::events(&events, with_prev, shared).await?)
         {
             *part = encode(&[event]);
-            self.kept().put(revision, *at, with_prev, part.clone());
+            self.kept().put(&revision.source, *at, with_prev, part.clone());
         }
         Ok(if let [one] = &parts[..] { one.clone() } else { parts.concat().into() })
+    }
+
+    /// Events by their revisions and places, if their values are in memory and they have fewer than so many bytes.
+    pub(super) fn at_hand<'a>(
+        &self,
+        events: impl Iterator<Item = (&'a Arc<RevisionEvents>, usize)>,
+        with_prev: bool,
+        mut bytes: usize,
+        shared: &Shared,
+    ) -> Option<Bytes> {
+        let (mut kept, mut parts) = (self.kept(), Vec::new());
+        for (revision, at) in events {
+            let event = Some(&revision.events[at]).filter(|event| event.size_bytes(with_prev) < bytes)?;
+            let part = kept.get(revision, at, with_prev).or_else(|| {
+                let part = encode(&[to_wire::event_at_hand(event, with_prev, shared)?]);
+                kept.put(revision, at, with_prev, part.clone());
+                Some(part)
+            })?;
+            bytes = bytes.checked_sub(part.len())?;
+            parts.push(part);
+        }
+        Some(if let [one] = &parts[..] { one.clone() } else { parts.concat().into() })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.kept().bytes
     }
 
     fn kept(&self) -> MutexGuard<'_, Kept> {

@@ -21,10 +21,11 @@ use pb::watch_request::RequestUnion;
 
 use super::catch_up::{CatchUp, Turn};
 use super::fragment::fragments;
+use super::hub::feed::Feed;
 use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
 use super::response::Response;
+use super::rest::Rest;
 use super::right::{self, Right};
-use crate::config::REQUEST_OVERHEAD_BYTES;
 use crate::consensus::Consensus;
 use crate::env::random::Drawn;
 use crate::env::{Context, point};
@@ -92,6 +93,7 @@ pub struct WatchStream {
     progress_interval: Duration,
     /// From the first watcher on that wants it.
     progress_timer: Option<BoxFuture<'static, ()>>,
+    rest: Option<Rest>,
 }
 
 impl Drop for WatchStream {
@@ -101,12 +103,13 @@ impl Drop for WatchStream {
 }
 
 impl WatchStream {
-    /// A stream without watchers.
+    /// A stream without watchers. With the `feed` of its connection, and what that calls it, it rests when it can.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
         hub: &Arc<Hub>,
+        feed: Option<(Arc<Feed>, u32)>,
     ) -> WatchStream {
         let (hub_stream, signal) = hub.open();
         let interval = context.config.watch_progress_notify_interval.max(PROGRESS_INTERVAL_MIN);
@@ -123,6 +126,7 @@ impl WatchStream {
             progress_asked: false,
             progress_interval,
             progress_timer: None,
+            rest: feed.map(|(feed, call)| Rest::new(feed, call, context.damage.times())),
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
@@ -144,12 +148,37 @@ impl WatchStream {
     /// Makes the next responses, or gets on with that. False when there is nothing to do until it is [woken](Self::woken).
     pub async fn advance(&mut self) -> Result<bool, RequestError> {
         point!(self.context, "watch.before_delivery");
+        // After each pull, too: under steady events it would never find nothing.
+        if self.rest.as_mut().is_some_and(Rest::take_pulled) {
+            self.rest();
+        }
         let delivered = self.deliver().await?;
+        if matches!(delivered, Delivered::Nothing) {
+            self.rest();
+        }
         if matches!(delivered, Delivered::Pause) {
             point!(self.context, "watch.catching_up");
             tokio::task::yield_now().await;
         }
         Ok(!matches!(delivered, Delivered::Nothing))
+    }
+
+    /// Leaves its watchers to the feed. Progress is told only by a stream that pulls for itself.
+    fn rest(&mut self) {
+        if let Some(rest) = self.rest.as_mut().filter(|_| self.outbox.is_empty() && !self.progress_asked) {
+            rest.begin(
+                self.hub_stream,
+                self.shared.published(),
+                self.watching.values().map(|watching| &watching.right),
+            );
+        }
+    }
+
+    /// Nothing that the feed sends may overtake what is put out next.
+    fn rouse(&mut self) {
+        if self.rest.is_some() {
+            self.hub.rouse(self.hub_stream);
+        }
     }
 
     /// Resolves when there may be events, or progress to tell. Safe to drop.
@@ -170,6 +199,7 @@ impl WatchStream {
 
     /// Takes what the client asks, and may.
     pub fn request(&mut self, request: pb::WatchRequest, caller: &Caller) {
+        self.rouse();
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
@@ -198,7 +228,8 @@ impl WatchStream {
             Err(reason) => return self.refuse(reason),
         };
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
-        let (watcher, revision) = match self.hub.create(self.hub_stream, spec) {
+        let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
+        let (watcher, revision) = match self.hub.create(self.hub_stream, id, spec) {
             Ok(created) => created,
             Err(too_many) => {
                 let limits = &self.context.metrics.limits;
@@ -209,9 +240,10 @@ impl WatchStream {
                 return self.refuse(REASON_TOO_MANY);
             }
         };
-        let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
+        self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
         self.by_id.insert(id, watcher);
         let right = Right::new(caller, &request);
+        self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
         self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress }));
         if progress.is_some() {
             self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
@@ -225,8 +257,7 @@ impl WatchStream {
         while self.by_id.contains_key(&self.next_auto_id) {
             self.next_auto_id += 1;
         }
-        self.next_auto_id += 1;
-        self.next_auto_id - 1
+        self.next_auto_id
     }
 
     /// Refuses a watcher that the client may not have.
@@ -258,6 +289,7 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
         if self.signal.is_ready() {
             let mut last = None;
+            self.rest.iter_mut().for_each(Rest::pulled);
             for (watcher, delivery) in self.hub.pull(
                 self.hub_stream,
                 || Revision(self.shared.published().compacted()),
@@ -330,10 +362,7 @@ impl WatchStream {
         watching.progress = watching.progress.map(|_| false);
         let response = made.response.to(watching.id);
         if watching.fragment {
-            let config = &self.context.config;
-            let usual_bytes = || config.max_request_bytes + REQUEST_OVERHEAD_BYTES;
-            let limit_bytes = config.watch_fragment_bytes.unwrap_or_else(usual_bytes);
-            self.outbox.extend(fragments(response, limit_bytes));
+            self.outbox.extend(fragments(response, self.context.config.watch_fragment_limit()));
         } else {
             self.outbox.push_back(response);
         }
@@ -361,10 +390,11 @@ impl WatchStream {
     /// Tells the progress of watchers that heard nothing since the last time.
     fn progress_due(&mut self) {
         self.progress_timer = Some(self.context.timer(self.progress_interval));
+        self.rouse();
         let mut quiet = Vec::new();
         for watching in self.watching.values_mut() {
             if let Some(due) = &mut watching.progress
-                && std::mem::replace(due, true)
+                && std::mem::replace(due, true) & !self.hub.take_fed(watching.watcher)
             {
                 quiet.push((watching.id, watching.watcher));
             }

@@ -12,17 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::{fmt, io};
 
-use bytes::Bytes;
 use evenkeel_raft::{Index, Term};
 
 use crate::advice::DAMAGED;
-use crate::cache::Cache;
+use crate::cache::{Cache, Origin};
 use crate::disk::{Disk, File};
 use crate::wal::{LogStart, segment};
 
 mod reads;
 
-pub use reads::{Purpose, Wanted};
+pub use reads::{InMemory, Purpose, Wanted};
 
 /// Segments whose files are open at once. A log may have hundreds, and a process few descriptors.
 pub const OPEN_SEGMENTS_MAX: usize = 32;
@@ -158,18 +157,23 @@ impl ValueLog {
         Hold { log: Arc::clone(self), number }
     }
 
-    pub(crate) fn is_held(&self, segment: u32) -> bool {
-        lock(&self.holds).upto.values().any(|upto| segment <= *upto)
+    pub(crate) fn newest_held(&self) -> Option<u32> {
+        lock(&self.holds).upto.values().max().copied()
     }
 
     /// Keeps a copy of a value just written, which is likely to be read soon.
     pub fn remember(&self, segment: u32, offset: u32, value: &[u8]) {
-        lock(&self.cache).insert((segment, offset), Bytes::copy_from_slice(value));
+        lock(&self.cache).insert((segment, offset), value, Origin::Written);
     }
 
-    /// The key of this value has a newer one.
-    pub fn outdated(&self, segment: u32, offset: u32) {
-        lock(&self.cache).outdated((segment, offset));
+    /// Memory that cached values take.
+    pub fn cached_bytes(&self) -> usize {
+        lock(&self.cache).bytes()
+    }
+
+    /// Empties the cache, unless it was used since the last call.
+    pub fn clear_cache_if_unused(&self) {
+        lock(&self.cache).clear_if_unused();
     }
 
     /// The index points to `bytes` more in this segment.

@@ -1,62 +1,23 @@
-//! Many versions of one key, in 32 bytes each.
+//! Many versions of one key: the newest as it is, for nearly everybody asks for that one, and the others [packed](super::pack).
 //!
-//! From one version to the next the value changes, but hardly the rest: the revision that created the key and its lease
-//! stay, the number grows by one. So the rest stands once for a *run* of versions, and each version has its place in it. A
-//! key that is written all day long costs half of what it would otherwise; one that changes its lease each time, more.
+//! Full packs are shared between copies of the store, so a key with a million versions is as cheap to change as any.
 
-use super::{Stored, Version, VersionKind};
+use super::pack::{self, pack, unpack};
+use super::{Stored, VersionKind};
 use crate::revision::At;
 use crate::tree::{Summarize, Tree};
 use crate::value::ValueRef;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// An [`At`] in twelve bytes. Stored revisions are never negative.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
-    main_high: u32,
-    main_low: u32,
-    sub: u32,
-}
+/// Versions in a pack: who looks for one unpacks those before it.
+const PACKED_MAX: usize = if cfg!(test) { 3 } else { 16 };
 
-impl Position {
-    /// Of a position that may be sought, too: before all is before the first.
-    fn of(at: At) -> Position {
-        let main = at.main.max(0) as u64;
-        Position { main_high: (main >> 32) as u32, main_low: main as u32, sub: if at.main < 0 { 0 } else { at.sub } }
-    }
+#[derive(Clone)]
+struct Sealed(Arc<[u8]>);
 
-    fn at(self) -> At {
-        At { main: (u64::from(self.main_high) << 32 | u64::from(self.main_low)) as i64, sub: self.sub }
-    }
-}
-
-/// What is stored of one version.
-#[derive(Clone, Copy)]
-struct Entry {
-    /// Its place in its run, or [`TOMBSTONE`].
-    nth: u32,
-    value: ValueRef,
-}
-
-/// Belongs to no run.
-const TOMBSTONE: u32 = u32::MAX;
-
-impl Summarize for Entry {
-    type Summary = ();
-    fn summarize(&self) {}
-}
-
-/// What follows from the place of a version in it.
-#[derive(Clone, Copy)]
-struct Run {
-    create: i64,
-    lease: i64,
-    /// The number of the version with place 0.
-    first: i64,
-}
-
-impl Summarize for Run {
+impl Summarize for Sealed {
     type Summary = ();
     fn summarize(&self) {}
 }
@@ -64,163 +25,219 @@ impl Summarize for Run {
 /// Two versions or more, and one for a moment.
 #[derive(Clone)]
 pub(crate) struct Versions {
-    entries: Tree<Position, Entry>,
-    /// By their first versions. (Behind a pointer, so that a key with one version takes no more room for it.)
-    runs: Arc<Tree<Position, Run>>,
+    latest: Stored,
+    /// That of the oldest.
+    dead_at: i64,
+    /// Those just before the latest. Empty only when there are none.
+    open: Vec<u8>,
+    open_len: usize,
+    /// Older ones, by the first of each pack. Never an empty tree.
+    sealed: Option<Tree<At, Sealed>>,
 }
 
 impl Versions {
     pub fn one(only: Stored) -> Versions {
-        let mut versions = Versions { entries: Tree::new(), runs: Arc::new(Tree::new()) };
-        versions.push(only.at, only.version);
-        versions
+        Versions { latest: only, dead_at: only.dead_at(None), open: Vec::new(), open_len: 0, sealed: None }
     }
 
-    pub fn len(&self) -> usize {
-        self.entries.len()
-    }
-
-    pub fn first(&self) -> Stored {
-        self.stored(self.entries.first().expect("a history is not empty"))
+    pub fn is_single(&self) -> bool {
+        self.open.is_empty()
     }
 
     pub fn last(&self) -> Stored {
-        self.stored(self.entries.last().expect("a history is not empty"))
+        self.latest
+    }
+
+    /// The lowest floor at which something is dead.
+    pub fn dead_at(&self) -> i64 {
+        self.dead_at
     }
 
     /// The newest version at `at` or before.
+    #[inline]
     pub fn floor(&self, at: At) -> Option<Stored> {
-        self.entries.floor(&Position::of(at)).map(|entry| self.stored(entry))
+        if self.latest.at <= at { Some(self.latest) } else { self.older(at) }
+    }
+
+    fn older(&self, at: At) -> Option<Stored> {
+        let within = |pack| unpack(pack).take_while(|stored| stored.at <= at).last();
+        within(&self.open).or_else(|| within(&self.sealed.as_ref()?.floor(&at)?.1.0))
     }
 
     /// From `at` on, oldest first.
     pub fn since(&self, at: At) -> impl Iterator<Item = Stored> {
-        let entries = self.entries.scan::<Position, _>(Some(&Position::of(at)), Bound::Unbounded, |()| true);
-        entries.map(|entry| self.stored(entry))
+        let has_older = at < self.latest.at;
+        let mut sealed = self.sealed.as_ref().filter(|_| has_older).map(|sealed| {
+            let first = (At::BEFORE_ALL < at).then(|| sealed.floor(&at)).flatten();
+            sealed.scan::<At, _>(first.map(|(first, _)| first), Bound::Unbounded, |()| true)
+        });
+        let (mut pack, mut open, mut latest) = (unpack(&[]), has_older.then_some(&*self.open), Some(&self.latest));
+        // By hand: checkpoints come through here with every version, and adapters would copy each several times.
+        core::iter::from_fn(move || {
+            loop {
+                if let Some(stored) = pack.find(|stored| at <= stored.at) {
+                    return Some(stored);
+                }
+                match sealed.as_mut().and_then(Iterator::next).map(|(_, pack)| &*pack.0).or_else(|| open.take()) {
+                    Some(next) => pack = unpack(next),
+                    None => return latest.take().filter(|latest| at <= latest.at).copied(),
+                }
+            }
+        })
     }
 
     /// Adds one after all others.
-    pub fn push(&mut self, at: At, version: Version) {
-        assert!(0 <= at.main, "a revision is not negative: {at:?}");
-        let at = Position::of(at);
-        let entry = match version.kind {
-            VersionKind::Tombstone => Entry { nth: TOMBSTONE, value: ValueRef::EMPTY },
-            VersionKind::Put(value) => Entry { nth: self.place(at, &version), value },
-        };
-        self.entries.insert(at, entry);
-    }
-
-    /// The place of a new version in the newest run, or in one that it begins.
-    fn place(&mut self, from: Position, version: &Version) -> u32 {
-        let Version { create, lease, version: first, .. } = *version;
-        let newest = self.runs.last().filter(|(_, run)| (run.create, run.lease) == (create, lease));
-        let place = newest.and_then(|(_, run)| u32::try_from(first.checked_sub(run.first)?).ok());
-        place.filter(|place| *place != TOMBSTONE).unwrap_or_else(|| {
-            Arc::make_mut(&mut self.runs).insert(from, Run { create, lease, first });
-            0
-        })
+    pub fn push(&mut self, next: Stored) {
+        if self.is_single() {
+            self.dead_at = self.latest.dead_at(Some(&next));
+        }
+        if self.open_len == PACKED_MAX {
+            let full = core::mem::take(&mut self.open);
+            self.seal(&full);
+            self.open_len = 0;
+        }
+        pack::push(&mut self.open, &self.latest);
+        self.open_len += 1;
+        self.latest = next;
     }
 
     /// Takes the newest away.
     pub fn pop(&mut self) {
-        let newest = *self.entries.last().expect("a history is not empty").0;
-        self.entries.remove(&newest);
-        if self.runs.last().is_some_and(|(from, _)| *from == newest) {
-            Arc::make_mut(&mut self.runs).remove(&newest);
+        let mut open = Vec::from_iter(unpack(&self.open));
+        self.latest = open.pop().expect("there are two versions");
+        if open.is_empty() {
+            let newest = self.sealed.as_ref().and_then(Tree::last).map(|(first, _)| *first);
+            open.extend(newest.into_iter().flat_map(|first| self.unseal(first)));
         }
+        self.set_open(open);
+        self.note_oldest();
     }
 
-    /// Takes away those at these positions, the oldest there are.
-    pub fn drop_oldest(&mut self, dead: impl Iterator<Item = At>) {
-        dead.for_each(|at| _ = self.entries.remove(&Position::of(at)));
-        let Some((first, _)) = self.entries.first() else { return };
-        let Some((needed, _)) = self.runs.floor(first) else { return };
-        let needed = *needed;
-        while let Some(&oldest) = self.runs.first().map(|(from, _)| from).filter(|from| **from < needed) {
-            Arc::make_mut(&mut self.runs).remove(&oldest);
+    /// Takes away so many of the oldest. The latest stays.
+    pub fn drop_oldest(&mut self, mut count: usize) {
+        while 0 < count
+            && let Some((&first, _)) = self.sealed.as_ref().and_then(Tree::first)
+        {
+            let oldest = self.unseal(first);
+            self.seal(&pack(oldest.iter().copied().skip(count)));
+            count = count.saturating_sub(oldest.len());
         }
+        if 0 < count {
+            assert!(count <= self.open_len, "{count} of {} older versions", self.open_len);
+            self.set_open(unpack(&self.open).skip(count).collect());
+        }
+        self.note_oldest();
     }
 
-    /// The value of the version at `at` lies somewhere else now.
+    /// The value of the put at `at` lies somewhere else now.
     pub fn moved(&mut self, at: At, to: ValueRef) {
-        self.entries.update(&Position::of(at), |entry| entry.value = to);
+        let moved = |mut stored: Stored| {
+            if stored.at == at {
+                stored.version.kind = VersionKind::Put(to);
+            }
+            stored
+        };
+        if at == self.latest.at {
+            self.latest = moved(self.latest);
+        } else if unpack(&self.open).next().is_some_and(|first| first.at <= at) {
+            self.open = pack(unpack(&self.open).map(moved));
+        } else {
+            let first = *self.sealed.as_ref().and_then(|sealed| sealed.floor(&at)).expect("it is stored").0;
+            let versions = self.unseal(first);
+            self.seal(&pack(versions.into_iter().map(moved)));
+        }
     }
 
-    fn stored(&self, (position, entry): (&Position, &Entry)) -> Stored {
-        let version = if entry.nth == TOMBSTONE {
-            Version::TOMBSTONE
-        } else {
-            let (_, run) = self.runs.floor(position).expect("a put has its run");
-            let number = run.first + i64::from(entry.nth);
-            Version { create: run.create, version: number, lease: run.lease, kind: VersionKind::Put(entry.value) }
-        };
-        Stored { at: position.at(), version }
+    fn set_open(&mut self, versions: Vec<Stored>) {
+        self.open_len = versions.len();
+        self.open = pack(versions.into_iter());
+    }
+
+    fn seal(&mut self, pack: &[u8]) {
+        let Some(first) = unpack(pack).next() else { return };
+        self.sealed.get_or_insert_with(Tree::new).insert(first.at, Sealed(pack.into()));
+    }
+
+    fn unseal(&mut self, first: At) -> Vec<Stored> {
+        let pack = self.sealed.as_mut().and_then(|sealed| sealed.remove(&first)).expect("it was just found");
+        self.sealed.take_if(|sealed| sealed.len() == 0);
+        unpack(&pack.0).collect()
+    }
+
+    fn note_oldest(&mut self) {
+        let mut all = self.since(At::BEFORE_ALL);
+        let dead_at = all.next().expect("there is the latest").dead_at(all.next().as_ref());
+        drop(all);
+        self.dead_at = dead_at;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn put(create: i64, version: i64, lease: i64, offset: u32) -> Version {
-        let value = ValueRef { segment: 1, offset, len: 1, crc: 0 };
-        Version { create, version, lease, kind: VersionKind::Put(value) }
-    }
-
-    fn stored(main: i64, version: Version) -> Stored {
-        Stored { at: At { main, sub: 0 }, version }
-    }
+    use crate::history::Version;
+    use proptest::prelude::*;
 
     fn versions(all: &[Stored]) -> Versions {
         let mut versions = Versions::one(all[0]);
-        all[1..].iter().for_each(|next| versions.push(next.at, next.version));
+        all[1..].iter().for_each(|next| versions.push(*next));
         versions
     }
 
-    fn all(versions: &Versions) -> Vec<Stored> {
-        versions.since(At { main: i64::MIN, sub: 0 }).collect()
+    /// In order; with generations, leases that come and go, and numbers of any size.
+    fn stored() -> impl Strategy<Value = Vec<Stored>> {
+        let number = || prop_oneof![0..3i64, any::<i64>(), Just(i64::MIN), Just(i64::MAX)];
+        let put = (number(), number(), number(), any::<[u32; 4]>()).prop_map(|(create, version, lease, value)| {
+            let [segment, offset, len, crc] = value;
+            Version { create, version, lease, kind: VersionKind::Put(ValueRef { segment, offset, len, crc }) }
+        });
+        let at = (prop_oneof![1..20i64, 1..i64::MAX], prop_oneof![0..2u32, any::<u32>()]);
+        let version = prop_oneof![4 => put, 1 => Just(Version::TOMBSTONE)];
+        prop::collection::btree_map(at, version, 1..60).prop_map(|all| {
+            all.into_iter().map(|((main, sub), version)| Stored { at: At { main, sub }, version }).collect()
+        })
     }
 
-    /// Generations, leases that come and go, a number that jumps, and revisions that need more than 32 bits.
-    fn mixed() -> Vec<Stored> {
-        vec![
-            stored(2, put(2, 1, 0, 1)),
-            stored(3, put(2, 2, 0, 2)),
-            stored(5, put(2, 3, -7, 3)),
-            stored(6, put(2, 4, 0, 4)),
-            stored(7, Version::TOMBSTONE),
-            stored(1 << 40, put(1 << 40, 1, 0, 5)),
-            stored((1 << 40) + 1, put(1 << 40, 1 << 50, 0, 6)),
-            stored(i64::MAX - 1, put(1 << 40, i64::MAX, 9, 7)),
-        ]
-    }
-
-    #[test]
-    fn a_version_takes_32_bytes() {
-        assert_eq!(size_of::<(Position, Entry)>(), 32);
-        let run: Vec<Stored> = (1..100).map(|n| stored(10 + n, put(11, n, 5, n as u32))).collect();
-        assert_eq!(versions(&run).runs.len(), 1);
-    }
-
-    #[test]
-    fn what_went_in_comes_out() {
-        let (mixed, versions) = (mixed(), versions(&mixed()));
-        assert_eq!(all(&versions), mixed);
-        assert_eq!((versions.first(), versions.last(), versions.len()), (mixed[0], mixed[7], 8));
-        assert_eq!(versions.floor(At::end_of(4)), Some(mixed[1]));
-        assert_eq!(versions.floor(At::end_of(1)), None);
-        assert_eq!(versions.since(At::start_of(7)).collect::<Vec<_>>(), mixed[4..]);
-    }
-
-    #[test]
-    fn runs_go_with_their_versions_at_both_ends() {
-        for (oldest, newest) in (0..8).flat_map(|oldest| (0..8 - oldest).map(move |newest| (oldest, newest))) {
-            let mut left = versions(&mixed());
-            left.drop_oldest(mixed()[..oldest].iter().map(|dead| dead.at));
-            (0..newest).for_each(|_| left.pop());
-            assert_eq!(all(&left), mixed()[oldest..8 - newest], "without {oldest} old and {newest} new ones");
-            let again = versions(&all(&left));
-            assert!(left.runs.len() <= again.runs.len() + 1, "{} runs are kept", left.runs.len());
+    proptest! {
+        #[test]
+        fn they_are_a_list_whatever_is_done_at_its_ends(
+            mut all in stored(),
+            steps in prop::collection::vec((0..4u8, 0..60usize), 0..8),
+        ) {
+            let mut versions = versions(&all);
+            for (step, number) in steps {
+                let (pinned, before, number) = (versions.clone(), all.clone(), number % all.len());
+                match step {
+                    0 => (versions.drop_oldest(number), all.drain(..number)).0,
+                    1 => (0..number).for_each(|_| (versions.pop(), all.pop()).0),
+                    2 if all[number].version.is_live() => {
+                        all[number].version.kind = VersionKind::Put(ValueRef::EMPTY);
+                        versions.moved(all[number].at, ValueRef::EMPTY);
+                    }
+                    _ => {
+                        let Stored { at, version } = versions.last();
+                        all.push(Stored { at: At::start_of(at.main + 1), version });
+                        versions.push(all[all.len() - 1]);
+                    }
+                }
+                prop_assert!(pinned.since(At::BEFORE_ALL).eq(before));
+                prop_assert_eq!((versions.dead_at(), versions.is_single()), (all[0].dead_at(all.get(1)), all.len() == 1));
+                for at in all.iter().flat_map(|stored| [stored.at, At::start_of(stored.at.main), At::end_of(stored.at.main)]) {
+                    prop_assert_eq!(versions.floor(at), all.iter().copied().rfind(|stored| stored.at <= at));
+                    prop_assert!(versions.since(at).eq(all.iter().copied().filter(|stored| at <= stored.at)));
+                }
+            }
         }
+    }
+
+    #[test]
+    fn a_usual_version_takes_under_20_bytes() {
+        let usual = |nth: i64| {
+            let value = ValueRef { segment: 90, offset: 60 << 20, len: 4_000, crc: !0 };
+            let version =
+                Version { create: 1 << 30, version: 500 + nth, lease: i64::MAX, kind: VersionKind::Put(value) };
+            Stored { at: At::start_of((1 << 31) + 5_000 * nth), version }
+        };
+        assert!(pack((0..16).map(usual)).len() < 16 * 20);
     }
 }

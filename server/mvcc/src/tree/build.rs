@@ -20,7 +20,7 @@ impl<K: Ord + Clone, V: Summarize + Clone> Builder<K, V> {
 
     /// Adds an entry; its key must be above every key added before.
     pub fn push(&mut self, key: K, value: V) {
-        assert!(self.leaf.last().is_none_or(|(last, _)| *last < key), "entries come in ascending order");
+        debug_assert!(self.leaf.last().is_none_or(|(last, _)| *last < key), "entries come in ascending order");
         if self.leaf.len() == LEAF_FILL {
             self.close_leaf();
         }

@@ -87,7 +87,13 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
             match node {
                 Node::Leaf(entries) => {
                     let start = from.map_or(0, |from| entries.partition_point(|(key, _)| key.borrow() < from));
-                    self.leaf = entries[start..].iter();
+                    let mut entries = &entries[start..];
+                    // Once for the leaf: most lie wholly inside.
+                    if entries.last().is_some_and(|(key, _)| is_past(key.borrow(), self.to)) {
+                        entries = &entries[..entries.partition_point(|(key, _)| !is_past(key.borrow(), self.to))];
+                        self.inner.clear();
+                    }
+                    self.leaf = entries.iter();
                     return;
                 }
                 Node::Inner(children) => {
@@ -109,11 +115,6 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some((key, value)) = self.leaf.next() {
-                if is_past(key.borrow(), self.to) {
-                    self.leaf = [].iter();
-                    self.inner.clear();
-                    return None;
-                }
                 return Some((key, value));
             }
             let Some(child) = self.inner.last_mut()?.next() else {

@@ -94,7 +94,7 @@ proptest! {
         for query in &queries {
             prop_assert_eq!(loaded(copy.range(query, &pair.pool)), loaded(pair.store.range(query, &pair.pool)));
         }
-        pair.store = copy;
+        pair.go_on_with(copy);
         for command in more {
             pair.apply(command);
             pair.compare();

@@ -121,6 +121,18 @@ fn txn() -> impl Strategy<Value = Txn> {
     })
 }
 
+/// Of the shape that Kubernetes sends, and some that are nearly.
+pub fn guarded() -> impl Strategy<Value = Txn> {
+    let now = range().prop_map(|query| RangeQuery { revision: 0, ..query });
+    let ranges = prop_oneof![now, range()].prop_map(Op::Range);
+    let branch = vec(prop_oneof![put().prop_map(Op::Put), delete().prop_map(Op::DeleteRange), ranges], 0..2);
+    let interval = prop_oneof![5 => key().prop_map(Interval::single), 1 => interval()];
+    (interval, revision(), branch.clone(), branch).prop_map(|(interval, revision, success, failure)| {
+        let compare = vec![Compare { interval, result: CompareResult::Equal, target: CompareTarget::Mod(revision) }];
+        Txn { compare, success, failure }
+    })
+}
+
 /// Of the first few commands, so that it is right now and then.
 fn granted_at() -> impl Strategy<Value = Option<u64>> {
     prop_oneof![2 => Just(None), 3 => (1..12u64).prop_map(Some)]

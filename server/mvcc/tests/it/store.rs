@@ -14,11 +14,15 @@ pub struct Pair {
     pub store: Store,
     pub model: Model,
     pub pool: Pool,
+    /// Dead versions that are swept after each command.
+    pub step: usize,
+    /// The places that the model has freed, and the store not yet.
+    unswept: BTreeSet<u32>,
 }
 
 impl Pair {
     pub fn new() -> Pair {
-        Pair { store: Store::new(), model: Model::new(), pool: Pool::default() }
+        Pair { store: Store::new(), model: Model::new(), pool: Pool::default(), step: 1, unswept: BTreeSet::new() }
     }
 
     /// Applies a command to both and compares all that comes of it. Returns the events.
@@ -42,10 +46,21 @@ impl Pair {
         let told = outcome.events.as_ref().map(|events| (events.revision, &events.events));
         let expected = (!events.is_empty()).then_some((outcome.revision, &events));
         assert_eq!(told, expected, "{command:?}");
-        let places: Vec<u32> = outcome.freed.iter().map(|value| value.offset).collect();
-        assert_eq!(places.iter().copied().collect::<BTreeSet<_>>(), freed);
-        assert_eq!(places.len(), freed.len(), "a place is freed once");
+        self.unswept.extend(freed);
+        self.sweep(self.step);
         outcome.events
+    }
+
+    /// A restored store has no dead versions.
+    pub fn go_on_with(&mut self, restored: Store) {
+        (self.store, self.unswept) = (restored, BTreeSet::new());
+    }
+
+    pub fn sweep(&mut self, versions: usize) {
+        for value in self.store.sweep(versions) {
+            assert!(self.unswept.remove(&value.offset), "{value:?} is in use, or was freed before");
+        }
+        assert!(self.unswept.is_empty() || !self.store.is_swept(), "{:?} were never freed", self.unswept);
     }
 
     /// Compares the whole state.
@@ -96,8 +111,9 @@ proptest! {
         commands in vec(random::command(), 1..50),
         queries in vec(random::range(), 1..25),
         pin_at in 0..50usize,
+        step in prop_oneof![0..3usize, Just(usize::MAX)],
     ) {
-        let mut pair = Pair::new();
+        let mut pair = Pair { step, ..Pair::new() };
         let mut pinned = None;
         for (step, command) in commands.into_iter().enumerate() {
             pair.apply(command);
@@ -109,12 +125,37 @@ proptest! {
         for query in &queries {
             for (store, model) in [(&pair.store, &pair.model)].into_iter().chain(pinned.as_ref().map(|(s, m)| (s, m))) {
                 let answer = loaded(store.range(query, &pair.pool));
+                if query.is_list() {
+                    let listed = store.list(query).map(|list| (Vec::from_iter(list.rows()), list.count(list.rows().count())));
+                    let ranged = answer.as_ref().map(|it| (Vec::from_iter(it.rows.iter().map(Row::borrowed)), (it.count, it.more)));
+                    prop_assert_eq!(listed, ranged.map_err(Clone::clone), "{:?}", query);
+                }
                 prop_assert_eq!(answer, model.range(query, &pair.pool), "{:?}", query);
             }
             let main = if query.revision <= 0 { pair.model.revision } else { query.revision };
             let readable = pair.model.compacted <= main && main <= pair.model.revision;
             let row = pair.model.state(main).remove(&query.interval.start).filter(|_| readable);
             prop_assert_eq!(pair.store.get(&query.interval.start, query.revision), row);
+        }
+        pair.sweep(usize::MAX);
+        prop_assert!(pair.store.is_swept());
+        pair.compare();
+    }
+
+    /// `Pair::apply` asks the general evaluator too, by `read_only_txn`, and the model.
+    #[test]
+    fn the_call_of_kubernetes_is_answered_as_any_transaction(
+        steps in vec((random::command(), random::guarded(), any::<bool>()), 1..30),
+    ) {
+        let mut pair = Pair::new();
+        for (command, mut guarded, is_current) in steps {
+            pair.apply(command);
+            if is_current {
+                let now = pair.store.get(&guarded.compare[0].interval.start, 0);
+                guarded.compare[0].target = CompareTarget::Mod(now.map_or(0, |row| row.modified.0));
+            }
+            pair.apply(Command::Txn(guarded));
+            pair.compare();
         }
     }
 
@@ -247,8 +288,16 @@ fn a_large_store_answers_as_a_small_one() {
     // Compaction finds everything there is to drop: records that still hold some are refused.
     let before = store.version_count();
     let compact = Command::Compact { revision: store.revision() };
-    let outcome = loaded(store.apply(20_000, 1, &compact, &pool));
-    assert!(2000 < before - store.version_count() && 1000 < outcome.freed.len());
+    assert!(loaded(store.apply(20_000, 1, &compact, &pool)).result.is_ok());
+    let (settled, mut values) = (store.state_hash(), 0);
+    assert!(2000 < before - store.version_count() && settled == state_hash_of(&store));
+    store.each_value(|_| values += 1);
+    while !store.is_swept() {
+        let freed = store.sweep(100).len();
+        assert!(freed <= 100);
+        values -= freed;
+    }
+    assert_eq!((store.state_hash(), values), (settled, store.key_count() as usize));
     let copy = restore(store.header(), store.lease_records(), store.versions()).unwrap();
     assert_eq!(copy.state_hash(), store.state_hash());
     assert_eq!(store.state_hash(), state_hash_of(&store));

@@ -13,6 +13,8 @@ enum Step {
     Create(WatchSpec),
     /// Pulls once, for the n-th watcher.
     Pull(usize, PullLimit),
+    /// Takes all that waits for the n-th watcher, if it is within so many events.
+    Peek(usize, usize),
     Cancel(usize),
     /// Applies commands somewhere else and continues from there, as after a snapshot.
     Jump(Vec<Command>),
@@ -40,6 +42,7 @@ fn step() -> impl Strategy<Value = Step> {
         10 => random::command().prop_map(Step::Apply),
         3 => spec().prop_map(Step::Create),
         8 => (0..6usize, limit()).prop_map(|(at, limit)| Step::Pull(at, limit)),
+        4 => (0..6usize, 0..9usize).prop_map(|(at, events)| Step::Peek(at, events)),
         1 => (0..6usize).prop_map(Step::Cancel),
         1 => vec(random::command(), 0..6).prop_map(Step::Jump),
     ]
@@ -170,6 +173,16 @@ impl Run {
                     self.pull(id, limit);
                 }
             }
+            Step::Peek(at, events) => {
+                let Some(id) = self.nth(at) else { return };
+                let Some(waiting) = self.watchers.peek(id, self.pair.store.compacted(), events) else { return };
+                let told = Vec::from_iter(waiting.map(|(source, at)| source.events[at].clone()));
+                let (Expected { spec, next, .. }, head) = (&self.expected[&id], self.pair.model.revision);
+                assert_eq!(told, Vec::from_iter((*next..=head).flat_map(|main| self.wanted(spec, main))));
+                self.watchers.caught_up(id);
+                self.expected.get_mut(&id).unwrap().next = head + 1;
+                assert!(self.watchers.synced(id) && !self.pull(id, PullLimit { events: 1, bytes: 1 }));
+            }
             Step::Cancel(at) => {
                 if let Some(id) = self.nth(at) {
                     self.expected.remove(&id);
@@ -192,7 +205,7 @@ impl Run {
                 let store = &self.pair.store;
                 let copy = restore(store.header(), store.lease_records(), store.versions()).unwrap();
                 assert_eq!(copy.state_hash(), store.state_hash());
-                self.pair.store = copy;
+                self.pair.go_on_with(copy);
                 let ready = self.watchers.reset(&self.pair.store);
                 assert!(ready.iter().all(|id| !self.watchers.synced(*id)));
             }

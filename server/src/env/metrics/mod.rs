@@ -158,6 +158,8 @@ families! {
     "How often this member has repaired its data from the others." repairs: IntCounter = counter("evenkeel_repairs_total");
     "Time to write a checkpoint. Nobody waits for it."
         checkpoint_duration: Histogram = histogram("evenkeel_checkpoint_duration_seconds", 0.001, 18);
+    "Bytes of memory, by what they are for. The rest of what is resident is the program, and what the allocator keeps."
+        memory: IntGaugeVec = gauges("evenkeel_memory_bytes", &["part"]);
     "The total number of successful health checks" health_success: IntCounter = counter("etcd_server_health_success");
     "The total number of failed health checks" health_failures: IntCounter = counter("etcd_server_health_failures");
     "The result of each kind of healthcheck."
@@ -278,6 +280,11 @@ impl Metrics {
     /// Counts the messages of clients in calls of a method.
     pub fn received(&self, service: &str, name: &str, kind: &str) -> IntCounter {
         self.rpc.received.with_label_values(&[kind, service, name])
+    }
+
+    /// Counts those to clients.
+    pub fn sent(&self, service: &str, name: &str, kind: &str) -> IntCounter {
+        self.rpc.sent.with_label_values(&[kind, service, name])
     }
 
     /// Requests waiting for their entry to be applied: one more, or one less.

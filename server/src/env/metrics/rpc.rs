@@ -28,7 +28,7 @@ pub(super) struct Methods {
     started: IntCounterVec,
     handled: IntCounterVec,
     pub(super) received: IntCounterVec,
-    sent: IntCounterVec,
+    pub(super) sent: IntCounterVec,
     handling: HistogramVec,
     known: Arc<RwLock<BTreeMap<Key, Arc<Method>>>>,
     client_requests: IntCounterVec,

@@ -10,6 +10,10 @@ use super::facts::Facts;
 use super::{Metrics, RequestKind, as_gauge};
 use crate::env::space::Room;
 
+/// What a watcher takes, and a watch stream beside its watchers, as `scripts/bench --crowd` measures it.
+const WATCHER_BYTES: u64 = 500;
+const STREAM_BYTES: u64 = 3_500;
+
 impl Metrics {
     /// Everything, in Prometheus' text format. `facts` fills in what is not counted here.
     pub fn render(&self, facts: &Facts) -> String {
@@ -32,6 +36,13 @@ impl Metrics {
         self.db_total_bytes.set(as_gauge(facts.used_bytes));
         self.db_in_use_bytes.set(as_gauge(facts.used_bytes));
         self.log_disk_bytes.set(as_gauge(facts.log_disk_bytes));
+        for (part, bytes) in ["index", "events", "values", "entries"].into_iter().zip(facts.memory_bytes) {
+            self.memory.with_label_values(&[part]).set(as_gauge(bytes));
+        }
+        self.memory
+            .with_label_values(&["watchers"])
+            .set(as_gauge(facts.watchers * WATCHER_BYTES + facts.watch_streams * STREAM_BYTES));
+        self.memory.with_label_values(&["calls"]).set(self.limits.bytes_in_flight.used.get());
         self.disk_full.set(i64::from(facts.room != Room::Enough));
         self.log_full.set(i64::from(facts.room == Room::None));
         self.data_format.set(facts.data_format.into());

@@ -26,8 +26,8 @@ impl Clock for Hasty {
 fn ticks_pass_at_once_alone_or_with_two_others_connected_within_five_seconds() {
     // Members, the flag, from which look on so many are connected: ticks, and looks taken.
     for (members, flag, connected, ticks, looks) in [
-        (1, true, (0, 0), Some(9), 0),
-        (1, false, (0, 0), Some(9), 0),
+        (1, true, (0, 0), Some(20), 0),
+        (1, false, (0, 0), Some(20), 0),
         (2, true, (1, 1), None, 100),
         (3, true, (1, 2), Some(8), 1),
         (3, true, (7, 2), Some(8), 7),

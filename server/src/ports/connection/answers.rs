@@ -27,16 +27,21 @@ pub(super) struct Answering {
     stream: StreamId,
     is_gzip: bool,
     has_begun: bool,
+    is_in_parts: bool,
 }
 
 impl Answering {
     pub(super) fn new(stream: StreamId, is_gzip: bool) -> Answering {
-        Answering { stream, is_gzip, has_begun: false }
+        Answering { stream, is_gzip, has_begun: false, is_in_parts: false }
     }
 
     /// Its headers are out.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
+    }
+
+    pub(super) fn is_in_parts(&self) -> bool {
+        self.is_in_parts
     }
 
     pub(super) fn begin(&mut self, http2: &mut Connection) {
@@ -73,6 +78,14 @@ impl Answering {
             }
         }
         prefix.len() + unpacked
+    }
+
+    /// Begins a message whose bytes follow as they are.
+    pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) {
+        assert!(!self.is_gzip, "a message is packed as a whole");
+        self.is_in_parts = true;
+        self.begin(http2);
+        http2.send_slice(self.stream, &grpc::prefix(len, false));
     }
 
     pub(super) fn flush(&self, http2: &mut Connection, gathered: &mut Vec<u8>) {

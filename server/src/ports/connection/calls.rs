@@ -65,9 +65,10 @@ pub(super) struct Calls {
     woken: VecDeque<StreamId>,
     /// Open streams that may have something to give.
     pulled: VecDeque<StreamId>,
-    pulled_bytes: usize,
+    pub(super) pulled_bytes: usize,
+    feeds_first: bool,
     /// Small messages of one stream, to leave in one frame.
-    gathered: Vec<u8>,
+    pub(super) gathered: Vec<u8>,
 }
 
 impl Calls {
@@ -86,6 +87,7 @@ impl Calls {
             woken: VecDeque::new(),
             pulled: VecDeque::new(),
             pulled_bytes: 0,
+            feeds_first: false,
             gathered: Vec::new(),
         }
     }
@@ -141,7 +143,14 @@ impl Calls {
             calls.in_flight.running += 1;
             Some(stream)
         });
-        self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?);
+        // By turns: who comes first may take all the room.
+        self.feeds_first ^= 0 < self.room_for_responses();
+        for feeds in [self.feeds_first, !self.feeds_first] {
+            match feeds {
+                true => self.feed(),
+                false => self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?),
+            }
+        }
         self.let_large_in();
     }
 
@@ -159,7 +168,13 @@ impl Calls {
 
     /// If not, `task` is woken when a call can.
     pub(super) fn can_advance(&self, task: &Waker) -> bool {
-        !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.ready.any(task)
+        let has_work = !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.may_feed(task);
+        // The feed may have got events since the timer was seen to.
+        has_work || self.unclog_at.is_none() && self.is_clogged() || self.ready.any(task)
+    }
+
+    fn is_clogged(&self) -> bool {
+        !self.in_flight.takes_responses() && (!self.pulled.is_empty() || self.is_fed())
     }
 
     fn may_begin(&self) -> bool {
@@ -168,7 +183,11 @@ impl Calls {
     }
 
     fn may_pull(&self) -> bool {
-        !self.pulled.is_empty() && self.pulled_bytes < PULLED_BYTES_MAX && self.in_flight.takes_responses()
+        !self.pulled.is_empty() && 0 < self.room_for_responses()
+    }
+
+    pub(super) fn room_for_responses(&self) -> usize {
+        if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
     }
 
     /// The socket has taken so much. True when that was all.
@@ -182,8 +201,7 @@ impl Calls {
         }
         self.in_flight.settle(self.http2.queued_in_all());
         self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
-        let is_clogged = !self.pulled.is_empty() && !self.in_flight.takes_responses();
-        self.unclog_at = is_clogged.then(|| self.unclog_at.unwrap_or(self.site.clock.monotonic() + CLOGGED_MAX));
+        self.unclog_at = self.is_clogged().then(|| self.unclog_at.unwrap_or(self.site.clock.monotonic() + CLOGGED_MAX));
         is_all
     }
 
@@ -218,6 +236,12 @@ impl Calls {
                     answering.end(http2, gathered, None);
                     break true;
                 }
+                Some(Piece::Begins { len }) => answering.begin_message(http2, len),
+                Some(Piece::Part(part)) => {
+                    given += part.len();
+                    http2.send_data(stream, part, false);
+                }
+                Some(Piece::Then(next)) => *work = next,
                 Some(Piece::Page(page)) => {
                     answering.page(http2, *page);
                     break true;
@@ -244,6 +268,9 @@ impl Calls {
         answering.flush(http2, gathered);
         if *is_pulled && 0 < http2.queued_in_all() {
             self.in_flight.responses.set(stream, http2.queued(stream));
+        } else if answering.is_in_parts() {
+            // An answer like any other: watches neither wait for it nor keep it waiting.
+            self.in_flight.answers.set(stream, http2.queued(stream));
         }
         asking.renew_window(http2, stream, &mut self.in_flight, &self.site);
     }

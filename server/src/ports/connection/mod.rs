@@ -3,15 +3,19 @@
 //! One task serves all calls of a connection, in turns: it reads what has come, lets every call go on that can, and writes
 //! all their answers at once. So the driver finds the requests of one read together.
 //!
-//! [`Site`] says what is served. `calls` has the life of a call, `requests` and `answers` its two directions, `in_flight`
+//! [`Site`] says what is served. `calls` has the life of a call, `requests` and `answers` its two directions, `events` what
+//! comes by the feed, `in_flight`
 //! the limits. The protocol itself is [`evenkeel_http2`].
 
 mod answers;
 mod calls;
+mod events;
 mod in_flight;
 mod ready;
 mod requests;
 mod site;
+#[cfg(all(test, not(madsim)))]
+mod tests;
 mod unsent;
 
 use std::future::poll_fn;

@@ -158,6 +158,7 @@ impl Calls {
                 };
                 let frames = Deframer::new(site.message_bytes_max, terms.is_gzip);
                 self.visitor.asker.hear(Asker::METADATA.map(|name| headers.get(name)), terms.deadline);
+                self.visitor.asker.call = (!terms.is_gzip).then_some(stream.0);
                 let route = router.route(headers.get(":path").unwrap_or_default(), headers, &self.visitor);
                 if OPEN_STREAM_BYTES < headers.size() {
                     // It must not outlive the call that it counts for.

@@ -127,7 +127,7 @@ const MEMBER: &[Flag] = &[
     flag("name", Text, "default", Used, "Human-readable name of this member."),
     flag("data-dir", Text, "", Used, "Path to the data directory (default ${name}.etcd)."),
     flag("wal-dir", Text, "", Used, "Path to a directory for the log, which holds all values (default ${data-dir}/member/wal)."),
-    flag("snapshot-count", Uint, "10000", Used, "Applied entries between two checkpoints. More: fewer writes, a larger log, a slower restart."),
+    flag("snapshot-count", Uint, "10000", Used, "Least entries between two checkpoints. More: fewer writes, a larger log, a slower restart."),
     flag("heartbeat-interval", Uint, "100", Used, "Milliseconds between two heartbeats of a leader."),
     flag("election-timeout", Uint, "1000", Used, "Milliseconds without a leader before an election."),
     flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first wait for a leader."),

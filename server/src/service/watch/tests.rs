@@ -19,7 +19,7 @@ impl Client {
     fn of(rig: &Rig) -> Client {
         let (asking, requests) = Asking::new();
         let ending = Ending::new(&rig.services.watch.gate, true);
-        let stream = rig.services.watch.stream();
+        let stream = rig.services.watch.stream(&rig::asker());
         Client {
             asking,
             source: WatchSource {

@@ -1,3 +1,5 @@
+use std::collections::BTreeMap;
+
 use evenkeel_mvcc::{Command, Interval, Key, LeaseId, Put, ValueRef, Values};
 
 use super::*;
@@ -56,7 +58,7 @@ impl Rig {
     fn watch(&self, stream: StreamId, key: &str, start_revision: i64) -> WatcherId {
         let interval = Interval::from_wire(key.as_bytes(), b"");
         let spec = WatchSpec { start_revision, ..WatchSpec::from_now(interval) };
-        self.hub.create(stream, spec).expect("there is room").0
+        self.hub.create(stream, 0, spec).expect("there is room").0
     }
 
     /// The next delivery of a stream, as its watcher and the revisions in it.
@@ -201,7 +203,7 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     rig.restart_ring();
     let (stream, _) = rig.hub.open();
     let all = |start_revision| WatchSpec { start_revision, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
-    let watchers = [1, 1_000].map(|start| rig.hub.create(stream, all(start)).expect("there is room").0);
+    let watchers = [1, 1_000].map(|start| rig.hub.create(stream, 0, all(start)).expect("there is room").0);
     let mut catch_up = CatchUp::new(rig.hub.large_slices());
     let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
     while let Some((watcher, Delivery::Missed(spec, missed))) =
@@ -233,7 +235,7 @@ fn only_some_streams_keep_a_large_part_of_history() {
     let mut catching_up = Vec::new();
     for number in 0..WatchLimits::USUAL.large_slices + 2 {
         let (stream, _) = rig.hub.open();
-        rig.hub.create(stream, spec.clone()).expect("there is room");
+        rig.hub.create(stream, 0, spec.clone()).expect("there is room");
         let mut catch_up = CatchUp::new(rig.hub.large_slices());
         let Some((watcher, Delivery::Missed(spec, missed))) =
             rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()

@@ -24,8 +24,8 @@ use super::pool::{Job, Pieces, Place};
 use crate::disk::{File, Pending, ReadFor, Reading};
 
 /// Ranges, and bytes of them together, that are tried on the caller's thread. For more, a hand-over costs little.
-const TRIED_RANGES_MAX: usize = 8;
-const TRIED_BYTES_MAX: u64 = 64 << 10;
+const TRIED_RANGES_MAX: usize = 16;
+const TRIED_BYTES_MAX: u64 = 256 << 10;
 /// A read that takes longer came from the medium: then other threads may help with the rest. Quick ones go on for as long
 /// before it is somebody else's turn.
 const QUICK: Duration = Duration::from_micros(200);

@@ -2,22 +2,28 @@
 //!
 //! What an answer needs is asked for in one go. Values that lie near each other are read as one *run*, and a run that
 //! fails is read again value by value: a bad sector between two values is nobody's loss.
+//!
+//! Segments are read, not mapped. A mapping would save the system call of a value that lies alone. But its page faults would
+//! stop a thread of the runtime for as long as a slow disk likes, and an I/O error or a file that was cut short would be a
+//! signal that ends the process. Here they are the errors of those values, and a wrong bit is a wrong checksum.
 
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 
 use bytes::Bytes;
 
 use super::{ValueError, ValueLog, lock, value_crc};
-use crate::cache::Cache;
+use crate::cache::{Cache, Origin};
 use crate::disk::{File, OpenMode, ReadFor, Reading};
 use crate::wal::{Place, segment};
 
 /// Bytes between two values that are rather read along than left out by a second read.
 const GAP_BYTES_MAX: u64 = 4 << 10;
 /// Values are not joined to longer runs.
-const RUN_BYTES_MAX: u64 = 16 << 10;
+const RUN_BYTES_MAX: u64 = 64 << 10;
+/// With fewer values in a run, its system call costs more than their upkeep in the cache.
+const DENSE_VALUES_MIN: usize = 16;
 
 /// Segments read side by side for one answer. Each has its file open meanwhile.
 const FILES_MAX: usize = 8;
@@ -36,6 +42,8 @@ pub struct Wanted {
 pub enum Purpose {
     /// A client asks; it may ask again.
     Serve,
+    /// The same for many values, which were not in memory a moment ago. Those that lie densely are cheap to read again, and are not kept.
+    List,
     /// Everything is read once: the cache is left to others.
     PassOn,
     /// To apply an entry: nobody's write is answered before.
@@ -76,38 +84,36 @@ fn runs(places: impl Iterator<Item = Place>) -> Vec<Run> {
     runs
 }
 
-fn cached(cache: &mut Cache, place: Place) -> Option<Bytes> {
-    if place.len == 0 {
-        return Some(Bytes::new());
+/// The values in memory. Nobody else reads any while this lives.
+pub struct InMemory<'a>(MutexGuard<'a, Cache>);
+
+impl InMemory<'_> {
+    /// One of them. The empty value always is.
+    #[inline]
+    pub fn get(&mut self, place: Place) -> Option<&Bytes> {
+        static EMPTY: Bytes = Bytes::new();
+        match place.len {
+            0 => Some(&EMPTY),
+            len => self.0.get((place.segment, place.offset)).filter(|value| value.len() == len as usize),
+        }
     }
-    cache.get((place.segment, place.offset)).filter(|value| value.len() == place.len as usize)
 }
 
 type Found = Vec<Option<Result<Bytes, ValueError>>>;
 
 impl ValueLog {
-    /// A value, if it is in memory. The empty one always is.
-    pub fn recall(&self, place: Place) -> Option<Bytes> {
-        cached(&mut lock(&self.cache), place)
-    }
-
-    /// These values, if all of them are in memory.
-    pub fn recall_all(&self, places: impl ExactSizeIterator<Item = Place>) -> Option<Vec<Bytes>> {
-        let mut values = Vec::with_capacity(places.len());
-        let mut cache = lock(&self.cache);
-        for place in places {
-            values.push(cached(&mut cache, place)?);
-        }
-        Some(values)
+    /// What can be had without waiting.
+    pub fn in_memory(&self) -> InMemory<'_> {
+        InMemory(lock(&self.cache))
     }
 
     /// Reads values and verifies them. The outcomes are in the order of `wanted`.
     pub async fn read(&self, wanted: &[Wanted], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
-        let mut found: Found = if purpose == Purpose::Verify {
+        let mut found: Found = if matches!(purpose, Purpose::Verify | Purpose::List) {
             wanted.iter().map(|value| (value.place.len == 0).then(|| Ok(Bytes::new()))).collect()
         } else {
-            let mut cache = lock(&self.cache);
-            wanted.iter().map(|value| cached(&mut cache, value.place).map(Ok)).collect()
+            let mut memory = self.in_memory();
+            wanted.iter().map(|value| memory.get(value.place).cloned().map(Ok)).collect()
         };
         let missing = self.locate(wanted, &mut found);
         let mut open = runs(missing.iter().map(|number| wanted[*number].place));
@@ -116,9 +122,7 @@ impl ValueLog {
             for (run, outcome) in self.read_runs(open, purpose).await {
                 match outcome {
                     Ok(bytes) => {
-                        for &number in &missing[run.values.clone()] {
-                            found[number] = Some(verified(&run, &bytes, wanted[number]));
-                        }
+                        self.take_apart(&run, &bytes, &missing[run.values.clone()], wanted, purpose, &mut found)
                     }
                     Err(error) if run.values.len() == 1 => found[missing[run.values.start]] = Some(Err(error)),
                     Err(_) => again.extend(run.values.map(|value| {
@@ -129,16 +133,41 @@ impl ValueLog {
             }
             open = again;
         }
-        if matches!(purpose, Purpose::Serve | Purpose::Apply) {
+        found.into_iter().map(|outcome| outcome.expect("each was in memory, or read")).collect()
+    }
+
+    /// Verifies the values of a run that was read: those of `wanted` with these numbers.
+    fn take_apart(
+        &self,
+        run: &Run,
+        bytes: &Bytes,
+        numbers: &[usize],
+        wanted: &[Wanted],
+        purpose: Purpose,
+        found: &mut Found,
+    ) {
+        // A slice keeps its whole run in memory.
+        let is_dense =
+            bytes.len() <= 2 * numbers.iter().map(|number| wanted[*number].place.len as usize).sum::<usize>();
+        for &number in numbers {
+            let Wanted { place, crc } = wanted[number];
+            let value = &bytes[(u64::from(place.offset) - run.range.start) as usize..][..place.len as usize];
+            let own = || if is_dense { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
+            found[number] = Some(if value_crc(value) == crc { Ok(own()) } else { Err(damaged(place)) });
+        }
+        let is_kept = match purpose {
+            Purpose::Serve | Purpose::Apply => true,
+            Purpose::List => !is_dense || numbers.len() < DENSE_VALUES_MIN,
+            Purpose::PassOn | Purpose::Verify => false,
+        };
+        if is_kept {
             let mut cache = lock(&self.cache);
-            for &number in &missing {
-                if let Some(Ok(value)) = &found[number] {
-                    let place = wanted[number].place;
-                    cache.insert((place.segment, place.offset), value.clone());
+            for (place, value) in numbers.iter().map(|number| (wanted[*number].place, &found[*number])) {
+                if let Some(Ok(value)) = value {
+                    cache.insert((place.segment, place.offset), value, Origin::Read);
                 }
             }
         }
-        found.into_iter().map(|outcome| outcome.expect("each was in memory, or read")).collect()
     }
 
     /// The numbers of the values that have to be read, in the order of their places. Those that cannot be there get their
@@ -157,7 +186,9 @@ impl ValueLog {
                 Some(_) => missing.push(number),
             }
         }
-        missing.sort_unstable_by_key(|number| wanted[*number].place);
+        missing.sort_unstable_by_key(|number| {
+            u64::from(wanted[*number].place.segment) << 32 | u64::from(wanted[*number].place.offset)
+        });
         missing
     }
 
@@ -226,19 +257,6 @@ fn damaged(place: Place) -> ValueError {
     ValueError::Damaged { file: segment::path(place.segment), offset: place.offset, len: place.len }
 }
 
-/// A value out of its run. It owns its memory, so that it may be kept.
-fn verified(run: &Run, bytes: &Bytes, wanted: Wanted) -> Result<Bytes, ValueError> {
-    let range = range_of(wanted.place);
-    let value = match range == run.range {
-        true => bytes.clone(),
-        false => {
-            let at = (range.start - run.range.start) as usize;
-            Bytes::copy_from_slice(&bytes[at..at + wanted.place.len as usize])
-        }
-    };
-    if value_crc(&value) == wanted.crc { Ok(value) } else { Err(damaged(wanted.place)) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,7 +273,7 @@ mod tests {
         // The same value twice, and one inside another.
         check(&[(1, 10, 50), (1, 10, 50), (1, 20, 5), (1, 60, 5)], &[(1, 10..65, 0..4)]);
         check(&[(1, 0, 10), (1, 4106, 10), (1, 8213, 10)], &[(1, 0..4116, 0..2), (1, 8213..8223, 2..3)]);
-        check(&[(1, 0, 16_000), (1, 16_000, 384), (1, 16_384, 1)], &[(1, 0..16_384, 0..2), (1, 16_384..16_385, 2..3)]);
+        check(&[(1, 0, 65_000), (1, 65_000, 536), (1, 65_536, 1)], &[(1, 0..65_536, 0..2), (1, 65_536..65_537, 2..3)]);
         check(&[(1, 0, 1 << 20), (1, 1 << 20, 9)], &[(1, 0..1 << 20, 0..1), (1, 1 << 20..(1 << 20) + 9, 1..2)]);
     }
 }

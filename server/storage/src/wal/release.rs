@@ -52,11 +52,13 @@ impl Wal {
     fn release_segments(&mut self, keep: Release<'_>) -> Released {
         let mut released = Released::default();
         let mut going: Vec<Going> = Vec::new();
+        // Before the counts: who ends a hold meanwhile may have counted in what it still needs.
+        let held = self.values.newest_held();
         for segment in self.values.segments() {
             let needed = keep.start.segment <= segment.segment
                 || keep.keep_from <= segment.last_index
                 || 0 < segment.live_bytes
-                || self.values.is_held(segment.segment)
+                || Some(segment.segment) <= held.max(self.values.newest_held())
                 || !keep.unused.contains(&segment.segment);
             if needed {
                 continue;

@@ -16,10 +16,10 @@ use std::time::Duration;
 
 /// A seed from which each known bug is found soon.
 const SEEDS: &[(&str, u64)] = &[
-    ("ci-ahead", 85),
+    ("ci-ahead", 98),
     ("commit-old-term", 3),
     ("readindex-no-term-commit", 41),
-    ("confchange-unapplied", 730),
+    ("confchange-unapplied", 932),
     ("watch-time-travel", 86),
     ("watch-starved-loss", 11),
     ("progress-unsynced", 1317),
@@ -33,6 +33,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("async-append-aba", 446),
     ("prevote-term-echo", 1),
     ("fsync-retry", 3),
+    ("midlog-as-torn", 1),
 ];
 /// Bugs that the generic swarm finds too rarely to wait for, with the scenario that was written for each.
 const RARE: &[(&str, &str, &str)] = &[

@@ -1,0 +1,199 @@
+//! What a compaction at any floor would take away, known beforehand.
+//!
+//! Hash and size of the store must be the same on all members right after the entry that raises the floor, but to visit a
+//! million dead versions takes a second. So a version's share of both is booked when its end becomes known, under the
+//! floor at which it dies. A compaction then adds up the bookings that are due, in O(log n), and the versions themselves
+//! go [later](crate::compaction).
+
+use crate::hash;
+use crate::history::Stored;
+use crate::store::Usage;
+use crate::tree::{Summarize, Summary, Tree};
+use crate::varint::{make_room, take_unsigned, unsigned};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+/// Floors whose bookings share a page.
+const PAGE_FLOORS: i64 = if cfg!(test) { 4 } else { 64 };
+/// What a booking usually takes: 21 bytes.
+pub(crate) const BOOKING_BYTES: usize = 24;
+
+/// The share of some versions in the store's hash and size.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    pub shares: u128,
+    pub usage: Usage,
+}
+
+impl Tally {
+    pub fn of(key: &[u8], stored: &Stored) -> Tally {
+        let usage = Usage { versions: 1, key_bytes: key.len() as u64, value_bytes: stored.version.value().len.into() };
+        Tally { shares: hash::version(key, stored.at, &stored.version), usage }
+    }
+
+    pub fn add(&mut self, other: &Tally) {
+        self.shares = self.shares.wrapping_add(other.shares);
+        self.usage.versions = self.usage.versions.wrapping_add(other.usage.versions);
+        self.usage.key_bytes = self.usage.key_bytes.wrapping_add(other.usage.key_bytes);
+        self.usage.value_bytes = self.usage.value_bytes.wrapping_add(other.usage.value_bytes);
+    }
+
+    /// What undoes it when added.
+    pub fn negated(&self) -> Tally {
+        let Usage { versions, key_bytes, value_bytes } = self.usage;
+        let [versions, key_bytes, value_bytes] = [versions, key_bytes, value_bytes].map(u64::wrapping_neg);
+        Tally { shares: self.shares.wrapping_neg(), usage: Usage { versions, key_bytes, value_bytes } }
+    }
+}
+
+impl Summary for Tally {
+    fn empty() -> Tally {
+        Tally::default()
+    }
+
+    fn join(&mut self, other: &Tally) {
+        self.add(other);
+    }
+
+    fn replace(&mut self, old: &Tally, new: &Tally) -> bool {
+        self.add(&old.negated());
+        self.add(new);
+        true
+    }
+}
+
+/// Bookings in any order, and their sum.
+#[derive(Clone, Default)]
+pub(crate) struct Page {
+    sum: Tally,
+    bookings: Vec<u8>,
+}
+
+impl Page {
+    pub fn number_of(floor: i64) -> i64 {
+        floor.div_euclid(PAGE_FLOORS)
+    }
+
+    pub fn book(&mut self, floor: i64, tally: &Tally) {
+        let Usage { versions, key_bytes, value_bytes } = tally.usage;
+        make_room(BOOKING_BYTES, &mut self.bookings);
+        self.bookings.push(floor.rem_euclid(PAGE_FLOORS) as u8);
+        self.bookings.extend_from_slice(&tally.shares.to_le_bytes());
+        [versions, key_bytes, value_bytes].into_iter().for_each(|number| unsigned(number, &mut self.bookings));
+        self.sum.add(tally);
+    }
+
+    /// The sum of those at this floor of the page and below.
+    fn upto(&self, floor: i64) -> Tally {
+        let (mut rest, mut sum) = (&self.bookings[..], Tally::default());
+        while let Some((&place, after)) = rest.split_first() {
+            let (shares, after) = after.split_first_chunk().expect("we wrote it");
+            rest = after;
+            let [versions, key_bytes, value_bytes] = [(); 3].map(|()| take_unsigned(&mut rest).expect("we wrote it"));
+            if i64::from(place) <= floor.rem_euclid(PAGE_FLOORS) {
+                sum.add(&Tally {
+                    shares: u128::from_le_bytes(*shares),
+                    usage: Usage { versions, key_bytes, value_bytes },
+                });
+            }
+        }
+        sum
+    }
+}
+
+impl Summarize for Arc<Page> {
+    type Summary = Tally;
+
+    fn summarize(&self) -> Tally {
+        self.sum
+    }
+}
+
+/// The bookings of one store.
+#[derive(Clone)]
+pub(crate) struct Expiry(Tree<i64, Arc<Page>>);
+
+impl Expiry {
+    /// Of pages by their numbers.
+    pub fn of(pages: impl IntoIterator<Item = (i64, Page)>) -> Expiry {
+        let mut tree = Tree::new();
+        pages.into_iter().for_each(|(number, page)| tree.insert(number, Arc::new(page)));
+        Expiry(tree)
+    }
+
+    /// These versions are dead from this floor on, which is above the present one.
+    pub fn book(&mut self, floor: i64, tally: &Tally) {
+        if tally.usage.versions == 0 {
+            return;
+        }
+        let number = Page::number_of(floor);
+        self.0.upsert(&number, |page| match page {
+            Some(page) => (None, Arc::make_mut(page).book(floor, tally)),
+            None => {
+                let mut page = Page::default();
+                page.book(floor, tally);
+                (Some((number, Arc::new(page))), ())
+            }
+        });
+    }
+
+    /// What dies when the floor rises from `from` to `to`.
+    pub fn between(&self, from: i64, to: i64) -> Tally {
+        let within = |floor| self.0.get(&Page::number_of(floor)).map(|page| page.upto(floor)).unwrap_or_default();
+        let mut due = within(to);
+        due.add(&within(from).negated());
+        let whole = |due: &mut Tally, sum: &Tally| {
+            due.add(sum);
+            true
+        };
+        let (first, end) = (Page::number_of(from), Page::number_of(to));
+        self.0.fold(Some(&first), Bound::Excluded(&end), &mut due, whole, |due, _, page| due.add(&page.sum));
+        due
+    }
+
+    /// The oldest page, if no compaction above this floor needs it.
+    fn spent(&self, floor: i64) -> Option<i64> {
+        self.0.first().map(|(number, _)| *number).filter(|number| *number < Page::number_of(floor))
+    }
+
+    pub fn has_spent(&self, floor: i64) -> bool {
+        self.spent(floor).is_some()
+    }
+
+    /// Drops at most so many such pages.
+    pub fn sweep(&mut self, floor: i64, pages: usize) {
+        for _ in 0..pages {
+            let Some(number) = self.spent(floor) else { return };
+            self.0.remove(&number);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_compaction_gets_what_was_booked_between_its_floors(
+            bookings in prop::collection::vec((1..300i64, any::<u128>(), 1..9u64, any::<u64>()), 0..200),
+            floors in prop::collection::btree_set(0..310i64, 1..12),
+            pages in 0..9usize,
+        ) {
+            let tally = |&(_, shares, versions, bytes): &_| Tally { shares, usage: Usage { versions, key_bytes: 3, value_bytes: bytes } };
+            let (mut expiry, mut from) = (Expiry::of([]), -1);
+            bookings.iter().for_each(|booking| expiry.book(booking.0, &tally(booking)));
+            for to in floors {
+                let mut due = Tally::default();
+                bookings.iter().filter(|booking| from < booking.0 && booking.0 <= to).for_each(|booking| due.add(&tally(booking)));
+                prop_assert_eq!(expiry.between(from, to), due);
+                expiry.sweep(to, pages);
+                from = to;
+            }
+            expiry.sweep(400, usize::MAX);
+            prop_assert_eq!(expiry.0.len(), 0);
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! A range in key order, row by row: nothing is copied, and who reads it needs no memory for all rows.
+
+use crate::command::{RangeQuery, SortTarget};
+use crate::error::Error;
+use crate::history::{KeySummary, Row};
+use crate::interval::{End, Key};
+use crate::revision::LeaseId;
+use crate::store::Store;
+use crate::value::ValueRef;
+
+/// What [`Store::range`] would answer.
+#[derive(Clone, Copy)]
+pub struct List<'a> {
+    store: &'a Store,
+    query: &'a RangeQuery,
+    main: i64,
+}
+
+impl RangeQuery {
+    /// True when it asks for rows in key order, without filters.
+    pub fn is_list(&self) -> bool {
+        !self.needs_all() && self.target == SortTarget::Key
+    }
+}
+
+impl Store {
+    /// Answers a query that [is a list](RangeQuery::is_list).
+    pub fn list<'a>(&'a self, query: &'a RangeQuery) -> Result<List<'a>, Error> {
+        assert!(query.is_list(), "{query:?} is no list");
+        Store::check_range(query)?;
+        Ok(List { store: self, query, main: self.readable(query.revision, self.revision)? })
+    }
+}
+
+impl<'a> List<'a> {
+    fn limit(&self) -> usize {
+        let limit = usize::try_from(self.query.limit).ok().filter(|limit| 0 < *limit).unwrap_or(usize::MAX);
+        if self.query.count_only { 0 } else { limit }
+    }
+
+    /// The rows.
+    pub fn rows(&self) -> impl Iterator<Item = Row<&'a Key>> + use<'a> {
+        let List { store, query, main } = *self;
+        let (start, is_single) = (&*query.interval.start, query.interval.end == End::Single);
+        let mut single = is_single.then(|| store.keys.entry(start)).flatten();
+        let admit = move |keys: &KeySummary| 0 < keys.live || main < keys.newest;
+        let mut many = (!is_single).then(|| store.keys.scan(Some(start), query.interval.upper(), admit));
+        let mut left = self.limit();
+        core::iter::from_fn(move || {
+            left = left.checked_sub(1)?;
+            loop {
+                let (key, history) = single.take().or_else(|| many.as_mut()?.next())?;
+                let Some(row) = history.at(main).and_then(|stored| stored.borrowed_row(key)) else { continue };
+                let bare = Row { value: ValueRef::EMPTY, lease: LeaseId::NONE, ..row };
+                return Some(if query.keys_only { bare } else { row });
+            }
+        })
+    }
+
+    /// How many keys the interval holds, and whether the limit cut rows off, given how many rows there were.
+    pub fn count(&self, rows: usize) -> (i64, bool) {
+        let count = if rows < self.limit() { rows as i64 } else { self.store.count(&self.query.interval, self.main) };
+        (count, !self.query.count_only && (rows as i64) < count)
+    }
+}

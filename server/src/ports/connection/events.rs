@@ -1,0 +1,49 @@
+//! Watch events that come by the connection's [feed](crate::watch::hub::feed): they are framed without waking their calls.
+
+use std::task::{Context, Waker};
+
+use evenkeel_http2::{StreamId, grpc};
+
+use super::calls::Calls;
+
+impl Calls {
+    /// Sends what the feed has, as far as there is room.
+    pub(super) fn feed(&mut self) {
+        let room = self.room_for_responses();
+        let Some(feed) = self.visitor.asker.outlet.feed.get().filter(|feed| 0 < room && feed.is_ready()).cloned()
+        else {
+            return;
+        };
+        let is_free = |calls: &Calls, call| calls.http2.queued_in_all() == 0 || calls.http2.queued(StreamId(call)) == 0;
+        let mut last = None;
+        feed.take(room, self, is_free, |calls, call, head, events| {
+            if let Some(before) = last.replace(call).filter(|before| *before != call) {
+                calls.send_gathered(StreamId(before));
+            }
+            for part in [&grpc::prefix(head.len() + events.len(), false), head, events] {
+                calls.gathered.extend_from_slice(part);
+            }
+        });
+        last.into_iter().for_each(|call| self.send_gathered(StreamId(call)));
+    }
+
+    fn send_gathered(&mut self, stream: StreamId) {
+        self.http2.send_slice(stream, &self.gathered);
+        self.pulled_bytes += self.gathered.len();
+        self.gathered.clear();
+        if 0 < self.http2.queued_in_all() {
+            self.in_flight.responses.set(stream, self.http2.queued(stream));
+        }
+    }
+
+    /// Whether the feed has events that wait.
+    pub(super) fn is_fed(&self) -> bool {
+        self.visitor.asker.outlet.feed.get().is_some_and(|feed| feed.is_ready())
+    }
+
+    /// Whether some can be sent. `task` is woken when they come, also without room: the wait for that has a limit.
+    pub(super) fn may_feed(&self, task: &Waker) -> bool {
+        let feed = self.visitor.asker.outlet.feed.get();
+        feed.is_some_and(|feed| feed.poll_ready(&Context::from_waker(task)).is_ready()) && 0 < self.room_for_responses()
+    }
+}

@@ -1,0 +1,6 @@
+//! Connections of a whole member, in one thread and with a clock that moves only when it is told to.
+
+mod bench;
+mod counted;
+mod events;
+mod lists;

@@ -1,0 +1,64 @@
+//! The allocator, and when it gives memory back to the system.
+//!
+//! mimalloc looks for free pages while it allocates, so a member that falls idle after a burst would keep them all. And only the
+//! thread that has a page can learn that others have freed what lay in it. So each thread of the runtime looks now and then before it
+//! goes to sleep, and one of them has all that is free by then given back.
+#![allow(unsafe_code, reason = "the allocator's library has no safe call for this")]
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Seldom enough that a busy member hardly ever has a page cleared again that it has just given back.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Tasks that are to wake each thread.
+const WAKERS_PER_THREAD: usize = 4;
+
+/// Free pages that nobody has taken again for so many milliseconds go back. With mimalloc's own second, the buffers of a
+/// burst of writes add a third to a small member's memory; with 0 the kernel would clear pages all day.
+const PURGE_DELAY_MILLIS: std::ffi::c_long = 100;
+/// Its number among mimalloc's options, which the library does not name.
+const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+
+static ROUND: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    /// The last round in which this thread has looked.
+    static LOOKED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// `MIMALLOC_PURGE_DELAY` in the environment goes first.
+pub fn give_back_soon() {
+    // SAFETY: an option is a number that is read when pages are freed; any is legal at any time.
+    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS) }
+}
+
+/// For a thread that has nothing to do.
+pub fn collect_if_due() {
+    let round = ROUND.load(Ordering::Relaxed);
+    if LOOKED.replace(round) != round {
+        // SAFETY: it takes no pointer, and may be called by any thread at any time.
+        unsafe { libmimalloc_sys::mi_collect(true) }
+    }
+}
+
+/// Begins round after round for a runtime of so many threads.
+pub async fn keep_collecting(threads: usize) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        ROUND.fetch_add(1, Ordering::Relaxed);
+        (0..WAKERS_PER_THREAD * threads).for_each(|_| drop(tokio::spawn(async {})));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_option_is_the_one_that_is_meant() {
+        // SAFETY: it reads a number.
+        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(super::PURGE_DELAY) }, 1_000, "mimalloc's own delay");
+    }
+}

@@ -1,0 +1,191 @@
+//! The answer to a range, encoded straight from index and log: no message is built, and a value is copied once.
+//!
+//! A value that is not in memory leaves a hole of its length. The holes are filled together, from runs of the log.
+
+use evenkeel_mvcc::{Key, Row, ValueRef};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_storage::Purpose;
+use prost::encoding::{WireType, encoded_len_varint, message};
+
+use super::shared::Shared;
+use super::to_wire::{Shown, find_again};
+use crate::error::RequestError;
+
+/// Fields of a `RangeResponse`,
+const HEADER: u32 = 1;
+const KVS: u8 = 2;
+const MORE: u8 = 3;
+const COUNT: u8 = 4;
+/// and of a `KeyValue`.
+const KEY: u8 = 1;
+const CREATE_REVISION: u8 = 2;
+const MOD_REVISION: u8 = 3;
+const VERSION: u8 = 4;
+const VALUE: u8 = 5;
+const LEASE: u8 = 6;
+
+/// Rows encoded between two moments at which other tasks get their turn.
+pub const ROWS_PER_TURN: usize = 2_048;
+/// Rows whose holes are filled together: with small values, they are still in the processor's cache then.
+const ROWS_PER_FILL: usize = 512;
+/// Bytes copied while others wait for the cache.
+const BYTES_PER_LOOK: usize = 64 << 10;
+
+/// What stands before the rows of an answer, and what behind them.
+pub struct Frame {
+    /// Its header.
+    pub header: pb::ResponseHeader,
+    /// Keys in the range.
+    pub count: i64,
+    /// The limit has cut rows off.
+    pub more: bool,
+}
+
+impl Frame {
+    /// Bytes of both parts.
+    pub fn encoded_len(&self) -> usize {
+        message::encoded_len(HEADER, &self.header) + number_len(self.more.into()) + number_len(self.count)
+    }
+
+    /// Appends the first part.
+    pub fn begin(&self, out: &mut Vec<u8>) {
+        message::encode(HEADER, &self.header, out);
+    }
+
+    /// Appends the last.
+    pub fn end(&self, out: &mut Vec<u8>) {
+        number(MORE, self.more.into(), out);
+        number(COUNT, self.count, out);
+    }
+}
+
+/// Bytes that a row takes in an answer.
+pub fn encoded_len(row: &Row<&Key>) -> usize {
+    bytes_len(fields_len(row))
+}
+
+fn fields_len(row: &Row<&Key>) -> usize {
+    let numbers = [row.create.0, row.modified.0, row.version, row.lease.0].map(number_len);
+    bytes_len(row.key.len()) + bytes_len(row.value.len as usize) + numbers.iter().sum::<usize>()
+}
+
+/// Of a field: one with its default value is left out.
+fn number_len(number: i64) -> usize {
+    if number == 0 { 0 } else { 1 + encoded_len_varint(number.cast_unsigned()) }
+}
+
+fn bytes_len(len: usize) -> usize {
+    number_len(len as i64) + len
+}
+
+fn number(field: u8, number: i64, out: &mut Vec<u8>) {
+    scalar(field << 3 | WireType::Varint as u8, number.cast_unsigned(), out);
+}
+
+fn begin_bytes(field: u8, len: usize, out: &mut Vec<u8>) {
+    scalar(field << 3 | WireType::LengthDelimited as u8, len as u64, out);
+}
+
+/// Not prost's, which asks a general buffer for room at every byte: that was a tenth of a list.
+fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
+    if number != 0 {
+        out.push(tag);
+        while 0x80 <= number {
+            out.push(number as u8 | 0x80);
+            number >>= 7;
+        }
+        out.push(number as u8);
+    }
+}
+
+/// Appends a row. Without its value, says where that belongs.
+fn append(row: &Row<&Key>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Option<usize> {
+    begin_bytes(KVS, fields_len(row), out);
+    begin_bytes(KEY, row.key.len(), out);
+    out.extend_from_slice(row.key);
+    number(CREATE_REVISION, row.create.0, out);
+    number(MOD_REVISION, row.modified.0, out);
+    number(VERSION, row.version, out);
+    begin_bytes(VALUE, row.value.len as usize, out);
+    let at = out.len();
+    match value {
+        Some(value) => out.extend_from_slice(value),
+        None => out.resize(at + row.value.len as usize, 0),
+    }
+    number(LEASE, row.lease.0, out);
+    value.is_none().then_some(at)
+}
+
+/// Appends rows, however many, without keeping other tasks waiting.
+pub async fn encode(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+    for (fill_number, rows) in rows.chunks(ROWS_PER_FILL).enumerate() {
+        if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
+            tokio::task::yield_now().await;
+        }
+        let (mut rest, mut holes) = (rows.iter().peekable(), Vec::new());
+        while rest.peek().is_some() {
+            let (mut memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOK);
+            while let Some(row) = rest.next_if(|_| out.len() < end) {
+                holes.extend(append(row, memory.get(&row.value), out).map(|at| (at, row)));
+            }
+        }
+        if !holes.is_empty() {
+            // On the heap: every call would carry room for it.
+            Box::pin(fill(&holes, out, shared)).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn fill(holes: &[(usize, &Row<&Key>)], out: &mut [u8], shared: &Shared) -> Result<(), RequestError> {
+    let places: Vec<ValueRef> = holes.iter().map(|(_, row)| row.value).collect();
+    for ((at, row), found) in holes.iter().zip(shared.values().read(&places, Purpose::List).await) {
+        let value = match found {
+            Ok(value) => value,
+            Err(error) => {
+                find_again(shared, &Shown { key: row.key, modified: row.modified, at: &row.value }, &error).await?
+            }
+        };
+        out[*at..][..row.value.len as usize].copy_from_slice(&value);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_mvcc::{LeaseId, Revision};
+    use evenkeel_proto::mvccpb;
+    use prost::Message;
+
+    use super::*;
+
+    #[test]
+    fn the_bytes_are_those_of_the_generated_message() {
+        for (number, len) in [0, 1, 127, 128, i64::MAX, -1].into_iter().zip([0, 1, 127, 128, 20_000, 300]) {
+            let (key, value) = (Key::from(vec![b'k'; len + 1]), vec![b'v'; len]);
+            let (create, modified, at) =
+                (Revision(number), Revision(number ^ 1), ValueRef { len: len as u32, ..ValueRef::EMPTY });
+            let row = Row { key: &key, create, modified, version: number / 2, lease: LeaseId(number), value: at };
+            let header = pb::ResponseHeader { revision: number, ..Default::default() };
+            let frame = Frame { header, count: number, more: len % 2 == 1 };
+            let mut out = Vec::new();
+            frame.begin(&mut out);
+            assert_eq!(append(&row, Some(&value), &mut out), None);
+            let hole = append(&row, None, &mut out).unwrap();
+            frame.end(&mut out);
+            out[hole..][..len].copy_from_slice(&value);
+            let kv = mvccpb::KeyValue {
+                key: key.to_vec().into(),
+                create_revision: number,
+                mod_revision: number ^ 1,
+                version: number / 2,
+                value: value.into(),
+                lease: number,
+            };
+            let expected =
+                pb::RangeResponse { header: Some(header), kvs: vec![kv; 2], more: frame.more, count: number };
+            assert_eq!(out, expected.encode_to_vec());
+            assert_eq!(out.len(), frame.encoded_len() + 2 * encoded_len(&row));
+        }
+    }
+}
