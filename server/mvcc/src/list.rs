@@ -2,7 +2,7 @@
 
 use crate::command::{RangeQuery, SortTarget};
 use crate::error::Error;
-use crate::history::{KeySummary, Row};
+use crate::history::{History, KeySummary, Row};
 use crate::interval::{End, Key};
 use crate::revision::LeaseId;
 use crate::store::Store;
@@ -32,6 +32,14 @@ impl Store {
     }
 }
 
+/// Brings the newest versions into the processor's cache, and says of how many keys. Each is an allocation of its own: in a loop
+/// that does nothing else, the processor waits for many at once.
+fn fetch(next: &[(Key, History)]) -> usize {
+    let newest = next.iter().map(|(_, history)| history.latest());
+    core::hint::black_box(newest.fold(0, |all, newest| all ^ newest.at.main ^ newest.version.create));
+    next.len()
+}
+
 impl<'a> List<'a> {
     fn limit(&self) -> usize {
         let limit = usize::try_from(self.query.limit).ok().filter(|limit| 0 < *limit).unwrap_or(usize::MAX);
@@ -45,11 +53,15 @@ impl<'a> List<'a> {
         let mut single = is_single.then(|| store.keys.entry(start)).flatten();
         let admit = move |keys: &KeySummary| 0 < keys.live || main < keys.newest;
         let mut many = (!is_single).then(|| store.keys.scan(Some(start), query.interval.upper(), admit));
-        let mut left = self.limit();
+        let (mut left, mut fetched) = (self.limit(), 0_usize);
         core::iter::from_fn(move || {
             left = left.checked_sub(1)?;
             loop {
                 let (key, history) = single.take().or_else(|| many.as_mut()?.next())?;
+                fetched = fetched.checked_sub(1).unwrap_or_else(|| {
+                    let next = many.as_ref().map_or(&[][..], |many| many.rest_of_leaf());
+                    fetch(&next[..next.len().min(left)])
+                });
                 let Some(row) = history.at(main).and_then(|stored| stored.borrowed_row(key)) else { continue };
                 let bare = Row { value: ValueRef::EMPTY, lease: LeaseId::NONE, ..row };
                 return Some(if query.keys_only { bare } else { row });

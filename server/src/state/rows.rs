@@ -28,8 +28,12 @@ const LEASE: u8 = 6;
 pub const ROWS_PER_TURN: usize = 2_048;
 /// Rows whose holes are filled together: with small values, they are still in the processor's cache then.
 const ROWS_PER_FILL: usize = 512;
-/// Bytes copied while others wait for the cache.
+/// Rows and bytes copied while others wait for the cache.
+const ROWS_PER_LOOK: usize = 32;
 const BYTES_PER_LOOK: usize = 64 << 10;
+/// So many lines of the processor's cache are asked for ahead, of each value. It guesses the further ones itself.
+const LINES_AHEAD: usize = 8;
+const LINE_BYTES: usize = 64;
 
 /// What stands before the rows of an answer, and what behind them.
 pub struct Frame {
@@ -122,12 +126,9 @@ pub async fn encode(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> R
         if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
             tokio::task::yield_now().await;
         }
-        let (mut rest, mut holes) = (rows.iter().peekable(), Vec::new());
-        while rest.peek().is_some() {
-            let (mut memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOK);
-            while let Some(row) = rest.next_if(|_| out.len() < end) {
-                holes.extend(append(row, memory.get(&row.value), out).map(|at| (at, row)));
-            }
+        let (mut rest, mut holes) = (rows, Vec::new());
+        while !rest.is_empty() {
+            rest = append_some(rest, out, &mut holes, shared);
         }
         if !holes.is_empty() {
             // On the heap: every call would carry room for it.
@@ -135,6 +136,30 @@ pub async fn encode(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> R
         }
     }
     Ok(())
+}
+
+/// Appends the first rows, and gives the others.
+fn append_some<'r, 'k>(
+    rows: &'r [Row<&'k Key>],
+    out: &mut Vec<u8>,
+    holes: &mut Vec<(usize, &'r Row<&'k Key>)>,
+    shared: &Shared,
+) -> &'r [Row<&'k Key>] {
+    let (memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOK);
+    // Values lie all over the memory. In loops that do nothing else, the processor waits for many of them at once.
+    let mut values = [None; ROWS_PER_LOOK];
+    values.iter_mut().zip(rows).for_each(|(value, row)| *value = memory.get(&row.value));
+    let lines = values.iter().flatten().flat_map(|value| value.iter().step_by(LINE_BYTES).take(LINES_AHEAD));
+    std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
+    let mut taken = 0;
+    for (row, value) in rows.iter().zip(values) {
+        holes.extend(append(row, value, out).map(|at| (at, row)));
+        taken += 1;
+        if end <= out.len() {
+            break;
+        }
+    }
+    &rows[taken..]
 }
 
 async fn fill(holes: &[(usize, &Row<&Key>)], out: &mut [u8], shared: &Shared) -> Result<(), RequestError> {

@@ -33,7 +33,7 @@ impl ValueReader {
 
     /// These values, if all of them are in memory.
     pub fn recall_all<'a>(&self, all: impl Iterator<Item = &'a ValueRef>) -> Option<Vec<Bytes>> {
-        let mut memory = self.log.in_memory();
+        let memory = self.log.in_memory();
         all.map(|at| memory.get(place(at)).cloned()).collect()
     }
 
@@ -136,7 +136,7 @@ pub struct InMemory<'a>(evenkeel_storage::InMemory<'a>);
 
 impl InMemory<'_> {
     /// One of them.
-    pub fn get(&mut self, at: &ValueRef) -> Option<&[u8]> {
+    pub fn get(&self, at: &ValueRef) -> Option<&[u8]> {
         self.0.get(place(at)).map(|value| &value[..])
     }
 }

@@ -4,6 +4,7 @@
 //! of them never again: they have the small part. A value that had to be read from the log has shown that it is wanted, and
 //! comes into the large one. So writes alone never fill it, and never push out what is read.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
@@ -42,7 +43,7 @@ pub(crate) struct Cache {
     /// Never walked in its own order.
     values: HashTable<(Key, Bytes)>,
     parts: [Part; 2],
-    was_used: bool,
+    was_used: Cell<bool>,
 }
 
 fn hash((segment, offset): Key) -> u64 {
@@ -54,7 +55,7 @@ impl Cache {
     pub fn new(limit_bytes: usize) -> Cache {
         let written = limit_bytes / WRITTEN_PART;
         let parts = [written, limit_bytes - written].map(|limit_bytes| Part { limit_bytes, ..Part::default() });
-        Cache { values: HashTable::new(), parts, was_used: false }
+        Cache { values: HashTable::new(), parts, was_used: Cell::new(false) }
     }
 
     pub fn bytes(&self) -> usize {
@@ -62,8 +63,8 @@ impl Cache {
     }
 
     #[inline]
-    pub fn get(&mut self, key: Key) -> Option<&Bytes> {
-        self.was_used = true;
+    pub fn get(&self, key: Key) -> Option<&Bytes> {
+        self.was_used.set(true);
         self.values.find(hash(key), |(own, _)| *own == key).map(|(_, value)| value)
     }
 
@@ -93,7 +94,7 @@ impl Cache {
 
     /// Gives all memory back, unless somebody has asked for a value or brought one since the last call.
     pub fn clear_if_unused(&mut self) {
-        if !std::mem::take(&mut self.was_used) {
+        if !self.was_used.take() {
             *self = Cache::new(self.parts.iter().map(|part| part.limit_bytes).sum());
         }
     }

@@ -81,6 +81,11 @@ fn fold<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, B>(
 }
 
 impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool> Scan<'a, K, V, Q, F> {
+    /// The next entries, as far as they are in the leaf of the last one.
+    pub fn rest_of_leaf(&self) -> &'a [(K, V)] {
+        self.leaf.as_slice()
+    }
+
     /// Goes down to the first leaf of a subtree with keys from `from` on; not into what is not admitted.
     fn enter(&mut self, mut node: &'a Node<K, V>, from: Option<&Q>) {
         loop {

@@ -90,7 +90,7 @@ pub struct InMemory<'a>(MutexGuard<'a, Cache>);
 impl InMemory<'_> {
     /// One of them. The empty value always is.
     #[inline]
-    pub fn get(&mut self, place: Place) -> Option<&Bytes> {
+    pub fn get(&self, place: Place) -> Option<&Bytes> {
         static EMPTY: Bytes = Bytes::new();
         match place.len {
             0 => Some(&EMPTY),
@@ -112,7 +112,7 @@ impl ValueLog {
         let mut found: Found = if matches!(purpose, Purpose::Verify | Purpose::List) {
             wanted.iter().map(|value| (value.place.len == 0).then(|| Ok(Bytes::new()))).collect()
         } else {
-            let mut memory = self.in_memory();
+            let memory = self.in_memory();
             wanted.iter().map(|value| memory.get(value.place).cloned().map(Ok)).collect()
         };
         let missing = self.locate(wanted, &mut found);
