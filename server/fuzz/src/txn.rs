@@ -64,6 +64,10 @@ fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
     {
         assert_eq!(before.read_only_txn(txn, entries).as_ref(), Ok(&outcome.result));
     }
+    // One version at a time, so that entries meet a store that is half swept.
+    let unswept = (store.state_hash(), store.usage());
+    store.sweep(1);
+    assert_eq!((store.state_hash(), store.usage()), unswept, "sweeping changes nothing that shows");
     assert_eq!(store.revision().0, before.revision().0 + i64::from(outcome.events.is_some()));
     let mut told = rows(&before, 0);
     assert_eq!(rows(store, before.revision().0), told, "the past is as it was");
