@@ -76,3 +76,35 @@ pub(super) async fn serve(
     }
     let _ = timeout(GRACE, connection).await;
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::service::rig::StillClock;
+
+    const REQUEST: &[u8] = b"GET /health HTTP/1.1\r\nhost: a\r\n\r\n";
+
+    /// When the connection ends if the client says these things, each after a pause of seconds, and how many answers came.
+    async fn end_of(said: &[(u64, &[u8])]) -> (u64, usize) {
+        let ((mut client, server), (_running, stop)) = (tokio::io::duplex(1 << 16), watch::channel(false));
+        let (site, began) = (Arc::new(Site::new(Arc::new(StillClock::default()), None)), Instant::now());
+        tokio::spawn(serve(Box::new(server), BytesMut::new(), Extensions::new(), site, stop));
+        for (pause, bytes) in said {
+            sleep(Duration::from_secs(*pause)).await;
+            client.write_all(bytes).await.expect("it is open");
+        }
+        let mut answers = String::new();
+        client.read_to_string(&mut answers).await.unwrap();
+        (began.elapsed().as_secs(), answers.matches("HTTP/1.1 ").count())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_request_has_ten_seconds_and_each_further_one_five_minutes() {
+        assert_eq!(end_of(&[(0, &REQUEST[..25])]).await, (10, 0));
+        assert_eq!(end_of(&[(0, REQUEST)]).await, (300, 1));
+        assert_eq!(end_of(&[(9, REQUEST), (299, REQUEST)]).await, (608, 2));
+    }
+}
