@@ -6,8 +6,9 @@
 //!
 //! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
 //! lie between two: an entry pays for [`VERSIONS_PER_ENTRY`] versions at most, whatever the store holds, and a restart applies
-//! one entry for as many versions that it reads. Files of changes alone would need a new format and their merging, and to find
-//! ten thousand scattered changes among a million keys they would still walk a third of the index.
+//! one entry for as many versions that it reads. Under a load that would have them follow within [`REST`], one is put off until
+//! then, and an entry pays for as few as [`BUSY_VERSIONS_PER_ENTRY`]. Files of changes alone would need a new format and their
+//! merging, and to find ten thousand scattered changes among a million keys they would still walk a third of the index.
 //!
 //! One that does not fit on the disk leaves nothing behind, and is tried again.
 //!
@@ -34,6 +35,8 @@ use crate::state::State;
 const EARLIER_MAX: u64 = 8;
 /// Fewer make writes cheaper, and a restart slower.
 const VERSIONS_PER_ENTRY: u64 = 16;
+const BUSY_VERSIONS_PER_ENTRY: u64 = 4;
+const REST: Duration = Duration::from_secs(3);
 /// A lower `snapshot_count` than the usual one is meant as it is.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
 /// On a full disk a checkpoint is tried this often.
@@ -46,13 +49,23 @@ pub struct Checkpointer {
     last: Index,
     /// Payload bytes applied since.
     bytes: u64,
+    /// [`REST`] after the last one was begun.
+    rested_at: Duration,
+    is_put_off: bool,
     running: Option<JoinHandle<()>>,
 }
 
 impl Checkpointer {
     /// A checkpointer whose newest checkpoint holds the state after `last`.
     pub fn new(log: &Log, last: Index) -> Checkpointer {
-        Checkpointer { log: log.downgrade(), last, bytes: 0, running: None }
+        Checkpointer {
+            log: log.downgrade(),
+            last,
+            bytes: 0,
+            rested_at: Duration::ZERO,
+            is_put_off: false,
+            running: None,
+        }
     }
 
     /// A snapshot has replaced the state, and came with a checkpoint of its own. What was here before may go, and what
@@ -69,8 +82,10 @@ impl Checkpointer {
     pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
-        let distance = distance(config.snapshot_count, stored.shared.published().versions());
-        let many = self.last.0.saturating_add(distance) <= index.0;
+        let (behind, versions) = (index.0.saturating_sub(self.last.0), stored.shared.published().versions());
+        let count = Count::of(behind, config.snapshot_count, versions);
+        self.is_put_off = count == Count::Enough && stored.context.now() < self.rested_at;
+        let many = count != Count::Few && !self.is_put_off;
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
@@ -84,9 +99,15 @@ impl Checkpointer {
             return;
         }
         (self.last, self.bytes) = (index, 0);
+        (self.rested_at, self.is_put_off) = (stored.context.now() + REST, false);
         stored.wanted.store(false, Ordering::Relaxed);
         let (state, unused) = stored.shared.checkpoint_state();
         self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
+    }
+
+    /// When it wants to be told again, even if nothing has been applied.
+    pub fn put_off_until(&self) -> Option<Duration> {
+        self.is_put_off.then_some(self.rested_at)
     }
 
     /// Ends what still runs, and waits until it has: a checkpoint that is not there yet will not come.
@@ -106,12 +127,25 @@ impl Drop for Checkpointer {
     }
 }
 
-/// Entries between two checkpoints of so many versions.
-fn distance(snapshot_count: u64, versions: u64) -> u64 {
-    if snapshot_count < STRETCHED_COUNT_MIN {
-        snapshot_count
-    } else {
-        snapshot_count.max(versions / VERSIONS_PER_ENTRY)
+/// Whether the entries since the last checkpoint are worth another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Count {
+    Few,
+    /// After the [`REST`].
+    Enough,
+    Many,
+}
+
+impl Count {
+    fn of(entries: u64, snapshot_count: u64, versions: u64) -> Count {
+        let versions = if snapshot_count < STRETCHED_COUNT_MIN { 0 } else { versions };
+        if entries < snapshot_count.max(versions / VERSIONS_PER_ENTRY) {
+            Count::Few
+        } else if entries < versions / BUSY_VERSIONS_PER_ENTRY {
+            Count::Enough
+        } else {
+            Count::Many
+        }
     }
 }
 
@@ -185,7 +219,12 @@ mod tests {
 
     #[test]
     fn the_distance_grows_with_the_store_unless_it_is_meant_to_be_short() {
-        let with = |versions| [100, 10_000, 500_000].map(|count| distance(count, versions));
-        assert_eq!([with(50_000), with(1_600_000)], [[100, 10_000, 500_000], [100, 100_000, 500_000]]);
+        use Count::{Enough, Few, Many};
+        let of = |count, versions| [99, 100, 9_999, 10_000, 100_000, 400_000].map(|n| Count::of(n, count, versions));
+        assert_eq!(of(10_000, 40_000), [Few, Few, Few, Many, Many, Many]);
+        assert_eq!(of(10_000, 100_000), [Few, Few, Few, Enough, Many, Many]);
+        assert_eq!(of(10_000, 1_600_000), [Few, Few, Few, Few, Enough, Many]);
+        assert_eq!(of(400_000, 1_600_000), [Few, Few, Few, Few, Few, Many]);
+        assert_eq!(of(100, 1_600_000), [Few, Many, Many, Many, Many, Many]);
     }
 }

@@ -12,7 +12,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 const MANY_VERSIONS: usize = 16_384;
 
 impl Applier {
-    /// Sweeps until there is other work. None when the member stops.
+    /// Until there is other work, sweeps, and takes a checkpoint that was put off. None when the member stops.
     pub(super) async fn next_work(&mut self) -> Option<ApplyWork> {
         while !self.shared.is_swept() {
             point!(self.context, "compaction.sweeping");
@@ -20,6 +20,14 @@ impl Applier {
                 biased;
                 work = self.works.recv() => return work,
                 () = self.context.timer(PAUSE) => self.sweep(),
+            }
+            self.checkpointer.applied(&self.stored, self.shared.applied_index(), 0);
+        }
+        while let Some(at) = self.checkpointer.put_off_until() {
+            tokio::select! {
+                biased;
+                work = self.works.recv() => return work,
+                () = self.context.timer(at.saturating_sub(self.context.now())) => {}
             }
             self.checkpointer.applied(&self.stored, self.shared.applied_index(), 0);
         }
