@@ -5,9 +5,9 @@
 //! `retention`.
 //!
 //! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
-//! lie between two: an entry pays for [`VERSIONS_PER_ENTRY`] versions at most, whatever the store holds, and a restart applies
-//! one entry for as many versions that it reads. Under a load that would have them follow within [`REST`], one is put off until
-//! then, and an entry pays for as few as [`BUSY_VERSIONS_PER_ENTRY`]. Files of changes alone would need a new format and their
+//! lie between two: an entry pays for `VERSIONS_PER_ENTRY` versions at most, whatever the store holds, and a restart applies
+//! one entry for as many versions that it reads. Under a load that would have them follow within `REST`, one is put off until
+//! then, and an entry pays for as few as `BUSY_VERSIONS_PER_ENTRY`. Files of changes alone would need a new format and their
 //! merging, and to find ten thousand scattered changes among a million keys they would still walk a third of the index.
 //!
 //! One that does not fit on the disk leaves nothing behind, and is tried again.
@@ -84,6 +84,7 @@ impl Checkpointer {
         let config = &stored.context.config;
         let (behind, versions) = (index.0.saturating_sub(self.last.0), stored.shared.published().versions());
         let count = Count::of(behind, config.snapshot_count, versions);
+        let was_put_off = self.is_put_off;
         self.is_put_off = count == Count::Enough && stored.context.now() < self.rested_at;
         let many = count != Count::Few && !self.is_put_off;
         let large = config.checkpoint_log_bytes <= self.bytes;
@@ -95,7 +96,14 @@ impl Checkpointer {
         // One that is to free segments waits until their values are swept.
         let is_due =
             if stored.shared.is_swept() { many || large || wanted || pressed } else { (many || large) && !is_low };
-        if !is_due || self.running.as_ref().is_some_and(|running| !running.is_finished()) {
+        if !is_due {
+            return;
+        }
+        if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
+            // No further entry may come that would bring it.
+            if was_put_off && !self.is_put_off {
+                (self.rested_at, self.is_put_off) = (stored.context.now() + REST, true);
+            }
             return;
         }
         (self.last, self.bytes) = (index, 0);
