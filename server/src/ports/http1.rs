@@ -21,9 +21,9 @@ use tokio::time::{sleep, timeout};
 use super::connection::{GRACE, Site};
 use super::socket::Stream;
 
-/// A client must have sent the head of its first request by then.
+/// A client has so long for its first line, and as long again for the rest of that request's head.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// And of each further one: scrapes come every few minutes, and keep their connection.
+/// And so long for each further one: scrapes come every few minutes, and keep their connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// A first line that is longer is none of HTTP/2.
 const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
