@@ -93,8 +93,6 @@ fn a_used_data_directory_is_named() {
 #[test]
 fn data_that_were_copied_from_another_member_are_refused() {
     let mut cluster = Cluster::serving(3);
-    // The others are ready when a majority has their names. After a linearizable read, the first member has them too.
-    eventually("it is healthy", || support::page(&cluster.nodes[0].endpoint, "/health").contains("true"));
     cluster.nodes.iter_mut().for_each(|node| drop(node.terminate()));
     let copied = cluster.nodes[0].data().to_str().expect("readable").to_owned();
     let member = &cluster.nodes[1];

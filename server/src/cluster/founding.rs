@@ -93,7 +93,9 @@ pub async fn compare(config: &Config, env: &Env, stored: Ids, known: &Cluster) -
 /// The flags say that this member is where the cluster does not know it.
 fn is_elsewhere(config: &Config, stored: Ids, own: &MemberInfo, known: &Cluster) -> Result<(), ServeError> {
     let told = address::told(config);
-    let is_told = |info: &MemberInfo| info.name == config.name && address::same(&info.peer_urls, told);
+    // These data may be too young to know the other's name.
+    let is_named = |info: &MemberInfo| info.name.is_empty() || info.name == config.name;
+    let is_told = |info: &MemberInfo| is_named(info) && address::same(&info.peer_urls, told);
     let other = known.members.iter().find(|(id, info)| **id != stored.member && is_told(info));
     let may_be_copied = config.initial_cluster_state == ClusterState::New && !config.force_new_cluster;
     if let Some((other, _)) = other.filter(|_| may_be_copied && own.name != config.name) {
