@@ -10,7 +10,7 @@ static SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../scenarios");
 /// A run allocates more than it computes.
 #[cfg(madsim)]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
 #[cfg(madsim)]
 fn main() -> ExitCode {

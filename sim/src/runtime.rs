@@ -49,6 +49,7 @@ where
     Fut: Future<Output = T> + 'static,
 {
     let body = move || {
+        evenkeel_allocator::recycle();
         salt_maps(options.seed, salt);
         let mut runtime = Runtime::with_seed_and_config(options.seed, Config::default());
         runtime.set_time_limit(options.limit);

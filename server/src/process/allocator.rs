@@ -1,4 +1,4 @@
-//! The allocator, and when it gives memory back to the system.
+//! When [the allocator](evenkeel_allocator) gives memory back to the system.
 //!
 //! mimalloc looks for free pages while it allocates, so a member that falls idle after a burst would keep them all. And only the
 //! thread that has a page can learn that others have freed what lay in it. So each thread of the runtime looks now and then before it
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
 /// Seldom enough that a busy member hardly ever has a page cleared again that it has just given back.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -40,6 +40,7 @@ pub fn give_back_soon() {
 pub fn collect_if_due() {
     let round = ROUND.load(Ordering::Relaxed);
     if LOOKED.replace(round) != round {
+        evenkeel_allocator::give_back();
         // SAFETY: it takes no pointer, and may be called by any thread at any time.
         unsafe { libmimalloc_sys::mi_collect(true) }
     }

@@ -127,7 +127,8 @@ fn run(settings: &Settings) -> Result<End, String> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = cores.max(THREADS_MIN);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(threads).on_thread_park(allocator::collect_if_due).enable_all().build();
+    runtime.on_thread_start(evenkeel_allocator::recycle).on_thread_park(allocator::collect_if_due);
+    let runtime = runtime.worker_threads(threads).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     runtime.spawn(allocator::keep_collecting(threads));
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);

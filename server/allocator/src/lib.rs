@@ -1,0 +1,231 @@
+//! mimalloc, behind a short list for each small size: the block that a thread has freed last is the next that it gets.
+//!
+//! mimalloc hands out all free blocks of a page before any that came back meanwhile. So a short-lived allocation lands on a
+//! cache line that was last touched thousands of requests ago, and a write makes a dozen such. Here it lands on the line of
+//! the write before. mimalloc has no option for that, and the allocators that work so give less back to the system.
+//!
+//! Only threads that [ask for it](recycle) have lists.
+#![allow(unsafe_code, reason = "it is an allocator")]
+
+use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
+use std::ptr::{self, NonNull};
+
+use mimalloc::MiMalloc;
+
+/// Sizes are rounded up to this, and all blocks are aligned to it.
+const STEP_BYTES: usize = 16;
+/// Larger blocks are filled line by line, which the processor foresees.
+const SMALL_BYTES_MAX: usize = 2 << 10;
+/// A list has no more blocks, nor bytes: a thread keeps 4 MiB at the very most.
+const LIST_BLOCKS_MAX: usize = 64;
+const LIST_BYTES_MAX: usize = 32 << 10;
+
+/// For `#[global_allocator]`.
+pub struct Allocator;
+
+/// Free blocks of one size. Each begins with the address of the next.
+struct List {
+    first: Cell<Option<NonNull<u8>>>,
+    /// Blocks that it still takes: none in a thread that does not recycle.
+    room: Cell<usize>,
+}
+
+/// Empties the lists of a thread that ends.
+struct Ending;
+
+thread_local! {
+    /// Without a destructor, so that it is there for as long as the thread allocates.
+    static LISTS: [List; SMALL_BYTES_MAX / STEP_BYTES] =
+        const { [const { List { first: Cell::new(None), room: Cell::new(0) } }; SMALL_BYTES_MAX / STEP_BYTES] };
+    static ENDING: Ending = const { Ending };
+}
+
+/// This thread keeps lists from now on, until it ends.
+pub fn recycle() {
+    ENDING.with(|_| ());
+    empty(|bytes, _| LIST_BLOCKS_MAX.min(LIST_BYTES_MAX / bytes));
+}
+
+/// Gives the blocks in this thread's lists back to mimalloc, which may then find their pages free.
+pub fn give_back() {
+    empty(|_, room| room);
+}
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        empty(|_, _| 0);
+    }
+}
+
+/// `room` says what a list takes afterwards, given the size of its blocks and what it would take.
+fn empty(room: impl Fn(usize, usize) -> usize) {
+    LISTS.with(|lists| {
+        for (list, bytes) in lists.iter().zip((STEP_BYTES..).step_by(STEP_BYTES)) {
+            while let Some(block) = list.pop() {
+                // SAFETY: mimalloc gave it out with the rounded layout of this list, and only the list had it.
+                unsafe { MiMalloc.dealloc(block.as_ptr(), Layout::from_size_align_unchecked(bytes, STEP_BYTES)) }
+            }
+            list.room.set(room(bytes, list.room.get()));
+        }
+    });
+}
+
+impl List {
+    #[inline]
+    fn pop(&self) -> Option<NonNull<u8>> {
+        let block = self.first.get()?;
+        // SAFETY: `push` has written an address there, and nobody else has had the block since.
+        self.first.set(unsafe { block.cast().read() });
+        self.room.set(self.room.get() + 1);
+        Some(block)
+    }
+
+    /// False when it has no room.
+    ///
+    /// # Safety
+    ///
+    /// The block is of this list's size, and nobody uses it any more.
+    #[inline]
+    unsafe fn push(&self, block: *mut u8) -> bool {
+        let Some(room) = self.room.get().checked_sub(1) else { return false };
+        // SAFETY: it is ours, aligned to a step, and at least a step long.
+        unsafe { block.cast::<Option<NonNull<u8>>>().write(self.first.replace(NonNull::new(block))) };
+        self.room.set(room);
+        true
+    }
+}
+
+/// The number of the list for such blocks, if there is one.
+#[inline]
+fn list_of(layout: Layout) -> Option<usize> {
+    let below = layout.size().wrapping_sub(1);
+    (below < SMALL_BYTES_MAX && layout.align() <= STEP_BYTES).then_some(below / STEP_BYTES)
+}
+
+/// What mimalloc is asked for: the same for all blocks of a list, so that any of them serves any request for that list.
+#[inline]
+fn rounded(layout: Layout) -> Layout {
+    // SAFETY: the alignment is a power of two, and the size is small.
+    list_of(layout)
+        .map_or(layout, |list| unsafe { Layout::from_size_align_unchecked((list + 1) * STEP_BYTES, STEP_BYTES) })
+}
+
+// SAFETY: every block is mimalloc's, of the `rounded` layout, and has one owner at a time: the caller or a list. Any thread
+// may free what mimalloc gave to another.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let recycled = list_of(layout).and_then(|list| LISTS.with(|lists| lists[list].pop()));
+        // SAFETY: the size is not zero, as the caller's is not.
+        recycled.map_or_else(|| unsafe { MiMalloc.alloc(rounded(layout)) }, NonNull::as_ptr)
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller got the block for this layout, and gives it up.
+        unsafe {
+            if !list_of(layout).is_some_and(|list| LISTS.with(|lists| lists[list].push(block))) {
+                MiMalloc.dealloc(block, rounded(layout));
+            }
+        }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: as for `alloc`. mimalloc knows which pages are zero already.
+        unsafe { MiMalloc.alloc_zeroed(rounded(layout)) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        // SAFETY: the caller vouches for the block and for both sizes; a new block overlaps no other.
+        unsafe {
+            let new_layout = Layout::from_size_align_unchecked(new_size, layout.align());
+            match (list_of(layout), list_of(new_layout)) {
+                (None, None) => MiMalloc.realloc(block, layout, new_size),
+                (old, new) if old == new => block,
+                _ => {
+                    let moved = self.alloc(new_layout);
+                    if !moved.is_null() {
+                        ptr::copy_nonoverlapping(block, moved, layout.size().min(new_size));
+                        self.dealloc(block, layout);
+                    }
+                    moved
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[global_allocator]
+    static ALLOCATOR: Allocator = Allocator;
+
+    fn kept_bytes() -> usize {
+        // SAFETY: as in `pop`.
+        let next = |block: &NonNull<u8>| unsafe { block.cast::<Option<NonNull<u8>>>().read() };
+        let blocks = |list: &List| std::iter::successors(list.first.get(), next).count();
+        LISTS.with(|lists| lists.iter().zip(1..).map(|(list, steps)| blocks(list) * steps * STEP_BYTES).sum())
+    }
+
+    #[test]
+    fn the_block_freed_last_is_the_next_and_a_thread_keeps_few_until_it_gives_them_back() {
+        let churn = || drop(Vec::from_iter((1..5_000).flat_map(|bytes| [(); 8].map(|()| vec![1_u8; bytes]))));
+        churn();
+        assert_eq!(kept_bytes(), 0, "it has not asked");
+        recycle();
+        let first = std::hint::black_box(vec![1_u8; 100]);
+        let address = first.as_ptr().addr();
+        drop(first);
+        let second = std::hint::black_box(vec![2_u8; 97]);
+        assert_eq!(second.as_ptr().addr(), address);
+        for _ in 0..2 {
+            churn();
+            assert!((3 << 20..=4 << 20).contains(&kept_bytes()), "{}", kept_bytes());
+            give_back();
+            assert_eq!(kept_bytes(), 0);
+        }
+        churn();
+        drop(Ending);
+        churn();
+        assert_eq!(kept_bytes(), 0, "what an ending thread frees later does not stay");
+    }
+
+    proptest! {
+        #[test]
+        fn blocks_are_aligned_and_keep_their_bytes_whatever_happens_to_others(
+            steps in prop::collection::vec((0..12_usize, 0..4_u8, prop_oneof![1..70_usize, 2_030..2_070_usize], 0..8_u32), 1..200),
+        ) {
+            recycle();
+            let mut blocks: [Option<(*mut u8, Layout)>; 12] = [None; 12];
+            let last = (0..blocks.len()).map(|nth| (nth, 0, 1, 0));
+            for (nth, step, bytes, shift) in steps.into_iter().chain(last) {
+                // SAFETY: each block is used within its layout, and until it is given up.
+                unsafe {
+                    let holds = |block, bytes, byte| std::slice::from_raw_parts::<u8>(block, bytes).iter().all(|it| *it == byte);
+                    let fresh = Layout::from_size_align(bytes, 1 << shift).unwrap();
+                    prop_assert!(blocks[nth].is_none_or(|(block, layout)| holds(block, layout.size(), nth as u8 + 1)));
+                    blocks[nth] = match (blocks[nth], step) {
+                        (None, 0) => None,
+                        (None, 1) => Some((Allocator.alloc_zeroed(fresh), fresh)).inspect(|(block, _)| assert!(holds(*block, bytes, 0))),
+                        (None, _) => Some((Allocator.alloc(fresh), fresh)),
+                        (Some((block, layout)), 0 | 1) => (Allocator.dealloc(block, layout), None).1,
+                        (Some((block, layout)), _) => {
+                            let block = Allocator.realloc(block, layout, bytes);
+                            prop_assert!(holds(block, bytes.min(layout.size()), nth as u8 + 1));
+                            Some((block, Layout::from_size_align(bytes, layout.align()).unwrap()))
+                        }
+                    };
+                    if let Some((block, layout)) = blocks[nth] {
+                        prop_assert!(block.addr().is_multiple_of(layout.align()));
+                        block.write_bytes(nth as u8 + 1, layout.size());
+                    }
+                }
+            }
+        }
+    }
+}
