@@ -77,6 +77,10 @@ impl Page {
 
     pub fn book(&mut self, floor: i64, tally: &Tally) {
         let Usage { versions, key_bytes, value_bytes } = tally.usage;
+        // One that gets several mostly gets one for each floor.
+        if (4 * BOOKING_BYTES..5 * BOOKING_BYTES).contains(&self.bookings.len()) {
+            self.bookings.reserve_exact((PAGE_FLOORS as usize * BOOKING_BYTES).saturating_sub(self.bookings.len()));
+        }
         make_room(BOOKING_BYTES, &mut self.bookings);
         self.bookings.push(floor.rem_euclid(PAGE_FLOORS) as u8);
         self.bookings.extend_from_slice(&tally.shares.to_le_bytes());
@@ -112,14 +116,18 @@ impl Summarize for Arc<Page> {
 
 /// The bookings of one store.
 #[derive(Clone)]
-pub(crate) struct Expiry(Tree<i64, Arc<Page>>);
+pub(crate) struct Expiry {
+    pages: Tree<i64, Arc<Page>>,
+    /// One behind all those. Nearly every booking goes there, and so passes no tree.
+    open: Option<(i64, Arc<Page>)>,
+}
 
 impl Expiry {
     /// Of pages by their numbers.
     pub fn of(pages: impl IntoIterator<Item = (i64, Page)>) -> Expiry {
         let mut tree = Tree::new();
         pages.into_iter().for_each(|(number, page)| tree.insert(number, Arc::new(page)));
-        Expiry(tree)
+        Expiry { pages: tree, open: None }
     }
 
     /// These versions are dead from this floor on, which is above the present one.
@@ -128,7 +136,16 @@ impl Expiry {
             return;
         }
         let number = Page::number_of(floor);
-        self.0.upsert(&number, |page| match page {
+        let last = self.open.as_ref().map(|(last, _)| last).or_else(|| self.pages.last().map(|(last, _)| last));
+        if last.is_none_or(|last| *last < number)
+            && let Some((number, page)) = self.open.replace((number, Arc::default()))
+        {
+            self.pages.insert(number, page);
+        }
+        if let Some((_, page)) = self.open.as_mut().filter(|(open, _)| *open == number) {
+            return Arc::make_mut(page).book(floor, tally);
+        }
+        self.pages.upsert(&number, |page| match page {
             Some(page) => (None, Arc::make_mut(page).book(floor, tally)),
             None => {
                 let mut page = Page::default();
@@ -140,7 +157,7 @@ impl Expiry {
 
     /// What dies when the floor rises from `from` to `to`.
     pub fn between(&self, from: i64, to: i64) -> Tally {
-        let within = |floor| self.0.get(&Page::number_of(floor)).map(|page| page.upto(floor)).unwrap_or_default();
+        let within = |floor| self.page(Page::number_of(floor)).map(|page| page.upto(floor)).unwrap_or_default();
         let mut due = within(to);
         due.add(&within(from).negated());
         let whole = |due: &mut Tally, sum: &Tally| {
@@ -148,13 +165,19 @@ impl Expiry {
             true
         };
         let (first, end) = (Page::number_of(from), Page::number_of(to));
-        self.0.fold(Some(&first), Bound::Excluded(&end), &mut due, whole, |due, _, page| due.add(&page.sum));
+        self.pages.fold(Some(&first), Bound::Excluded(&end), &mut due, whole, |due, _, page| due.add(&page.sum));
+        self.open.iter().filter(|(open, _)| (first..end).contains(open)).for_each(|(_, page)| due.add(&page.sum));
         due
+    }
+
+    fn page(&self, number: i64) -> Option<&Arc<Page>> {
+        self.open.as_ref().filter(|(open, _)| *open == number).map(|(_, page)| page).or_else(|| self.pages.get(&number))
     }
 
     /// The oldest page, if no compaction above this floor needs it.
     fn spent(&self, floor: i64) -> Option<i64> {
-        self.0.first().map(|(number, _)| *number).filter(|number| *number < Page::number_of(floor))
+        let oldest = self.pages.first().map(|(number, _)| *number).or(self.open.as_ref().map(|(open, _)| *open));
+        oldest.filter(|number| *number < Page::number_of(floor))
     }
 
     pub fn has_spent(&self, floor: i64) -> bool {
@@ -165,7 +188,9 @@ impl Expiry {
     pub fn sweep(&mut self, floor: i64, pages: usize) {
         for _ in 0..pages {
             let Some(number) = self.spent(floor) else { return };
-            self.0.remove(&number);
+            if self.pages.remove(&number).is_none() {
+                self.open = None;
+            }
         }
     }
 }
@@ -193,7 +218,7 @@ mod tests {
                 from = to;
             }
             expiry.sweep(400, usize::MAX);
-            prop_assert_eq!(expiry.0.len(), 0);
+            prop_assert!(expiry.pages.len() == 0 && expiry.open.is_none());
         }
     }
 }

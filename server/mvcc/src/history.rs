@@ -216,6 +216,11 @@ impl History {
         }
     }
 
+    /// The first and the last byte of the pack that [`History::push`] will add to.
+    pub fn open_ends(&self) -> [u8; 2] {
+        if let History::Many(versions) = self { versions.open_ends() } else { [0; 2] }
+    }
+
     /// Takes the newest version away again; `false` when it was the only one (it stays, to be removed with its key).
     pub fn pop(&mut self) -> bool {
         match self {

@@ -76,6 +76,7 @@ pub use list::List;
 pub use revision::{LeaseId, Revision};
 pub use slots::Slots;
 pub use store::{Store, Usage};
+pub use tree::FETCHED_KEYS_MAX;
 pub use txn_check::TXN_DEPTH_MAX;
 pub use value::{ValueRef, Values};
 pub use watch::{Batch, BatchRevision, Missed, Pull, PullLimit, Slice, WatchSpec, WatcherId, Watchers};

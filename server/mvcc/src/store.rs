@@ -14,6 +14,7 @@ use crate::value::{ValueRef, Values};
 use crate::write::Writer;
 use alloc::sync::Arc;
 use core::fmt;
+use core::hint::black_box;
 
 /// The replicated state. A clone is O(1) and a consistent snapshot: it shares everything with the original until one
 /// of them changes it.
@@ -108,6 +109,15 @@ impl Store {
         };
         self.applied = (index, term);
         Ok(outcome)
+    }
+
+    /// Brings into the processor's cache what changes of these keys will look at, [`FETCHED_KEYS_MAX`](crate::FETCHED_KEYS_MAX) at
+    /// most. Together that takes little longer than for one.
+    pub fn fetch(&self, keys: &[&[u8]]) {
+        let found = self.keys.fetch(keys);
+        let versions = || found.iter().flatten();
+        black_box(versions().fold(0, |all, history| all ^ history.latest().at.main ^ history.dead_at()));
+        black_box(versions().flat_map(|history| history.open_ends()).fold(0, |all, byte| all ^ byte));
     }
 
     /// Notes an entry that changes nothing here.

@@ -26,11 +26,13 @@ use core::ops::Bound;
 
 mod build;
 mod change;
+mod fetch;
 mod scan;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use build::Builder;
+pub use fetch::FETCHED_KEYS_MAX;
 
 /// Most entries of a leaf. Small, since copying a leaf touches the reference count of every key in it. Tests have
 /// tiny nodes, so that few keys make a deep tree.

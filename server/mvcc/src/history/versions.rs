@@ -86,15 +86,21 @@ impl Versions {
         })
     }
 
+    pub fn open_ends(&self) -> [u8; 2] {
+        [self.open.first(), self.open.last()].map(|byte| byte.copied().unwrap_or(0))
+    }
+
     /// Adds one after all others.
     pub fn push(&mut self, next: Stored) {
         if self.is_single() {
             self.dead_at = self.latest.dead_at(Some(&next));
         }
         if self.open_len == PACKED_MAX {
-            let full = core::mem::take(&mut self.open);
+            // A key that has filled one pack will fill the next: its room stays.
+            let mut full = core::mem::take(&mut self.open);
             self.seal(&full);
-            self.open_len = 0;
+            full.clear();
+            (self.open, self.open_len) = (full, 0);
         }
         pack::push(&mut self.open, &self.latest);
         self.open_len += 1;

@@ -1,5 +1,6 @@
 //! Insert, change, remove: one descent each, copying what is shared, mending summaries on the way back.
 
+use super::fetch::by_halves;
 use super::*;
 
 /// What one change did to the entry it touched, for the summaries above it.
@@ -69,7 +70,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
     inserted: &mut bool,
 ) -> Upserted<K, V, R> {
     match Arc::make_mut(node) {
-        Node::Leaf(entries) => match find(entries, key) {
+        Node::Leaf(entries) => match find_by_halves(entries, key) {
             Ok(found) => {
                 let value = &mut entries[found].1;
                 let old = value.summarize();
@@ -90,7 +91,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
             }
         },
         Node::Inner(children) => {
-            let at = child_of(children, key);
+            let at = by_halves(children.len(), |at| key < children[at].first.borrow());
             let below = &mut children[at];
             let (right, delta, result) = upsert(&mut below.node, key, change, inserted);
             if delta.split || !below.summary.replace(&delta.old, &delta.new) {
@@ -103,6 +104,16 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
                 Some(right) => (Some(child(Arc::new(Node::Inner(right)))), Delta { split: true, ..delta }, result),
             }
         }
+    }
+}
+
+/// As [`find`], on the way that [`Tree::fetch`] has prepared.
+fn find_by_halves<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
+    let at = by_halves(entries.len(), |at| key < entries[at].0.borrow());
+    match entries.get(at).map(|(found, _)| key.cmp(found.borrow())) {
+        Some(Ordering::Equal) => Ok(at),
+        Some(Ordering::Greater) => Err(at + 1),
+        Some(Ordering::Less) | None => Err(at),
     }
 }
 

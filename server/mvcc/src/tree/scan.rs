@@ -4,7 +4,8 @@ use super::*;
 
 /// Entries of an interval in key order, without the subtrees whose summary was not admitted.
 pub(crate) struct Scan<'a, K, V: Summarize, Q: ?Sized, F> {
-    inner: Vec<core::slice::Iter<'a, Child<K, V>>>,
+    /// Children yet to be walked, and whether the last of them may reach past the interval. No other does.
+    inner: Vec<(core::slice::Iter<'a, Child<K, V>>, bool)>,
     leaf: core::slice::Iter<'a, (K, V)>,
     to: Bound<&'a Q>,
     admit: F,
@@ -23,7 +24,7 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
         K: Borrow<Q>,
     {
         let mut scan = Scan { inner: Vec::new(), leaf: [].iter(), to, admit };
-        scan.enter(&self.root, from);
+        scan.enter(&self.root, from, true);
         scan
     }
 
@@ -86,31 +87,31 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
         self.leaf.as_slice()
     }
 
-    /// Goes down to the first leaf of a subtree with keys from `from` on; not into what is not admitted.
-    fn enter(&mut self, mut node: &'a Node<K, V>, from: Option<&Q>) {
+    /// Goes down to the first leaf of a subtree with keys from `from` on; not into what is not admitted. Only where it `may_end`
+    /// are keys compared with the end: each comparison waits for memory.
+    fn enter(&mut self, mut node: &'a Node<K, V>, from: Option<&Q>, mut may_end: bool) {
         loop {
             match node {
                 Node::Leaf(entries) => {
                     let start = from.map_or(0, |from| entries.partition_point(|(key, _)| key.borrow() < from));
-                    let mut entries = &entries[start..];
-                    // Once for the leaf: most lie wholly inside.
-                    if entries.last().is_some_and(|(key, _)| is_past(key.borrow(), self.to)) {
-                        entries = &entries[..entries.partition_point(|(key, _)| !is_past(key.borrow(), self.to))];
-                        self.inner.clear();
-                    }
-                    self.leaf = entries.iter();
+                    self.leaf = self.inside(&entries[start..], may_end, |(key, _)| key).iter();
                     return;
                 }
                 Node::Inner(children) => {
                     let start = from.map_or(0, |from| child_of(children, from));
-                    self.inner.push(children[start + 1..].iter());
+                    let others = self.inside(&children[start + 1..], may_end, |child| &child.first);
+                    self.inner.push((others.iter(), may_end));
                     if !(self.admit)(&children[start].summary) {
                         return;
                     }
-                    node = &children[start].node;
+                    (node, may_end) = (&children[start].node, may_end && others.is_empty());
                 }
             }
         }
+    }
+
+    fn inside<T>(&self, all: &'a [T], may_end: bool, key: impl Fn(&T) -> &K) -> &'a [T] {
+        if may_end { &all[..all.partition_point(|one| !is_past(key(one).borrow(), self.to))] } else { all }
     }
 }
 
@@ -122,16 +123,14 @@ impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool
             if let Some((key, value)) = self.leaf.next() {
                 return Some((key, value));
             }
-            let Some(child) = self.inner.last_mut()?.next() else {
+            let (children, may_end) = self.inner.last_mut()?;
+            let Some(child) = children.next() else {
                 self.inner.pop();
                 continue;
             };
-            if is_past(child.first.borrow(), self.to) {
-                self.inner.clear();
-                return None;
-            }
+            let may_end = *may_end && children.len() == 0;
             if (self.admit)(&child.summary) {
-                self.enter(&child.node, None);
+                self.enter(&child.node, None, may_end);
             }
         }
     }

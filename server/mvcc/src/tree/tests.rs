@@ -1,6 +1,7 @@
 //! The tree against the standard map, with every invariant checked after every step.
 
 use super::*;
+use crate::interval::Key;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -231,4 +232,28 @@ fn a_clone_does_not_see_later_changes() {
     assert_eq!(tree.len(), 0);
     assert_eq!(pinned.len(), 500);
     assert!(pinned.iter().all(|(_, value)| *value == 1));
+}
+
+impl Summarize for Key {
+    type Summary = ();
+    fn summarize(&self) {}
+}
+
+proptest! {
+    #[test]
+    fn keys_searched_together_lead_to_their_own_entries(
+        stored in prop::collection::vec(prop::collection::vec(0..4u8, 0..5), 0..200),
+        removed in 0..150usize,
+        wanted in prop::collection::vec(prop::collection::vec(0..4u8, 0..5), 0..2 * FETCHED_KEYS_MAX),
+    ) {
+        let mut tree = Tree::<Key, Key>::new();
+        stored.iter().for_each(|key| tree.insert(key[..].into(), key[..].into()));
+        stored.iter().take(removed).for_each(|key| _ = tree.remove(&key[..]));
+        let wanted = Vec::from_iter(wanted.iter().map(Vec::as_slice));
+        for (nth, found) in tree.fetch(&wanted).into_iter().enumerate() {
+            prop_assert_eq!(found.is_some(), nth < wanted.len() && 0 < tree.len());
+            let own = wanted.get(nth).and_then(|key| tree.get(*key));
+            prop_assert!(own.is_none() || own == found);
+        }
+    }
 }
