@@ -70,9 +70,7 @@ impl Chain {
             self.word(u64::from_le_bytes(*word));
         }
         if !rest.is_empty() {
-            let mut word = [0; 8];
-            word[..rest.len()].copy_from_slice(rest);
-            self.word(u64::from_le_bytes(word));
+            self.word(rest.iter().rfold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
     }
 

@@ -37,6 +37,7 @@ macro_rules! from {
 from!(u64 => U64, u32 => U64 as u64, usize => U64 as u64, i64 => I64, bool => Bool, u128 => U128, &'a str => Text, &'a [u8] => Bytes);
 
 impl Value<'_> {
+    #[inline]
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         match self {
             Value::U64(value) => tagged(out, 0, value.to_le_bytes()),
@@ -49,10 +50,12 @@ impl Value<'_> {
     }
 }
 
+/// In one piece: a push and a copy would ask for room twice.
+#[inline]
 fn tagged<const N: usize>(out: &mut Vec<u8>, tag: u8, bytes: [u8; N]) {
-    out.reserve(1 + N);
-    out.push(tag);
-    out.extend_from_slice(&bytes);
+    let mut whole = [tag; 17];
+    whole[1..=N].copy_from_slice(&bytes);
+    out.extend_from_slice(&whole[..=N]);
 }
 
 fn blob(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {

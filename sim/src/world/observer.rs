@@ -196,5 +196,10 @@ fn folded(hash: u128) -> u64 {
 }
 
 fn segment_file(segment: u32) -> String {
-    format!("wal/{segment:016x}.seg")
+    // Not by `format!`, which pads a character at a time: this is asked twice for every entry.
+    let mut name = *b"wal/0000000000000000.seg";
+    for (digit, shift) in name[..20].iter_mut().rev().zip((0..u32::BITS).step_by(4)) {
+        *digit = b"0123456789abcdef"[(segment >> shift) as usize % 16];
+    }
+    String::from_utf8(name.into()).expect("it is ASCII")
 }

@@ -149,6 +149,9 @@ impl Points {
                 Some((_, count)) => *count += 1,
                 None => inner.visits.push((name, 1)),
             }
+            if inner.stalls.is_empty() && inner.mentioned.is_empty() {
+                return None;
+            }
             let here = inner.stalls.iter().filter(|(_, stalled, _)| covers(stalled, name));
             (inner.mentioned.contains(name), here.filter_map(|(.., wait)| wait(node)).max())
         };

@@ -14,8 +14,12 @@ struct Key<'k>(&'k [u8]);
 impl fmt::Display for Key<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let dots = self.0.windows(2).any(|pair| pair == b"..");
+        let stays = |byte: &u8| is_plain(*byte) && !(dots && *byte == b'.');
+        if let (true, Ok(text)) = (self.0.iter().all(stays), str::from_utf8(self.0)) {
+            return f.write_str(text);
+        }
         for byte in self.0 {
-            if is_plain(*byte) && !(dots && *byte == b'.') {
+            if stays(byte) {
                 write!(f, "{}", char::from(*byte))?;
             } else {
                 write!(f, "%{byte:02X}")?;
