@@ -1,14 +1,15 @@
 //! The answer to a range, encoded straight from index and log: no message is built, and a value is copied once.
 //!
-//! A value that is not in memory leaves a hole of its length. The holes are filled together, from runs of the log.
+//! From the first value on that is not in memory, those of some hundred rows are gathered together, from runs of the log.
 
-use evenkeel_mvcc::{Key, Row, ValueRef};
+use evenkeel_mvcc::{Key, Row};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_storage::Purpose;
 use prost::encoding::{WireType, encoded_len_varint, message};
 
 use super::shared::Shared;
 use super::to_wire::{Shown, find_again};
+use super::values::wanted;
 use crate::error::RequestError;
 
 /// Fields of a `RangeResponse`,
@@ -26,7 +27,7 @@ const LEASE: u8 = 6;
 
 /// Rows encoded between two moments at which other tasks get their turn.
 pub const ROWS_PER_TURN: usize = 2_048;
-/// Rows whose holes are filled together: with small values, they are still in the processor's cache then.
+/// Rows whose values are gathered together: with small values, they are still in the processor's cache then.
 const ROWS_PER_FILL: usize = 512;
 /// Rows and bytes copied while others wait for the cache.
 const ROWS_PER_LOOK: usize = 32;
@@ -90,95 +91,102 @@ fn begin_bytes(field: u8, len: usize, out: &mut Vec<u8>) {
     scalar(field << 3 | WireType::LengthDelimited as u8, len as u64, out);
 }
 
-/// Not prost's, which asks a general buffer for room at every byte: that was a tenth of a list.
+/// Not prost's, which asks a general buffer for room at every byte: that was a tenth of a list. Here it is once for most numbers.
+#[inline(always)]
 fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
-    if number != 0 {
-        out.push(tag);
-        while 0x80 <= number {
-            out.push(number as u8 | 0x80);
-            number >>= 7;
+    let group = |nth: u32| (number >> (7 * nth)) as u8;
+    match number {
+        0 => {}
+        0x1..0x80 => out.extend_from_slice(&[tag, group(0)]),
+        0x80..0x4000 => out.extend_from_slice(&[tag, group(0) | 0x80, group(1)]),
+        0x4000..0x20_0000 => out.extend_from_slice(&[tag, group(0) | 0x80, group(1) | 0x80, group(2)]),
+        _ => {
+            out.extend_from_slice(&[tag, group(0) | 0x80, group(1) | 0x80, group(2) | 0x80]);
+            number >>= 21;
+            while 0x80 <= number {
+                out.push(number as u8 | 0x80);
+                number >>= 7;
+            }
+            out.push(number as u8);
         }
-        out.push(number as u8);
     }
 }
 
-/// Appends a row. Without its value, says where that belongs.
-fn append(row: &Row<&Key>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Option<usize> {
+fn append(row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
+    assert_eq!(value.len(), row.value.len as usize, "the value is the row's");
     begin_bytes(KVS, fields_len(row), out);
     begin_bytes(KEY, row.key.len(), out);
     out.extend_from_slice(row.key);
     number(CREATE_REVISION, row.create.0, out);
     number(MOD_REVISION, row.modified.0, out);
     number(VERSION, row.version, out);
-    begin_bytes(VALUE, row.value.len as usize, out);
-    let at = out.len();
-    match value {
-        Some(value) => out.extend_from_slice(value),
-        None => out.resize(at + row.value.len as usize, 0),
-    }
+    begin_bytes(VALUE, value.len(), out);
+    out.extend_from_slice(value);
     number(LEASE, row.lease.0, out);
-    value.is_none().then_some(at)
 }
 
 /// Appends rows, however many, without keeping other tasks waiting.
 pub async fn encode(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
-    for (fill_number, rows) in rows.chunks(ROWS_PER_FILL).enumerate() {
+    for (fill_number, mut rest) in rows.chunks(ROWS_PER_FILL).enumerate() {
         if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
             tokio::task::yield_now().await;
         }
-        let (mut rest, mut holes) = (rows, Vec::new());
-        while !rest.is_empty() {
-            rest = append_some(rest, out, &mut holes, shared);
+        while let taken @ 1.. = append_from_memory(rest, out, shared) {
+            rest = &rest[taken..];
         }
-        if !holes.is_empty() {
+        if !rest.is_empty() {
             // On the heap: every call would carry room for it.
-            Box::pin(fill(&holes, out, shared)).await?;
+            Box::pin(append_from_log(rest, out, shared)).await?;
         }
     }
     Ok(())
 }
 
-/// Appends the first rows, and gives the others.
-fn append_some<'r, 'k>(
-    rows: &'r [Row<&'k Key>],
-    out: &mut Vec<u8>,
-    holes: &mut Vec<(usize, &'r Row<&'k Key>)>,
-    shared: &Shared,
-) -> &'r [Row<&'k Key>] {
+/// Keys and values lie all over the memory. In a loop that does nothing else, the processor waits for many of them at once.
+fn fetch<'a>(all: impl Iterator<Item = &'a [u8]>) {
+    let lines = all.flat_map(|bytes| bytes.iter().step_by(LINE_BYTES).take(LINES_AHEAD));
+    std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
+}
+
+/// Appends the first rows, as far as their values are in memory. Says how many.
+fn append_from_memory(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> usize {
+    if rows.is_empty() {
+        return 0;
+    }
     let (memory, end) = (shared.values().in_memory(), out.len() + BYTES_PER_LOOK);
-    // Values lie all over the memory. In loops that do nothing else, the processor waits for many of them at once.
     let mut values = [None; ROWS_PER_LOOK];
     values.iter_mut().zip(rows).for_each(|(value, row)| *value = memory.get(&row.value));
-    let lines = values.iter().flatten().flat_map(|value| value.iter().step_by(LINE_BYTES).take(LINES_AHEAD));
-    std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
+    fetch(values.iter().flatten().copied());
     let mut taken = 0;
-    for (row, value) in rows.iter().zip(values) {
-        holes.extend(append(row, value, out).map(|at| (at, row)));
+    for (row, value) in rows.iter().zip(values.into_iter().map_while(|value| value)) {
+        append(row, value, out);
         taken += 1;
         if end <= out.len() {
             break;
         }
     }
-    &rows[taken..]
+    taken
 }
 
-async fn fill(holes: &[(usize, &Row<&Key>)], out: &mut [u8], shared: &Shared) -> Result<(), RequestError> {
-    let places: Vec<ValueRef> = holes.iter().map(|(_, row)| row.value).collect();
-    for ((at, row), found) in holes.iter().zip(shared.values().read(&places, Purpose::List).await) {
-        let value = match found {
-            Ok(value) => value,
+async fn append_from_log(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+    let wanted = Vec::from_iter(rows.iter().map(|row| wanted(&row.value)));
+    let gathered = shared.values().gather(&wanted, Purpose::List).await;
+    fetch(rows.iter().map(|row| &row.key[..]));
+    for (number, row) in rows.iter().enumerate() {
+        match gathered.get(number) {
+            Ok(value) => append(row, value, out),
             Err(error) => {
-                find_again(shared, &Shown { key: row.key, modified: row.modified, at: &row.value }, &error).await?
+                let shown = Shown { key: row.key, modified: row.modified, at: &row.value };
+                append(row, &find_again(shared, &shown, error).await?, out);
             }
-        };
-        out[*at..][..row.value.len as usize].copy_from_slice(&value);
+        }
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_mvcc::{LeaseId, Revision};
+    use evenkeel_mvcc::{LeaseId, Revision, ValueRef};
     use evenkeel_proto::mvccpb;
     use prost::Message;
 
@@ -186,7 +194,9 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_the_generated_message() {
-        for (number, len) in [0, 1, 127, 128, i64::MAX, -1].into_iter().zip([0, 1, 127, 128, 20_000, 300]) {
+        let limits = (1..9).flat_map(|groups| [(1 << (7 * groups)) - 1, 1 << (7 * groups)]);
+        let lens = [0, 1, 127, 128, 20_000, 300].into_iter().cycle();
+        for (number, len) in [0, 1, i64::MAX, -1].into_iter().chain(limits).zip(lens) {
             let (key, value) = (Key::from(vec![b'k'; len + 1]), vec![b'v'; len]);
             let (create, modified, at) =
                 (Revision(number), Revision(number ^ 1), ValueRef { len: len as u32, ..ValueRef::EMPTY });
@@ -195,10 +205,8 @@ mod tests {
             let frame = Frame { header, count: number, more: len % 2 == 1 };
             let mut out = Vec::new();
             frame.begin(&mut out);
-            assert_eq!(append(&row, Some(&value), &mut out), None);
-            let hole = append(&row, None, &mut out).unwrap();
+            (0..2).for_each(|_| append(&row, &value, &mut out));
             frame.end(&mut out);
-            out[hole..][..len].copy_from_slice(&value);
             let kv = mvccpb::KeyValue {
                 key: key.to_vec().into(),
                 create_revision: number,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Response, Store, ValueRef, VersionKind, VersionRow};
-use evenkeel_storage::{Hold, Place, Purpose, ValueError, ValueLog, Wanted};
+use evenkeel_storage::{Gathered, Hold, Place, Purpose, ValueError, ValueLog, Wanted};
 use tokio::sync::watch;
 
 /// Reads values and keeps count of how many bytes of each segment still live.
@@ -45,12 +45,16 @@ impl ValueReader {
     /// The values, in their order; those that are not in memory are read together. An error means that this member's disk
     /// cannot be trusted, or that the value is used no more.
     pub async fn read(&self, all: &[ValueRef], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
-        let wanted: Vec<Wanted> = all.iter().map(|at| Wanted { place: place(at), crc: at.crc }).collect();
-        let found = self.log.read(&wanted, purpose).await;
-        for (at, _) in all.iter().zip(&found).filter(|(_, found)| is_damage(found)) {
-            self.suspects.send_if_modified(|suspects| suspects.insert(at.segment));
+        self.gather(&Vec::from_iter(all.iter().map(wanted)), purpose).await.into_values()
+    }
+
+    /// The same for who only copies them.
+    pub async fn gather(&self, all: &[Wanted], purpose: Purpose) -> Gathered {
+        let gathered = self.log.gather(all, purpose).await;
+        for (_, value) in all.iter().enumerate().filter(|(at, _)| gathered.get(*at).is_err_and(blames_the_disk)) {
+            self.suspects.send_if_modified(|suspects| suspects.insert(value.place.segment));
         }
-        found
+        gathered
     }
 
     /// Resolves when a read has failed since [`ValueReader::take_suspects`].
@@ -156,7 +160,16 @@ impl std::fmt::Debug for ValueReader {
 
 /// The disk is to blame, and no compaction.
 pub fn is_damage(found: &Result<Bytes, ValueError>) -> bool {
-    matches!(found, Err(ValueError::Damaged { .. } | ValueError::Io { .. }))
+    found.as_ref().is_err_and(blames_the_disk)
+}
+
+fn blames_the_disk(error: &ValueError) -> bool {
+    matches!(error, ValueError::Damaged { .. } | ValueError::Io { .. })
+}
+
+/// What the log is asked for.
+pub fn wanted(at: &ValueRef) -> Wanted {
+    Wanted { place: place(at), crc: at.crc }
 }
 
 fn place(at: &ValueRef) -> Place {

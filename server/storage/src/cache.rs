@@ -22,86 +22,144 @@ const LARGEST_PART: usize = 2;
 /// Small values share allocations of this size, or of a sixteenth of their part. They come and go together.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Why a value is taken in.
-#[derive(Clone, Copy)]
-pub(crate) enum Origin {
-    Written,
-    Read,
-}
-
+/// The memory of one part.
 #[derive(Default)]
-struct Part {
+struct Room {
     limit_bytes: usize,
     bytes: usize,
-    /// Oldest first, with what each costs.
-    queue: VecDeque<(Key, usize)>,
     /// What is left of the newest chunk.
     chunk: BytesMut,
 }
 
-pub(crate) struct Cache {
+/// Values come in the order of the log, so they need no table: each write would touch two cold places of it.
+#[derive(Default)]
+struct Written {
+    room: Room,
+    /// Ascending.
+    places: VecDeque<u64>,
+    values: VecDeque<Bytes>,
+}
+
+#[derive(Default)]
+struct Read {
+    room: Room,
+    /// Oldest first, with what each costs.
+    queue: VecDeque<(u64, usize)>,
     /// Never walked in its own order.
-    values: HashTable<(Key, Bytes)>,
-    parts: [Part; 2],
+    values: HashTable<(u64, Bytes)>,
+}
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    written: Written,
+    read: Read,
     was_used: Cell<bool>,
 }
 
-fn hash((segment, offset): Key) -> u64 {
-    let spread = u128::from(u64::from(segment) << 32 | u64::from(offset)) * 0x9e37_79b9_7f4a_7c15;
+fn number((segment, offset): Key) -> u64 {
+    u64::from(segment) << 32 | u64::from(offset)
+}
+
+fn hash(place: u64) -> u64 {
+    let spread = u128::from(place) * 0x9e37_79b9_7f4a_7c15;
     (spread >> 64) as u64 ^ spread as u64
+}
+
+fn cost(value: &[u8]) -> usize {
+    value.len() + SLOT_BYTES
 }
 
 impl Cache {
     pub fn new(limit_bytes: usize) -> Cache {
-        let written = limit_bytes / WRITTEN_PART;
-        let parts = [written, limit_bytes - written].map(|limit_bytes| Part { limit_bytes, ..Part::default() });
-        Cache { values: HashTable::new(), parts, was_used: Cell::new(false) }
+        let mut cache = Cache::default();
+        cache.written.room.limit_bytes = limit_bytes / WRITTEN_PART;
+        cache.read.room.limit_bytes = limit_bytes - limit_bytes / WRITTEN_PART;
+        cache
     }
 
     pub fn bytes(&self) -> usize {
-        self.parts.iter().map(|part| part.bytes).sum()
+        self.written.room.bytes + self.read.room.bytes
     }
 
     #[inline]
     pub fn get(&self, key: Key) -> Option<&Bytes> {
         self.was_used.set(true);
-        self.values.find(hash(key), |(own, _)| *own == key).map(|(_, value)| value)
+        self.written.get(number(key)).or_else(|| self.read.get(number(key)))
     }
 
-    /// Keeps a copy.
-    pub fn insert(&mut self, key: Key, value: &[u8], origin: Origin) {
-        let cost = value.len() + SLOT_BYTES;
-        if self.get(key).is_some() || self.parts[origin as usize].limit_bytes / LARGEST_PART < cost {
+    /// Keeps a copy of a value that was just written, if it lies behind all others that were.
+    pub fn written(&mut self, key: Key, value: &[u8]) {
+        self.was_used.set(true);
+        let Written { room, places, values } = &mut self.written;
+        if !room.takes(value) || places.back().is_some_and(|last| number(key) <= *last) {
             return;
         }
-        let part = &mut self.parts[origin as usize];
-        while part.limit_bytes < part.bytes + cost {
-            let (oldest, cost) = part.queue.pop_front().expect("it has bytes");
-            part.bytes -= cost;
-            if let Ok(found) = self.values.find_entry(hash(oldest), |(own, _)| *own == oldest) {
+        while room.limit_bytes < room.bytes + cost(value) {
+            places.pop_front();
+            room.bytes -= cost(&values.pop_front().expect("it has bytes"));
+        }
+        places.push_back(number(key));
+        values.push_back(room.copy(value));
+    }
+
+    /// Keeps a copy of a value that had to be read.
+    pub fn read(&mut self, key: Key, value: &[u8]) {
+        if self.get(key).is_some() || !self.read.room.takes(value) {
+            return;
+        }
+        let Read { room, queue, values } = &mut self.read;
+        while room.limit_bytes < room.bytes + cost(value) {
+            let (oldest, cost) = queue.pop_front().expect("it has bytes");
+            room.bytes -= cost;
+            if let Ok(found) = values.find_entry(hash(oldest), |(own, _)| *own == oldest) {
                 found.remove();
             }
         }
-        part.bytes += cost;
-        part.queue.push_back((key, cost));
-        self.values.insert_unique(hash(key), (key, part.copy(value)), |(key, _)| hash(*key));
+        queue.push_back((number(key), cost(value)));
+        values.insert_unique(hash(number(key)), (number(key), room.copy(value)), |(place, _)| hash(*place));
     }
 
     /// Forgets everything of a segment.
     pub fn forget(&mut self, segment: u32) {
-        self.values.retain(|(key, _)| key.0 != segment);
+        let (first, last) = (number((segment, 0)), number((segment, u32::MAX)));
+        self.read.values.retain(|(place, _)| !(first..=last).contains(place));
+        let Written { room, places, values } = &mut self.written;
+        let gone = places.partition_point(|place| *place < first)..places.partition_point(|place| *place <= last);
+        places.drain(gone.clone());
+        room.bytes -= values.drain(gone).map(|value| cost(&value)).sum::<usize>();
     }
 
     /// Gives all memory back, unless somebody has asked for a value or brought one since the last call.
     pub fn clear_if_unused(&mut self) {
         if !self.was_used.take() {
-            *self = Cache::new(self.parts.iter().map(|part| part.limit_bytes).sum());
+            *self = Cache::new(self.written.room.limit_bytes + self.read.room.limit_bytes);
         }
     }
 }
 
-impl Part {
+impl Written {
+    #[inline]
+    fn get(&self, place: u64) -> Option<&Bytes> {
+        let is_within = *self.places.front()? <= place && place <= *self.places.back()?;
+        self.values.get(is_within.then(|| self.places.binary_search(&place).ok())??)
+    }
+}
+
+impl Read {
+    #[inline]
+    fn get(&self, place: u64) -> Option<&Bytes> {
+        self.values.find(hash(place), |(own, _)| *own == place).map(|(_, value)| value)
+    }
+}
+
+impl Room {
+    fn takes(&self, value: &[u8]) -> bool {
+        cost(value) <= self.limit_bytes / LARGEST_PART
+    }
+
+    /// Counts it, too.
     fn copy(&mut self, value: &[u8]) -> Bytes {
+        self.bytes += cost(value);
         let chunk_bytes = CHUNK_BYTES.min(self.limit_bytes / 16);
         if chunk_bytes / 16 < value.len() {
             return Bytes::copy_from_slice(value);
@@ -122,47 +180,65 @@ mod tests {
     fn never_exceeds_its_limit_and_gives_back_what_it_was_given() {
         let (mut cache, value) = (Cache::new(100_000), |offset: u32| vec![offset as u8; 1 + offset as usize % 700]);
         for offset in 0..3_000 {
-            cache.insert((1, offset), &value(offset), if offset % 3 == 0 { Origin::Written } else { Origin::Read });
-            let held = cache.values.iter().map(|(_, value)| value.len() + SLOT_BYTES).sum::<usize>();
+            let keep = if offset % 3 == 0 { Cache::written } else { Cache::read };
+            keep(&mut cache, (1, offset), &value(offset));
+            let held = cache
+                .read
+                .values
+                .iter()
+                .map(|(_, value)| value)
+                .chain(&cache.written.values)
+                .map(|value| cost(value))
+                .sum::<usize>();
             assert!(held == cache.bytes() && held <= 100_000);
             assert_eq!(cache.get((1, offset)).unwrap(), &value(offset));
         }
-        assert!(cache.values.iter().all(|((_, offset), kept)| *kept == value(*offset)));
+        assert!((0..3_000).all(|offset| cache.get((1, offset)).is_none_or(|kept| *kept == value(offset))));
     }
 
     #[test]
     fn writes_have_a_small_part_of_it_and_push_out_nothing_that_was_read() {
         let mut cache = Cache::new(10_000);
-        cache.insert((1, 0), &[7; 100], Origin::Read);
-        (1..1_000).for_each(|offset| cache.insert((1, offset), &[7; 100], Origin::Written));
+        cache.read((1, 0), &[7; 100]);
+        (1..1_000).for_each(|offset| cache.written((1, offset), &[7; 100]));
         assert!(cache.get((1, 0)).is_some() && cache.get((1, 999)).is_some());
         assert!(cache.bytes() <= 10_000 / WRITTEN_PART + 100 + SLOT_BYTES);
     }
 
     #[test]
     fn forgets_a_segment_and_nothing_else() {
+        for keep in [Cache::written, Cache::read] {
+            let (mut cache, keys) = (Cache::new(10_000), [(1, u32::MAX), (2, 0), (2, u32::MAX), (3, 0)]);
+            keys.into_iter().for_each(|key| keep(&mut cache, key, &[key.0 as u8]));
+            cache.forget(2);
+            assert_eq!(keys.map(|key| cache.get(key).map(|value| value[0])), [Some(1), None, None, Some(3)]);
+        }
+    }
+
+    #[test]
+    fn a_value_written_out_of_order_hides_no_other() {
         let mut cache = Cache::new(10_000);
-        (1..4).for_each(|segment| cache.insert((segment, 0), &[7; 10], Origin::Read));
-        cache.forget(2);
-        assert_eq!([1, 2, 3].map(|segment| cache.get((segment, 0)).is_some()), [true, false, true]);
+        [10, 30, 20, 30, 40].into_iter().for_each(|offset| cache.written((1, offset), &[offset as u8]));
+        let found = [10, 20, 30, 40].map(|offset| cache.get((1, offset)).map(|value| value[0]));
+        assert_eq!(found, [Some(10), None, Some(30), Some(40)]);
     }
 
     #[test]
     fn huge_value_is_not_kept() {
         let mut cache = Cache::new(10_000);
-        cache.insert((1, 0), &[7; 5_000], Origin::Read);
+        cache.read((1, 0), &[7; 5_000]);
         assert!(cache.get((1, 0)).is_none());
     }
 
     #[test]
     fn it_is_emptied_only_after_a_whole_interval_without_use() {
         let mut cache = Cache::new(10_000);
-        cache.insert((1, 0), &[7; 10], Origin::Read);
+        cache.read((1, 0), &[7; 10]);
         cache.clear_if_unused();
         assert!(cache.get((1, 0)).is_some());
         cache.clear_if_unused();
         assert!(0 < cache.bytes());
         cache.clear_if_unused();
-        assert_eq!((cache.bytes(), cache.values.capacity()), (0, 0));
+        assert_eq!((cache.bytes(), cache.read.values.capacity()), (0, 0));
     }
 }

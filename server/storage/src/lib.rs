@@ -32,7 +32,9 @@ mod cache;
 
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter};
 pub use disk::{Disk, File, OpenMode, Pending, ReadFor, Reading};
-pub use value_log::{Hold, InMemory, OPEN_SEGMENTS_MAX, Purpose, SegmentUse, ValueError, ValueLog, Wanted, value_crc};
+pub use value_log::{
+    Gathered, Hold, InMemory, OPEN_SEGMENTS_MAX, Purpose, SegmentUse, ValueError, ValueLog, Wanted, value_crc,
+};
 pub use wal::{Batch, Committed, LogStart, Options, Place, Recovered, Release, Wal, WalError, is_out_of_space};
 
 /// The longest single record, in the log and in a checkpoint: 256 MiB.

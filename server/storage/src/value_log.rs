@@ -15,13 +15,13 @@ use std::{fmt, io};
 use evenkeel_raft::{Index, Term};
 
 use crate::advice::DAMAGED;
-use crate::cache::{Cache, Origin};
+use crate::cache::Cache;
 use crate::disk::{Disk, File};
 use crate::wal::{LogStart, segment};
 
 mod reads;
 
-pub use reads::{InMemory, Purpose, Wanted};
+pub use reads::{Gathered, InMemory, Purpose, Wanted};
 
 /// Segments whose files are open at once. A log may have hundreds, and a process few descriptors.
 pub const OPEN_SEGMENTS_MAX: usize = 32;
@@ -163,7 +163,7 @@ impl ValueLog {
 
     /// Keeps a copy of a value just written, which is likely to be read soon.
     pub fn remember(&self, segment: u32, offset: u32, value: &[u8]) {
-        lock(&self.cache).insert((segment, offset), value, Origin::Written);
+        lock(&self.cache).written((segment, offset), value);
     }
 
     /// Memory that cached values take.

@@ -313,3 +313,24 @@ fn values_are_read_together_and_fail_alone() {
         }
     });
 }
+
+#[test]
+fn a_list_leaves_in_memory_only_what_is_dear_to_read_again() {
+    let disk = TestDisk::new();
+    run(async {
+        let mut wal = Wal::create(disk.shared(), Options { cache_bytes: 1 << 20, ..options(1 << 20) }).await.unwrap();
+        let bytes: Vec<Bytes> = (0..200).map(|number| noise(300, number)).collect();
+        let places = wal.commit(Batch { carries: &bytes, ..Batch::default() }).await.unwrap().carry_places;
+        let values = wal.values();
+        let reads = async |asked: &[usize]| {
+            let wanted = |&number: &usize| Wanted { place: places[number], crc: value_crc(&bytes[number]) };
+            let before = disk.reads();
+            let gathered = values.gather(&Vec::from_iter(asked.iter().map(wanted)), Purpose::List).await;
+            assert!(asked.iter().enumerate().all(|(nth, number)| gathered.get(nth).unwrap() == bytes[*number]));
+            disk.reads() - before
+        };
+        let nearly_one_run = Vec::from_iter((0..60).chain([199]));
+        assert_eq!([reads(&nearly_one_run).await, reads(&nearly_one_run).await], [2, 2]);
+        assert_eq!([reads(&[199, 0, 100]).await, reads(&[100, 150, 0, 199]).await], [3, 1]);
+    });
+}

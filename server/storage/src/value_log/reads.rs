@@ -14,7 +14,7 @@ use std::sync::{Arc, MutexGuard};
 use bytes::Bytes;
 
 use super::{ValueError, ValueLog, lock, value_crc};
-use crate::cache::{Cache, Origin};
+use crate::cache::Cache;
 use crate::disk::{File, OpenMode, ReadFor, Reading};
 use crate::wal::{Place, segment};
 
@@ -42,7 +42,7 @@ pub struct Wanted {
 pub enum Purpose {
     /// A client asks; it may ask again.
     Serve,
-    /// The same for many values, which were not in memory a moment ago. Those that lie densely are cheap to read again, and are not kept.
+    /// The same for many values. Those that lie densely are cheap to read again, and are not kept.
     List,
     /// Everything is read once: the cache is left to others.
     PassOn,
@@ -99,7 +99,48 @@ impl InMemory<'_> {
     }
 }
 
-type Found = Vec<Option<Result<Bytes, ValueError>>>;
+/// Values that were asked for together, where they have landed: no count of references is touched for each.
+pub struct Gathered {
+    /// Runs, and values that were in memory. True when the values are most of it.
+    buffers: Vec<(Bytes, bool)>,
+    /// For each value its buffer, and where in that it begins and ends.
+    found: Vec<Result<[u32; 3], Box<ValueError>>>,
+}
+
+impl Gathered {
+    /// One by its place among those wanted.
+    #[inline]
+    pub fn get(&self, number: usize) -> Result<&[u8], &ValueError> {
+        match self.found[number] {
+            Ok([buffer, start, end]) => Ok(&self.buffers[buffer as usize].0[start as usize..end as usize]),
+            Err(ref error) => Err(error),
+        }
+    }
+
+    /// All in that order, to be kept.
+    pub fn into_values(self) -> Vec<Result<Bytes, ValueError>> {
+        let own = |[buffer, start, end]: [u32; 3]| match &self.buffers[buffer as usize] {
+            // A slice keeps its whole run in memory.
+            (dense, true) => dense.slice(start as usize..end as usize),
+            (sparse, false) => Bytes::copy_from_slice(&sparse[start as usize..end as usize]),
+        };
+        self.found.into_iter().map(|found| found.map(own).map_err(|error| *error)).collect()
+    }
+
+    fn add(&mut self, buffer: Bytes, is_dense: bool) -> u32 {
+        self.buffers.push((buffer, is_dense));
+        self.buffers.len() as u32 - 1
+    }
+}
+
+/// A value that has to be read, and its number among those wanted.
+type Missing = (Wanted, usize);
+
+/// Whether these values are most of their runs.
+fn is_dense(runs: &[Run], values: &[Missing]) -> bool {
+    let read: u64 = runs.iter().map(|run| run.range.end - run.range.start).sum();
+    read <= 2 * values.iter().map(|(value, _)| u64::from(value.place.len)).sum::<u64>()
+}
 
 impl ValueLog {
     /// What can be had without waiting.
@@ -109,87 +150,102 @@ impl ValueLog {
 
     /// Reads values and verifies them. The outcomes are in the order of `wanted`.
     pub async fn read(&self, wanted: &[Wanted], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
-        let mut found: Found = if matches!(purpose, Purpose::Verify | Purpose::List) {
-            wanted.iter().map(|value| (value.place.len == 0).then(|| Ok(Bytes::new()))).collect()
-        } else {
-            let memory = self.in_memory();
-            wanted.iter().map(|value| memory.get(value.place).cloned().map(Ok)).collect()
-        };
-        let missing = self.locate(wanted, &mut found);
-        let mut open = runs(missing.iter().map(|number| wanted[*number].place));
+        self.gather(wanted, purpose).await.into_values()
+    }
+
+    /// The same for who only copies them.
+    pub async fn gather(&self, wanted: &[Wanted], purpose: Purpose) -> Gathered {
+        let (mut gathered, mut missing) = self.recall(wanted, purpose);
+        self.locate(&mut missing, &mut gathered);
+        let mut open = runs(missing.iter().map(|(value, _)| value.place));
+        // The few values at the ends of long runs would fill the cache, and cut up the runs of the next list.
+        let is_cheap =
+            purpose == Purpose::List && DENSE_VALUES_MIN * open.len() <= missing.len() && is_dense(&open, &missing);
+        let purpose = if is_cheap { Purpose::PassOn } else { purpose };
         while !open.is_empty() {
             let mut again = Vec::new();
             for (run, outcome) in self.read_runs(open, purpose).await {
                 match outcome {
-                    Ok(bytes) => {
-                        self.take_apart(&run, &bytes, &missing[run.values.clone()], wanted, purpose, &mut found)
+                    Ok(bytes) => self.take_apart(&run, bytes, &missing[run.values.clone()], purpose, &mut gathered),
+                    Err(error) if run.values.len() == 1 => {
+                        gathered.found[missing[run.values.start].1] = Err(error.into())
                     }
-                    Err(error) if run.values.len() == 1 => found[missing[run.values.start]] = Some(Err(error)),
                     Err(_) => again.extend(run.values.map(|value| {
-                        let place = wanted[missing[value]].place;
+                        let place = missing[value].0.place;
                         Run { segment: place.segment, range: range_of(place), values: value..value + 1 }
                     })),
                 }
             }
             open = again;
         }
-        found.into_iter().map(|outcome| outcome.expect("each was in memory, or read")).collect()
+        gathered
     }
 
-    /// Verifies the values of a run that was read: those of `wanted` with these numbers.
-    fn take_apart(
-        &self,
-        run: &Run,
-        bytes: &Bytes,
-        numbers: &[usize],
-        wanted: &[Wanted],
-        purpose: Purpose,
-        found: &mut Found,
-    ) {
-        // A slice keeps its whole run in memory.
-        let is_dense =
-            bytes.len() <= 2 * numbers.iter().map(|number| wanted[*number].place.len as usize).sum::<usize>();
-        for &number in numbers {
-            let Wanted { place, crc } = wanted[number];
-            let value = &bytes[(u64::from(place.offset) - run.range.start) as usize..][..place.len as usize];
-            let own = || if is_dense { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
-            found[number] = Some(if value_crc(value) == crc { Ok(own()) } else { Err(damaged(place)) });
+    /// Those that are in memory, and the others. These stand as empty values until they are found, or their error is.
+    fn recall(&self, wanted: &[Wanted], purpose: Purpose) -> (Gathered, Vec<Missing>) {
+        let count = wanted.len();
+        let mut gathered = Gathered { buffers: vec![(Bytes::new(), true)], found: Vec::with_capacity(count) };
+        let (memory, mut missing) = ((purpose != Purpose::Verify).then(|| self.in_memory()), Vec::new());
+        for (number, &value) in wanted.iter().enumerate() {
+            let mut found = [0; 3];
+            if 0 < value.place.len {
+                match memory.as_ref().and_then(|memory| memory.get(value.place)) {
+                    Some(bytes) => found = [gathered.add(bytes.clone(), true), 0, value.place.len],
+                    None => {
+                        missing.reserve_exact(count - number);
+                        missing.push((value, number));
+                    }
+                }
+            }
+            gathered.found.push(Ok(found));
+        }
+        (gathered, missing)
+    }
+
+    /// Verifies the `values` of a run that was read.
+    fn take_apart(&self, run: &Run, bytes: Bytes, values: &[Missing], purpose: Purpose, gathered: &mut Gathered) {
+        let is_dense = is_dense(std::slice::from_ref(run), values);
+        let buffer = gathered.add(bytes.clone(), is_dense);
+        let start = |place: Place| place.offset - run.range.start as u32;
+        let of = |place: Place| &bytes[start(place) as usize..][..place.len as usize];
+        for &(Wanted { place, crc }, number) in values {
+            gathered.found[number] = match value_crc(of(place)) == crc {
+                true => Ok([buffer, start(place), start(place) + place.len]),
+                false => Err(damaged(place).into()),
+            };
         }
         let is_kept = match purpose {
             Purpose::Serve | Purpose::Apply => true,
-            Purpose::List => !is_dense || numbers.len() < DENSE_VALUES_MIN,
+            Purpose::List => !is_dense || values.len() < DENSE_VALUES_MIN,
             Purpose::PassOn | Purpose::Verify => false,
         };
         if is_kept {
             let mut cache = lock(&self.cache);
-            for (place, value) in numbers.iter().map(|number| (wanted[*number].place, &found[*number])) {
-                if let Some(Ok(value)) = value {
-                    cache.insert((place.segment, place.offset), value, Origin::Read);
-                }
+            for (Wanted { place, .. }, _) in values.iter().filter(|(_, number)| gathered.found[*number].is_ok()) {
+                cache.read((place.segment, place.offset), of(*place));
             }
         }
     }
 
-    /// The numbers of the values that have to be read, in the order of their places. Those that cannot be there get their
-    /// error.
-    fn locate(&self, wanted: &[Wanted], found: &mut Found) -> Vec<usize> {
-        let mut missing = Vec::new();
-        if found.iter().all(Option::is_some) {
-            return missing;
+    /// Brings values into the order of their places. Those that cannot be there get their error, and are missed no more.
+    fn locate(&self, missing: &mut Vec<Missing>, gathered: &mut Gathered) {
+        if missing.is_empty() {
+            return;
         }
+        // Neighbouring keys were often written one after the other, and this sort is quick with what is nearly in order.
+        missing.sort_by_key(|(value, _)| u64::from(value.place.segment) << 32 | u64::from(value.place.offset));
         let segments = lock(&self.segments);
-        for (number, found) in found.iter_mut().enumerate().filter(|(_, found)| found.is_none()) {
-            let place = wanted[number].place;
-            match segments.get(&place.segment) {
-                None => *found = Some(Err(ValueError::Gone { segment: place.segment })),
-                Some(entry) if u64::from(entry.used) < range_of(place).end => *found = Some(Err(damaged(place))),
-                Some(_) => missing.push(number),
-            }
-        }
-        missing.sort_unstable_by_key(|number| {
-            u64::from(wanted[*number].place.segment) << 32 | u64::from(wanted[*number].place.offset)
+        let mut last = None;
+        missing.retain(|&(Wanted { place, .. }, number)| {
+            last.take_if(|(segment, _)| *segment != place.segment);
+            let error = match last.get_or_insert_with(|| (place.segment, segments.get(&place.segment))).1 {
+                None => ValueError::Gone { segment: place.segment },
+                Some(entry) if u64::from(entry.used) < range_of(place).end => damaged(place),
+                Some(_) => return true,
+            };
+            gathered.found[number] = Err(error.into());
+            false
         });
-        missing
     }
 
     /// A segment's file, opened if it had been closed for others.
