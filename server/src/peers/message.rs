@@ -18,6 +18,9 @@ use crate::state::published::Published;
 /// Entries in one message, above which it is refused before anything is built from it.
 const ENTRIES_MAX: usize = 65_536;
 
+/// An envelope no longer than this has no payload to speak of.
+const SHORT_BYTES: usize = 96;
+
 /// What an envelope held.
 #[derive(Debug)]
 pub enum Content {
@@ -88,7 +91,10 @@ pub fn encode_answer(ids: Ids, to: NodeId, answer: pb::Answer) -> Bytes {
 /// Reads an envelope that claims to come from `from`. Where the sender listens, when it says so, and what it says.
 pub fn decode(bytes: &Bytes, ids: Ids, from: NodeId) -> Result<(Vec<String>, Content), Refused> {
     let refuse = |reason: String| Err(Refused(reason));
-    let envelope = match pb::Envelope::decode(bytes.clone()) {
+    // From a slice it is quicker, but payloads are copied.
+    let decoded =
+        if bytes.len() <= SHORT_BYTES { pb::Envelope::decode(&bytes[..]) } else { pb::Envelope::decode(bytes.clone()) };
+    let envelope = match decoded {
         Ok(envelope) => envelope,
         Err(error) => return refuse(format!("not an envelope: {error}")),
     };

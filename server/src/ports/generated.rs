@@ -52,12 +52,6 @@ fn in_turn(outlet: Arc<Outlet>, work: Work) -> Work {
     Box::pin(begun.flatten_stream())
 }
 
-/// A call with any number of requests.
-pub fn streaming(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
-    let Some(head) = request_of(headers, visitor) else { return malformed() };
-    Route::Stream(Box::new(move |requests| call(&mut |request| server.call(request), head, requests)))
-}
-
 fn malformed() -> Route {
     Route::Refused(Status::unimplemented("malformed method name"))
 }

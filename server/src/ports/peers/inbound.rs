@@ -9,7 +9,9 @@ use evenkeel_http2::Headers;
 use evenkeel_proto::peer::peer_server::{Peer, PeerServer};
 use evenkeel_proto::peer::{Frame, StreamEnd};
 use evenkeel_raft::NodeId;
+use futures_core::Stream;
 use futures_core::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use hyper::{Request, Response};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -19,11 +21,12 @@ use crate::env::Inbound;
 use crate::env::clock::RealClock;
 use crate::env::metrics::{PeerIn, PeerMetrics};
 use crate::env::queue::Sender;
+use crate::env::seldom::Seldom;
 use crate::ports::connection::{Pages, Router, Site, Visitor};
 use crate::ports::generated;
 use crate::ports::http::Surface;
 use crate::ports::listen::{Stranger, plain};
-use crate::service::call::Route;
+use crate::service::call::{Encoded, Piece, Route};
 use crate::service::inspect::Inspect;
 
 /// A batch of entries, or one record of the largest size, with room to spare.
@@ -77,7 +80,7 @@ impl Receiver {
     /// Who sent this, if it is for us.
     fn check(own: &Own, envelope: &Bytes) -> Result<NodeId, Status> {
         let Own { me, cluster, .. } = own;
-        let address = Address::decode(envelope.clone()).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let address = Address::decode(&envelope[..]).map_err(|e| Status::invalid_argument(e.to_string()))?;
         if address.cluster != *cluster {
             return Err(Status::failed_precondition(format!(
                 "cluster ID mismatch: this member belongs to cluster {:x}, the message to {:x}",
@@ -101,10 +104,10 @@ impl Receiver {
         }
     }
 
-    async fn receive(&self, mut frames: Streaming<Frame>) -> Result<(), Status> {
+    async fn receive(&self, mut frames: impl Stream<Item = Result<Frame, Status>> + Unpin) -> Result<(), Status> {
         let own = self.own()?;
         let mut counters: Option<(NodeId, PeerIn)> = None;
-        while let Some(Frame { envelope }) = frames.message().await? {
+        while let Some(Frame { envelope }) = frames.next().await.transpose()? {
             let from = Self::check(own, &envelope).inspect_err(|status| self.log_refusal(status))?;
             let (_, counters) = match &mut counters {
                 Some(counters) if counters.0 == from => counters,
@@ -118,6 +121,30 @@ impl Receiver {
             }
         }
         Ok(())
+    }
+
+    async fn receive_until_stop(
+        &self,
+        frames: impl Stream<Item = Result<Frame, Status>> + Unpin,
+    ) -> Result<(), Status> {
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            biased;
+            () = Seldom::new(async move { _ = stop.wait_for(|stop| *stop).await }) => Ok(()),
+            received = self.receive(frames) => received,
+        }
+    }
+
+    /// A stream without the generated service, which would copy every message twice more.
+    fn stream_route(self: Arc<Self>) -> Route {
+        Route::Stream(Box::new(|requests| {
+            let decoded = |bytes| Frame::decode(bytes).map_err(|error| Status::internal(error.to_string()));
+            let frames = requests.map(move |bytes| bytes.and_then(decoded));
+            Box::pin(stream::once(async move {
+                let received = self.receive_until_stop(frames).await;
+                received.map_or_else(Piece::Failed, |()| Piece::Last(Encoded::of(&StreamEnd {})))
+            }))
+        }))
     }
 }
 
@@ -141,12 +168,7 @@ impl Peer for Receiver {
     }
 
     async fn stream(&self, request: tonic::Request<Streaming<Frame>>) -> Result<tonic::Response<StreamEnd>, Status> {
-        let mut stop = self.stop.clone();
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stop| *stop) => {}
-            received = self.receive(request.into_inner()) => received?,
-        }
+        self.receive_until_stop(request.into_inner()).await?;
         Ok(tonic::Response::new(StreamEnd {}))
     }
 }
@@ -154,7 +176,7 @@ impl Peer for Receiver {
 /// What the peer port serves.
 pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> Site {
     let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(PeerPages(inspect))));
-    site.router = Some(Box::new(PeerServer::new(receiver).max_decoding_message_size(FRAME_BYTES_MAX)));
+    site.router = Some(Box::new(Arc::new(receiver)));
     site.message_bytes_max = FRAME_BYTES_MAX;
     site.limits.streams = STREAMS_MAX;
     site.limits.stream_window = WINDOW_BYTES;
@@ -171,14 +193,18 @@ impl Pages for PeerPages {
     }
 }
 
-impl Router for PeerServer<Receiver> {
+impl Router for Arc<Receiver> {
     fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route {
         match path.strip_prefix(b"/evenkeel.peer.Peer/") {
             Some(b"Stream") => {
                 visitor.known.get().into_iter().for_each(Stranger::is_member);
-                generated::streaming(self.clone(), headers, visitor)
+                self.clone().stream_route()
             }
-            Some(_) => generated::unary(self.clone(), headers, visitor),
+            Some(_) => generated::unary(
+                PeerServer::from_arc(self.clone()).max_decoding_message_size(FRAME_BYTES_MAX),
+                headers,
+                visitor,
+            ),
             // A client that was given the wrong port deserves a hint.
             None => {
                 Route::Refused(Status::unimplemented("this port is for members of the cluster: use the client URL"))
