@@ -28,7 +28,12 @@ impl Wake for Bell {
 impl<T> Seldom<T> {
     /// Resolves as `future` does.
     pub fn new(future: impl Future<Output = T> + Send + 'static) -> Seldom<T> {
-        Seldom { future: Box::pin(future), bell: None }
+        Seldom::boxed(Box::pin(future))
+    }
+
+    /// The same for one that is on the heap already.
+    pub fn boxed(future: BoxFuture<'static, T>) -> Seldom<T> {
+        Seldom { future, bell: None }
     }
 }
 

@@ -29,6 +29,7 @@ use crate::consensus::input::{Input, Proposal};
 use crate::disk::log::Log;
 use crate::env::queue::{Limits, Receiver};
 use crate::env::random::Drawn;
+use crate::env::seldom::Seldom;
 use crate::env::{Context, Event, Inbound};
 use crate::error::RequestError;
 use crate::leader::Duties;
@@ -159,13 +160,13 @@ impl Driver {
         let apply = self.apply.clone();
         let tick = self.context.config.heartbeat_interval;
         let clock = Arc::clone(&self.context.env.clock);
-        let mut next_tick = clock.sleep(first_ticks::first(self.context.env.seed, tick));
+        let mut next_tick = Seldom::boxed(clock.sleep(first_ticks::first(self.context.env.seed, tick)));
         let network = Arc::clone(&self.context.env.network);
         let members = self.raft.configuration();
         let members = members.voters.len() + members.learners.len();
         let mut first_ticks = FirstTicks::new(&self.context.config, Arc::clone(&clock), members);
         let context = self.context.clone();
-        let mut stopped = std::pin::pin!(context.life.stopped());
+        let mut stopped = Seldom::new(async move { context.life.stopped().await });
         self.consensus.publish_standing(self.raft.standing());
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
         loop {
@@ -173,7 +174,7 @@ impl Driver {
                 biased;
                 () = &mut stopped => return,
                 () = &mut next_tick => {
-                    next_tick = clock.sleep(tick);
+                    next_tick = Seldom::boxed(clock.sleep(tick));
                     self.tick();
                 }
                 ticks = first_ticks.due(|| network.active_peers()), if !first_ticks.are_over() => {
