@@ -178,6 +178,10 @@ mod tests {
             "it was renamed, or moved"
         );
         assert!(!check_at("b", "http://N2:1"), "a copy");
+        let mut young = known.clone();
+        young.members.values_mut().for_each(|info| info.name.clear());
+        let (stored, copy) = (Ids { cluster: 7, member: 1 }, config("b", "http://n2:1", &[]));
+        assert!(is_elsewhere(&copy, stored, &young.members[&1], &young).is_err(), "a copy that knows no names yet");
         let mut meant = config("b", "http://n2:1", &[]);
         meant.initial_cluster_state = ClusterState::Existing;
         assert!(check(&meant), "it was meant");
