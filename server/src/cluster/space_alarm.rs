@@ -15,7 +15,6 @@ use crate::consensus::Consensus;
 use crate::env::space::Room;
 use crate::env::{Context, point};
 use crate::error::RequestError;
-use crate::state::quota;
 use crate::state::shared::Shared;
 
 /// Keeps the quota of one member.
@@ -38,24 +37,29 @@ impl SpaceAlarm {
         })
     }
 
-    /// Refuses a request that does not fit into the quota any more. As with etcd, who hears that finds the alarm raised, unless
+    /// Refuses a request whose `cost` does not fit into the quota any more. As with etcd, who hears that finds the alarm raised, unless
     /// raising it takes longer than an election timeout.
-    pub async fn admit(self: &Arc<Self>, request: &pb::InternalRaftRequest) -> Result<(), RequestError> {
-        match quota::cost(request) {
+    pub async fn admit(self: &Arc<Self>, cost: Option<u64>) -> Result<(), RequestError> {
+        match cost {
             Some(_) if Room::Low <= self.context.space.room() && self.consensus.reign().is_some() => {
                 Err(RequestError::NoSpace)
             }
             Some(cost) if !self.has_room(cost) => {
                 self.begin_to_raise(cost);
-                let mut raising = self.raising.subscribe();
-                tokio::select! {
-                    biased;
-                    _ = raising.wait_for(|raising| !raising) => {}
-                    () = self.context.timer(self.context.config.election_timeout) => {}
-                }
+                // On the heap: every write would carry room for it.
+                Box::pin(self.raised()).await;
                 Err(RequestError::NoSpace)
             }
             _ => Ok(()),
+        }
+    }
+
+    async fn raised(&self) {
+        let mut raising = self.raising.subscribe();
+        tokio::select! {
+            biased;
+            _ = raising.wait_for(|raising| !raising) => {}
+            () = self.context.timer(self.context.config.election_timeout) => {}
         }
     }
 

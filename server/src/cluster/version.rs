@@ -19,7 +19,6 @@ use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, NodeId};
 use futures_util::future::join_all;
-use prost::Message as _;
 use tonic::Status;
 
 use crate::consensus::Consensus;
@@ -132,13 +131,14 @@ pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::Internal
 /// Whether what another member proposes may enter the log: an entry that cannot be decoded, or raises the cluster version
 /// above a member's release, would end every member, and again after each start. Only a leader sets the version.
 pub(crate) fn may_be_forwarded(data: impl AsRef<[u8]> + Send + 'static) -> bool {
-    let request = pb::InternalRaftRequest::decode(Bytes::from_owner(data));
-    request.is_ok_and(|request| format::understood(request).is_ok_and(|request| request.cluster_version_set.is_none()))
+    let mut request = pb::InternalRaftRequest::default();
+    format::read(Bytes::from_owner(data), &mut request).is_ok() && request.cluster_version_set.is_none()
 }
 
 #[cfg(test)]
 mod tests {
     use evenkeel_proto::membershippb::ClusterVersionSetRequest;
+    use prost::Message;
 
     use super::*;
 

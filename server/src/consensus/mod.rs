@@ -1,7 +1,7 @@
 //! Propose and hear the outcome; the barrier of reads; who leads.
 //!
 //! [`Consensus`] is all that the rest of a member knows of Raft. The driver (`pipeline/driver.rs`) has the other ends: it takes
-//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::propose_for`]; [`waiters`] says why a request
+//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::submit`]; [`waiters`] says why a request
 //! survives its leader.
 //!
 //! Imports `state` and `env`.
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Mutant, NodeId, Standing};
+use evenkeel_raft::{Data, Mutant, NodeId, Standing};
 use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
@@ -40,6 +40,16 @@ use waiters::{Answer, Waiters};
 /// Requests are looked through for those whose time is up no more often than this.
 const TIME_OUT_STEP: Duration = Duration::from_millis(10);
 
+/// A request as the log will have it. A thousand calls may wait with one each, so it is a small fraction of the message.
+pub struct Prepared {
+    id: u64,
+    /// None when it is too large.
+    data: Option<Data>,
+    kind: RequestKind,
+    /// What it would add to the store: see [`quota::cost`].
+    pub cost: Option<u64>,
+}
+
 /// The way into the log, and what is known of who leads.
 pub struct Consensus {
     context: Arc<Context>,
@@ -48,6 +58,7 @@ pub struct Consensus {
     waiters: Waiters,
     /// Of reads, and of leases.
     readers: [Newest; 2],
+    first_request: u64,
     next_request: AtomicU64,
     standing: watch::Sender<Standing>,
     transferring: watch::Sender<Option<NodeId>>,
@@ -73,6 +84,7 @@ impl Consensus {
             inputs,
             waiters: Waiters::default(),
             readers: Default::default(),
+            first_request,
             next_request: AtomicU64::new(first_request),
             standing: watch::Sender::default(),
             transferring: watch::Sender::default(),
@@ -91,13 +103,8 @@ impl Consensus {
     }
 
     /// As [`Consensus::propose`], but only while this member leads in `only_in_term`.
-    pub async fn propose_in(&self, mut request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
-        self.submit(&Caller::Member, &mut request, only_in_term).await
-    }
-
-    /// As [`Consensus::propose`], for a client.
-    pub async fn propose_for(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Answer {
-        self.submit(caller, &mut request, None).await
+    pub async fn propose_in(&self, request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
+        self.submit(&self.prepare(&Caller::Member, request), only_in_term).await
     }
 
     /// So much is committed and not applied that proposals are refused.
@@ -106,43 +113,46 @@ impl Consensus {
             < self.committed.load(Ordering::Relaxed)
     }
 
-    /// Gives a request its header, proposes it, and waits until this member has applied it.
-    pub async fn submit(
-        &self,
-        caller: &Caller,
-        request: &mut pb::InternalRaftRequest,
-        only_in_term: Option<u64>,
-    ) -> Answer {
+    /// Gives a request its id and its header, and encodes it.
+    pub fn prepare(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Prepared {
+        let (id, published) = (self.next_request_id(), self.shared.published());
+        let header = request.header.insert(auth::header(if published.has_users() { caller } else { &Caller::Nobody }));
+        header.id = id;
+        if level::PROPOSER <= Release::turned_on_by(published.cluster_version()) {
+            header.requester_member_id = self.context.ids.member;
+        }
+        let len = request.encoded_len();
+        let fits = quota::entry_bytes(&request, len, published) <= self.context.config.max_request_bytes;
+        let data = fits.then(|| {
+            let mut data = Data::from_iter(std::iter::repeat_n(0, len));
+            request.encode_raw(&mut Data::get_mut(&mut data).expect("it was just made"));
+            data
+        });
+        Prepared { id, data, kind: RequestKind::of(&request), cost: quota::cost(&request) }
+    }
+
+    /// Proposes a request, and waits until this member has applied it. Only what a full queue has refused may be submitted again.
+    pub async fn submit(&self, request: &Prepared, only_in_term: Option<u64>) -> Answer {
         if self.lags() {
             self.context.metrics.limits.apply_backlog.reached.inc();
             return Err(RequestError::TooManyRequests);
         }
-        let id = self.next_request_id();
-        let caller = if self.shared.published().has_users() { caller } else { &Caller::Nobody };
-        let header = request.header.insert(auth::header(caller));
-        header.id = id;
-        if level::PROPOSER <= Release::turned_on_by(self.shared.published().cluster_version()) {
-            header.requester_member_id = self.context.ids.member;
-        }
-        let data = request.encode_to_vec();
-        if quota::entry_bytes(request, data.len(), self.shared.published()) > self.context.config.max_request_bytes {
-            return Err(RequestError::RequestTooLarge);
-        }
+        let (id, data) = (request.id, request.data.as_ref().ok_or(RequestError::RequestTooLarge)?);
         point!(self.context, "propose.before");
-        let (standing, began) = (self.standing(), self.context.now());
+        let (first_leader, began) = (self.standing().leader, self.context.now());
         let deadline = began + self.context.request_timeout();
         let awaited = self.await_until(id, deadline);
-        self.hand_in(Input::Propose { data: data.into(), only_in_term, id })?;
+        self.hand_in(Input::Propose { data: Data::clone(data), only_in_term, id })?;
         let mut outcome = awaited.await;
         if matches!(outcome, Err(RequestError::Timeout)) && deadline <= self.context.now() {
             let leader = self.standing().leader;
-            if leader.is_none() || leader != standing.leader {
+            if leader.is_none() || leader != first_leader {
                 outcome = Err(RequestError::TimeoutLeaderFail);
             }
         }
         point!(self.context, "propose.answered");
         let success = outcome.as_ref().is_ok_and(|reply| reply.result.is_ok());
-        self.context.metrics.request_duration.observe(RequestKind::of(request), success, self.context.since(began));
+        self.context.metrics.request_duration.observe(request.kind, success, self.context.since(began));
         if outcome.is_err() {
             self.context.metrics.proposal_failed();
         }
@@ -249,6 +259,13 @@ impl Consensus {
     /// Whether somebody waits for this request.
     pub fn awaits(&self, id: u64) -> bool {
         self.waiters.awaits(id)
+    }
+
+    /// The same for a request that was [prepared](Consensus::prepare) by some member. Mostly that is another one, which takes no lock
+    /// to see.
+    pub fn awaits_prepared(&self, id: u64) -> bool {
+        let own = self.next_request.load(Ordering::Relaxed).wrapping_sub(self.first_request);
+        id.wrapping_sub(self.first_request) < own && self.waiters.awaits(id)
     }
 
     /// Answers whoever waits for a request.

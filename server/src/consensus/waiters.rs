@@ -9,8 +9,6 @@
 //! A snapshot applies entries without showing them: what was proposed until its last entry's term stays in doubt, and
 //! its client hears of a time-out. So it is with a proposal whose message was lost, for as long as the same leader leads.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
@@ -18,9 +16,13 @@ use std::time::Duration;
 
 use evenkeel_mvcc::{Error, Response};
 use evenkeel_raft::{Data, Term};
+use hashbrown::HashTable;
 
 use crate::error::RequestError;
 use crate::state::values::Pin;
+
+/// Room for so many requests stays when none waits.
+const IDLE_ROOM: usize = 256;
 
 /// The answer to an applied request.
 #[derive(Debug)]
@@ -44,6 +46,7 @@ impl Reply {
 pub type Answer = Result<Reply, RequestError>;
 
 struct Waiter {
+    id: u64,
     answer: Option<Answer>,
     waker: Option<Waker>,
     deadline: Duration,
@@ -51,11 +54,15 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The first answer stays.
-    fn answer(&mut self, answer: Answer) {
+    /// The first answer stays. Says whom to wake.
+    fn take(&mut self, answer: Answer) -> Option<Waker> {
         self.answer.get_or_insert(answer);
         self.proposed = None;
-        self.waker.take().into_iter().for_each(Waker::wake);
+        self.waker.take()
+    }
+
+    fn answer(&mut self, answer: Answer) {
+        self.take(answer).into_iter().for_each(Waker::wake);
     }
 }
 
@@ -78,22 +85,42 @@ pub struct Lost {
 /// The requests of this member that wait, by id.
 #[derive(Default)]
 pub struct Waiters {
-    open: Mutex<BTreeMap<u64, Box<Waiter>>>,
+    open: Mutex<HashTable<Waiter>>,
     has_stopped: AtomicBool,
 }
 
+/// Ids are counted up and answered in that order. The table takes a place from the low bits, so neighbours stay neighbours in
+/// memory; and it tells ids apart by the top seven.
+fn hash(id: u64) -> u64 {
+    id ^ id << 57
+}
+
+fn find(open: &mut HashTable<Waiter>, id: u64) -> Option<&mut Waiter> {
+    open.find_mut(hash(id), |waiter| waiter.id == id)
+}
+
+/// Those that are `meant`, oldest first: the table's own order is nobody's business.
+fn in_order(open: &mut HashTable<Waiter>, meant: impl Fn(&Waiter) -> bool) -> Vec<&mut Waiter> {
+    let mut waiters = Vec::from_iter(open.iter_mut().filter(|waiter| meant(waiter)));
+    waiters.sort_unstable_by_key(|waiter| waiter.id);
+    waiters
+}
+
 impl Waiters {
-    /// Somebody waits for request `id`.
+    /// Somebody waits for request `id`, and nobody else does.
     pub fn add(&self, id: u64, deadline: Duration) {
-        self.open().insert(id, Box::new(Waiter { answer: None, waker: None, deadline, proposed: None }));
+        let waiter = Waiter { id, answer: None, waker: None, deadline, proposed: None };
+        self.open().entry(hash(id), |waiter| waiter.id == id, |waiter| hash(waiter.id)).insert(waiter);
     }
 
     /// Takes the answer, once it is there.
     pub fn poll(&self, id: u64, waker: &Waker) -> Poll<Answer> {
         let mut open = self.open();
-        let Entry::Occupied(mut waiter) = open.entry(id) else { return Poll::Ready(Err(RequestError::Stopped)) };
+        let Ok(mut waiter) = open.find_entry(hash(id), |waiter| waiter.id == id) else {
+            return Poll::Ready(Err(RequestError::Stopped));
+        };
         if waiter.get().answer.is_some() || self.has_stopped.load(Ordering::Acquire) {
-            return Poll::Ready(waiter.remove().answer.unwrap_or(Err(RequestError::Stopped)));
+            return Poll::Ready(waiter.remove().0.answer.unwrap_or(Err(RequestError::Stopped)));
         }
         waiter.get_mut().waker = Some(waker.clone());
         Poll::Pending
@@ -101,50 +128,58 @@ impl Waiters {
 
     /// Answers those whose time is up. Says when that of the next one is.
     pub fn time_out(&self, now: Duration) -> Duration {
-        let mut next = Duration::MAX;
-        for waiter in self.open().values_mut() {
-            match waiter.deadline {
-                later if now < later => next = next.min(later),
-                _ => waiter.answer(Err(RequestError::Timeout)),
-            }
+        let mut open = self.open();
+        if IDLE_ROOM.max(8 * open.len()) < open.capacity() {
+            open.shrink_to(IDLE_ROOM / 2, |waiter| hash(waiter.id));
         }
-        next
+        for waiter in in_order(&mut open, |waiter| waiter.deadline <= now) {
+            waiter.answer(Err(RequestError::Timeout));
+        }
+        open.iter().map(|waiter| waiter.deadline).filter(|later| now < *later).min().unwrap_or(Duration::MAX)
     }
 
     /// No answer will come any more.
     pub fn stop(&self) {
         self.has_stopped.store(true, Ordering::Release);
-        self.open().values_mut().for_each(|waiter| waiter.answer(Err(RequestError::Stopped)));
+        in_order(&mut self.open(), |_| true).into_iter().for_each(|waiter| waiter.answer(Err(RequestError::Stopped)));
     }
 
     /// Nobody waits any more.
     pub fn forget(&self, id: u64) {
-        self.open().remove(&id);
+        if let Ok(waiter) = self.open().find_entry(hash(id), |waiter| waiter.id == id) {
+            waiter.remove();
+        }
     }
 
     /// Whether somebody waits.
     pub fn awaits(&self, id: u64) -> bool {
-        self.open().get(&id).is_some_and(|waiter| waiter.answer.is_none())
+        find(&mut self.open(), id).is_some_and(|waiter| waiter.answer.is_none())
     }
 
     /// Answers whoever waits.
     pub fn answer(&self, id: u64, answer: Answer) {
-        if let Some(waiter) = self.open().get_mut(&id) {
-            waiter.answer(answer);
-        }
+        self.answer_all([(id, answer)]);
+    }
+
+    /// The same for many. They are woken when the lock is free, which each of them asks for first.
+    pub fn answer_all(&self, answers: impl IntoIterator<Item = (u64, Answer)>) {
+        let mut open = self.open();
+        let wakers = answers.into_iter().filter_map(|(id, answer)| find(&mut open, id)?.take(answer));
+        let wakers = Vec::from_iter(wakers);
+        drop(open);
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Answers everybody whose request was proposed: what becomes of it cannot be waited for.
     pub fn give_up(&self, error: RequestError) {
-        self.open()
-            .values_mut()
-            .filter(|waiter| waiter.proposed.is_some())
-            .for_each(|waiter| waiter.answer(Err(error)));
+        for waiter in in_order(&mut self.open(), |waiter| waiter.proposed.is_some()) {
+            waiter.answer(Err(error));
+        }
     }
 
     /// It was given to the leader of `term`.
     pub fn proposed(&self, id: u64, term: Term, again: Option<Data>) {
-        if let Some(waiter) = self.open().get_mut(&id).filter(|waiter| waiter.answer.is_none()) {
+        if let Some(waiter) = find(&mut self.open(), id).filter(|waiter| waiter.answer.is_none()) {
             waiter.proposed = Some(Proposed { term, again });
         }
     }
@@ -161,16 +196,13 @@ impl Waiters {
 
     fn take_proposed(&self, of: impl Fn(Term) -> bool) -> Vec<Lost> {
         let mut open = self.open();
-        let waiters = open.iter_mut();
-        waiters
-            .filter_map(|(id, waiter)| {
-                let lost = waiter.proposed.take_if(|proposed| of(proposed.term))?;
-                Some(Lost { id: *id, again: lost.again })
-            })
+        let lost = in_order(&mut open, |waiter| waiter.proposed.as_ref().is_some_and(|proposed| of(proposed.term)));
+        lost.into_iter()
+            .map(|waiter| Lost { id: waiter.id, again: waiter.proposed.take().and_then(|it| it.again) })
             .collect()
     }
 
-    fn open(&self) -> std::sync::MutexGuard<'_, BTreeMap<u64, Box<Waiter>>> {
+    fn open(&self) -> std::sync::MutexGuard<'_, HashTable<Waiter>> {
         self.open.lock().expect("not poisoned")
     }
 }

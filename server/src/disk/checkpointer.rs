@@ -7,7 +7,7 @@
 //! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
 //! lie between two: an entry pays for `VERSIONS_PER_ENTRY` versions at most, whatever the store holds, and a restart applies
 //! one entry for as many versions that it reads. Under a load that would have them follow within `REST`, one is put off until
-//! then, and an entry pays for as few as `BUSY_VERSIONS_PER_ENTRY`. Files of changes alone would need a new format and their
+//! then, and an entry pays for fewer. Files of changes alone would need a new format and their
 //! merging, and to find ten thousand scattered changes among a million keys they would still walk a third of the index.
 //!
 //! One that does not fit on the disk leaves nothing behind, and is tried again.
@@ -27,6 +27,7 @@ use tokio::task::JoinHandle;
 use super::checkpoint;
 use super::log::{Log, WeakLog};
 use super::stored::Stored;
+use crate::env::bulky::Bulky;
 use crate::env::space::{Room, lacks_room};
 use crate::env::{Event, point};
 use crate::state::State;
@@ -35,7 +36,6 @@ use crate::state::State;
 const EARLIER_MAX: u64 = 8;
 /// Fewer make writes cheaper, and a restart slower.
 const VERSIONS_PER_ENTRY: u64 = 16;
-const BUSY_VERSIONS_PER_ENTRY: u64 = 4;
 const REST: Duration = Duration::from_secs(3);
 /// A lower `snapshot_count` than the usual one is meant as it is.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
@@ -146,18 +146,15 @@ enum Count {
 
 impl Count {
     fn of(entries: u64, snapshot_count: u64, versions: u64) -> Count {
-        let versions = if snapshot_count < STRETCHED_COUNT_MIN { 0 } else { versions };
-        if entries < snapshot_count.max(versions / VERSIONS_PER_ENTRY) {
-            Count::Few
-        } else if entries < versions / BUSY_VERSIONS_PER_ENTRY {
-            Count::Enough
-        } else {
-            Count::Many
+        match snapshot_count < STRETCHED_COUNT_MIN {
+            true if snapshot_count <= entries => Count::Many,
+            false if snapshot_count.max(versions / VERSIONS_PER_ENTRY) <= entries => Count::Enough,
+            _ => Count::Few,
         }
     }
 }
 
-async fn take(stored: Arc<Stored>, log: WeakLog, mut state: State, mut unused: BTreeSet<u32>) {
+async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut unused: BTreeSet<u32>) {
     misname(&stored, &mut state).await;
     loop {
         let (index, mut was_swept) = save(&stored, &log, state, unused).await;
@@ -187,7 +184,7 @@ async fn take(stored: Arc<Stored>, log: WeakLog, mut state: State, mut unused: B
 }
 
 /// Saves the state, or a later one when the disk had no room before. Says of which entry, and whether it was swept.
-async fn save(stored: &Stored, log: &WeakLog, mut state: State, mut unused: BTreeSet<u32>) -> (Index, bool) {
+async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unused: BTreeSet<u32>) -> (Index, bool) {
     let mut written = checkpoint::write(stored, &state).await;
     while written.as_ref().is_err_and(lacks_room) {
         drop(state);
@@ -229,10 +226,9 @@ mod tests {
     fn the_distance_grows_with_the_store_unless_it_is_meant_to_be_short() {
         use Count::{Enough, Few, Many};
         let of = |count, versions| [99, 100, 9_999, 10_000, 100_000, 400_000].map(|n| Count::of(n, count, versions));
-        assert_eq!(of(10_000, 40_000), [Few, Few, Few, Many, Many, Many]);
-        assert_eq!(of(10_000, 100_000), [Few, Few, Few, Enough, Many, Many]);
-        assert_eq!(of(10_000, 1_600_000), [Few, Few, Few, Few, Enough, Many]);
-        assert_eq!(of(400_000, 1_600_000), [Few, Few, Few, Few, Few, Many]);
+        assert_eq!(of(10_000, 40_000), [Few, Few, Few, Enough, Enough, Enough]);
+        assert_eq!(of(10_000, 1_600_000), [Few, Few, Few, Few, Enough, Enough]);
+        assert_eq!(of(400_000, 1_600_000), [Few, Few, Few, Few, Few, Enough]);
         assert_eq!(of(100, 1_600_000), [Few, Many, Many, Many, Many, Many]);
     }
 }

@@ -124,7 +124,7 @@ impl Round<'_> {
         if candidates.is_empty() {
             return Ok(Found::Nothing);
         }
-        let store = self.stored.shared.view();
+        let store = self.stored.shared.for_long(self.stored.shared.view());
         let left = segments.last().map_or(0, |current| u64::from(current.file_bytes - current.used_bytes));
         let victims = self.worthwhile(&store, candidates, left).await;
         if victims.is_empty() {

@@ -58,7 +58,7 @@ pub async fn keep(stored: Arc<Stored>) {
 /// Migrates, if there is something to do; after a refusal by the log, a second time behind a forced checkpoint.
 async fn look(stored: &Stored) -> Result<(), CheckpointError> {
     for _ in 0..2 {
-        let state = stored.shared.state();
+        let state = stored.shared.for_long(stored.shared.state());
         match migrate(stored).await {
             Ok(()) => return Ok(()),
             Err(Refused::Disk(error)) => return Err(error),
@@ -83,7 +83,7 @@ async fn look(stored: &Stored) -> Result<(), CheckpointError> {
 /// One attempt.
 async fn migrate(stored: &Stored) -> Result<(), Refused> {
     let mut newest = stored.newest.lock().await;
-    let state = stored.shared.state();
+    let state = stored.shared.for_long(stored.shared.state());
     let (from, target) = (stored.storage().level(), state.cluster().level());
     // A received snapshot whose checkpoint is written, but which is not the state yet, is newer than the state.
     if from == target || Index(state.store.applied().0) < *newest {

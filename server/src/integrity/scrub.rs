@@ -44,7 +44,7 @@ impl Integrity {
 
     /// The first `most` values that cannot be read, with the reason: of these segments at once, or of all at leisure.
     pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, ValueError)> {
-        let (store, pace, mut found) = (self.shared.view(), Pace::default(), Vec::new());
+        let (store, pace, mut found) = (self.shared.for_long(self.shared.view()), Pace::default(), Vec::new());
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);

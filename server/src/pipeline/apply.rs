@@ -10,11 +10,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_mvcc::{Command, Store, ValueRef};
+use evenkeel_mvcc::{Command, Store};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{ConfigEntry, Entry, Index, Mutant, Payload, Term};
 use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
-use prost::Message;
 use tokio::sync::mpsc;
 
 use super::Parts;
@@ -30,17 +29,17 @@ use crate::env::metrics::RequestKind;
 use crate::env::{Context, Event, block_in_place, point};
 use crate::leader::lease::Leases;
 use crate::state::entry::{self, Effect, may_take_long};
+use crate::state::format::Unreadable;
 use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
 use crate::state::{State, auth, format, from_wire, level};
 use crate::watch::hub::Hub;
 
+mod ahead;
 mod replace;
 mod sweep;
 
-/// Values read before their entries are applied; a single entry may look at more.
-const READ_AHEAD_MAX: usize = 1_024;
 /// To give more leases than this their deadlines takes long enough to keep heartbeats waiting.
 const MANY_LEASES: usize = 16_384;
 
@@ -83,12 +82,14 @@ pub struct Applier {
     written: AtomicUsize,
 }
 
-/// An entry about to be applied.
+/// An entry about to be applied. It has a kilobyte, and is filled where it lies.
+#[derive(Default)]
 struct Arrived {
     index: Index,
     term: Term,
     /// Who waits for it asked under this number.
     id: u64,
+    is_awaited: bool,
     request: pb::InternalRaftRequest,
     /// What it means, if it is about keys or leases.
     command: Option<Command>,
@@ -147,8 +148,10 @@ impl Applier {
         let shared = self.shared.clone();
         let mut memory = Memory::new(shared.values(), Purpose::Apply);
         let mut answers = Vec::new();
-        let mut entries = entries.into_iter();
-        while let Some(entry) = entries.next() {
+        let (mut entries, mut fetched) = (entries.into_iter(), 0_usize);
+        loop {
+            fetched = fetched.checked_sub(1).unwrap_or_else(|| ahead::fetch_keys(&shared, entries.as_slice()) - 1);
+            let Some(entry) = entries.next() else { break };
             match entry.payload {
                 Payload::Empty => {
                     self.places.take(entry.index);
@@ -162,7 +165,8 @@ impl Applier {
                 }
                 Payload::Data(data) => {
                     let Some(place) = self.place(entry.index).await else { return Ok(()) };
-                    let mut arrived = self.arrived(entry.index, entry.term, &Bytes::from_owner(data), place)?;
+                    let mut arrived = Arrived { index: entry.index, term: entry.term, ..Arrived::default() };
+                    self.read(&mut arrived, &Bytes::from_owner(data), place)?;
                     let mut lacked = false;
                     let answer = loop {
                         let absent = match self.apply_one(&arrived, &memory) {
@@ -179,7 +183,7 @@ impl Applier {
                             return Err(format!("entry {} needs a value that cannot be read: {error}", entry.index));
                         }
                     };
-                    if self.consensus.awaits(arrived.id) {
+                    if arrived.is_awaited {
                         answers.push((arrived.id, answer));
                     }
                 }
@@ -198,9 +202,7 @@ impl Applier {
 
     /// Tells everybody that the entries up to this one are applied.
     fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: Index) {
-        for (id, answer) in answers.drain(..) {
-            self.consensus.answer(id, answer);
-        }
+        self.consensus.waiters().answer_all(answers.drain(..));
         self.writer.publish_applied(upto);
     }
 
@@ -254,31 +256,33 @@ impl Applier {
     }
 
     /// Reads an entry. An error means that this member's copy of the data cannot be trusted.
-    fn arrived(&self, index: Index, term: Term, payload: &Bytes, place: Place) -> Result<Arrived, String> {
-        let request = match pb::InternalRaftRequest::decode(payload.clone()) {
-            Ok(request) => format::understood(request)?,
-            Err(error) => return Err(format!("entry {index} cannot be decoded: {error}")),
-        };
-        let id = request.header.as_ref().map_or(0, |h| h.id);
-        version::arrives(&self.context, &self.stored, index, &request)?;
-        let began = self.context.now();
-        let mut command = from_wire::command(&request, |value| {
+    fn read(&self, arrived: &mut Arrived, payload: &Bytes, place: Place) -> Result<(), String> {
+        let (index, request) = (arrived.index, &mut arrived.request);
+        format::read(payload.clone(), request).map_err(|unreadable| match unreadable {
+            Unreadable::Malformed(error) => format!("entry {index} cannot be decoded: {error}"),
+            Unreadable::Later(reason) => reason,
+        })?;
+        version::arrives(&self.context, &self.stored, index, request)?;
+        arrived.id = request.header.as_ref().map_or(0, |h| h.id);
+        arrived.is_awaited = self.consensus.awaits_prepared(arrived.id);
+        arrived.began = self.context.now();
+        arrived.command = from_wire::command(request, |value| {
             let at = from_wire::value_ref(place, payload, value);
             self.shared.values().remember(&at, value);
             at
         });
-        if let Some(Command::Txn(txn)) = &mut command
-            && !self.consensus.awaits(id)
+        if let Some(Command::Txn(txn)) = &mut arrived.command
+            && !arrived.is_awaited
             && self.context.config.mutants.bites(Mutant::TxnStrip, || txn.reads_and_writes())
         {
             txn.strip_reads();
         }
-        Ok(Arrived { index, term, id, request, command, began })
+        Ok(())
     }
 
     /// Applies one request. When it lacks a value, nothing has changed.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
-        let &Arrived { index, term, id, ref request, ref command, began } = arrived;
+        let &Arrived { index, term, id, is_awaited, ref request, ref command, began } = arrived;
         let planted = entry::Planted { mutants: self.context.config.mutants, release: self.context.config.release };
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
@@ -290,7 +294,7 @@ impl Applier {
                         self.shared.hashes.compacted(&self.context, before, state.store.compacted());
                     }
                     changes.clone_from(&outcome.events);
-                    Ok(self.effects(command, outcome, &state.store, self.consensus.awaits(id)))
+                    Ok(self.effects(command, outcome, &state.store, is_awaited))
                 }
                 Effect::Users => {
                     let revision = state.store.revision().0;
@@ -340,7 +344,7 @@ impl Applier {
             (rest, command) => {
                 let own =
                     if let Some(Command::Txn(txn)) = command { lookup::looks_at(&store, txn) } else { Vec::new() };
-                memory.read(absent, ahead(&store, own, rest.unwrap_or_default())).await
+                memory.read(absent, ahead::values(&store, own, rest.unwrap_or_default())).await
             }
         }
     }
@@ -362,7 +366,9 @@ impl Applier {
             self.written.fetch_add(events.events.len(), Ordering::Relaxed);
             self.hub.publish(events);
         }
-        self.leases.deadlines().applied(command, store, self.leases.now());
+        if matches!(command, Command::LeaseGrant { .. } | Command::LeaseRevoke { .. }) {
+            self.leases.deadlines().applied(command, store, self.leases.now());
+        }
         if let Ok(response) = &outcome.result {
             self.context.metrics.applied_command(response);
             if let Command::LeaseGrant { ttl_seconds, .. } = command {
@@ -372,22 +378,6 @@ impl Applier {
         let misread = matches!(command, Command::Put(_)) && self.context.config.mutants.on(Mutant::Canary);
         Reply { result: outcome.result, revision: outcome.revision.0 - i64::from(misread), pin }
     }
-}
-
-/// Adds what entries will look at whose turn comes soon.
-fn ahead(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]) -> Vec<ValueRef> {
-    for entry in entries {
-        if READ_AHEAD_MAX <= values.len() {
-            break;
-        }
-        if let Payload::Data(data) = &entry.payload
-            && let Ok(pb::InternalRaftRequest { txn: Some(txn), .. }) = pb::InternalRaftRequest::decode(&data[..])
-            && let Ok(txn) = from_wire::txn(&txn, &from_wire::unplaced)
-        {
-            values.extend(lookup::looks_at(store, &txn));
-        }
-    }
-    values
 }
 
 fn succeeded(answer: &Answer) -> bool {

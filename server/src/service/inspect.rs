@@ -91,6 +91,7 @@ impl Inspect for Inspector {
                 self.hub.event_bytes() as u64,
                 self.shared.values().log().cached_bytes() as u64,
                 self.consensus.kept_bytes(),
+                self.shared.buffers().bytes() as u64,
             ],
             room: self.context.space.room(),
             data_format: state.format(),

@@ -19,8 +19,8 @@ use super::relay::{Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
 use super::{Asker, Outlet, Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
-use crate::consensus::Consensus;
 use crate::consensus::waiters::Reply;
+use crate::consensus::{Consensus, Prepared};
 use crate::env::metrics::RequestKind;
 use crate::env::{Context, point};
 use crate::error::RequestError;
@@ -148,27 +148,36 @@ impl KvService {
     }
 
     /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
-    async fn write(&self, request: &mut pb::InternalRaftRequest, caller: Caller) -> Result<Written, RequestError> {
-        self.space_alarm.admit(request).await?;
-        let Reply { result, revision, pin } =
-            patience::propose(&self.context, &self.consensus, &caller, request).await?;
+    async fn write(&self, request: &Prepared) -> Result<Written, RequestError> {
+        self.space_alarm.admit(request.cost).await?;
+        let Reply { result, revision, pin } = patience::propose(&self.context, &self.consensus, request).await?;
         Ok((result?, self.consensus.header(revision), pin))
     }
 
-    pub(super) async fn answer_put(
+    /// The request is encoded before the future is made, which has no room for it then.
+    pub(super) fn answer_put(
         &self,
         request: pb::PutRequest,
         caller: Caller,
         outlet: &Outlet,
-    ) -> Result<pb::PutResponse, Status> {
-        Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map_err(RequestError::from)?;
-        let request = &mut pb::InternalRaftRequest { put: Some(request), ..Default::default() };
-        match self.write(request, caller).await? {
-            (Applied::Put { prev }, header, _pin) => {
-                let _room = self.room(Some(outlet), row_bytes(prev.as_slice())).await?;
+    ) -> impl Future<Output = Result<pb::PutResponse, Status>> {
+        let request = Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map(|()| {
+            self.consensus.prepare(&caller, pb::InternalRaftRequest { put: Some(request), ..Default::default() })
+        });
+        async move {
+            let (prev, header, pin) = match self.write(&request.map_err(RequestError::from)?).await? {
+                (Applied::Put { prev: None }, header, _) => {
+                    return Ok(pb::PutResponse { header: Some(header), prev_kv: None });
+                }
+                (Applied::Put { prev }, header, pin) => (prev, header, pin),
+                (other, ..) => unreachable!("{other:?} does not answer a put"),
+            };
+            // On the heap: every put would carry room for it.
+            let shown = Box::pin(async move {
+                let _kept = (pin, self.room(Some(outlet), row_bytes(prev.as_slice())).await?);
                 Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?)
-            }
-            (other, ..) => unreachable!("{other:?} does not answer a put"),
+            });
+            shown.await
         }
     }
 
@@ -179,8 +188,10 @@ impl KvService {
         outlet: &Outlet,
     ) -> Result<pb::DeleteRangeResponse, Status> {
         Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
-        let request = &mut pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() };
-        match self.write(request, caller).await? {
+        let request = self
+            .consensus
+            .prepare(&caller, pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
+        match self.write(&request).await? {
             (Applied::DeleteRange { deleted, prev }, header, _pin) => {
                 let _room = self.room(Some(outlet), row_bytes(&prev)).await?;
                 Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
@@ -196,40 +207,47 @@ impl KvService {
         outlet: &Outlet,
     ) -> Result<pb::TxnResponse, Status> {
         let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
+        // On the heap, both: every update would carry room for them.
         if txn.is_read_only() {
-            let read = async {
-                self.barrier(from_wire::is_serializable(&request)).await?;
-                let room = if has_intervals(&request) || self.long_reads.is_long_txn(&txn) {
-                    Some(outlet.room().await)
-                } else {
-                    None
-                };
-                let outlet = room.is_none().then_some(outlet);
-                let turn = self.long_reads.txn(&txn).await;
-                let first = self.looked_up(&turn, &self.shared.view_for(&caller, &request)?, &txn, outlet).await;
-                if !matches!(first, Err(RequestError::Compacted)) {
-                    return first;
-                }
-                let (store, _hold) = self.shared.held_view_for(&caller, &request)?;
-                self.looked_up(&turn, &store, &txn, outlet).await
-            };
-            return self.timed(RequestKind::ReadonlyTxn, read).await;
+            return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, outlet)))
+                .await;
         }
-        self.warm_up(&txn).await;
+        if lookup::compares_values(&txn) {
+            Box::pin(self.warm_up(&txn)).await;
+        }
         drop(txn);
-        let (response, header, _pin) =
-            self.write(&mut pb::InternalRaftRequest { txn: Some(request), ..Default::default() }, caller).await?;
+        let request =
+            self.consensus.prepare(&caller, pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
+        let (response, header, _pin) = self.write(&request).await?;
         let _room = self.room(Some(outlet), shown_bytes(&response)).await?;
         Ok(self.answered_txn(&response, header).await?)
+    }
+
+    async fn read_txn(
+        &self,
+        request: &pb::TxnRequest,
+        txn: &Txn,
+        caller: &Caller,
+        outlet: &Outlet,
+    ) -> Result<pb::TxnResponse, RequestError> {
+        self.barrier(from_wire::is_serializable(request)).await?;
+        let room =
+            if has_intervals(request) || self.long_reads.is_long_txn(txn) { Some(outlet.room().await) } else { None };
+        let outlet = room.is_none().then_some(outlet);
+        let turn = self.long_reads.txn(txn).await;
+        let first = self.looked_up(&turn, &self.shared.view_for(caller, request)?, txn, outlet).await;
+        if !matches!(first, Err(RequestError::Compacted)) {
+            return first;
+        }
+        let (store, _hold) = self.shared.held_view_for(caller, request)?;
+        self.looked_up(&turn, &store, txn, outlet).await
     }
 
     /// Reads what a transaction will be compared with. So its client waits for the disk, rather than everybody whose
     /// entries are applied after it.
     async fn warm_up(&self, txn: &Txn) {
-        if lookup::compares_values(txn) {
-            let values = lookup::looks_at(&self.shared.view(), txn);
-            self.shared.values().read(&values, Purpose::Serve).await;
-        }
+        let values = lookup::looks_at(&self.shared.view(), txn);
+        self.shared.values().read(&values, Purpose::Serve).await;
     }
 
     /// The present state's answer to a transaction that writes nothing.
@@ -267,9 +285,11 @@ impl KvService {
         caller: Caller,
     ) -> Result<pb::CompactionResponse, Status> {
         let is_physical = request.physical;
-        let request = &mut pb::InternalRaftRequest { compaction: Some(request), ..Default::default() };
         point!(self.context, "compaction.before_propose");
-        let (_, header, _) = self.write(request, caller).await?;
+        let request = self
+            .consensus
+            .prepare(&caller, pb::InternalRaftRequest { compaction: Some(request), ..Default::default() });
+        let (_, header, _) = self.write(&request).await?;
         if is_physical {
             self.shared.swept().await?;
         }

@@ -97,9 +97,11 @@ impl LeaseService {
         let ttl = request.ttl.max(lease_ttl_min_seconds(self.context.config.election_timeout));
         let id = if request.id == 0 { self.next_lease_id() } else { request.id };
         let granted = pb::LeaseGrantRequest { ttl, id };
-        let mut request = pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() };
-        self.space_alarm.admit(&request).await?;
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
+        let request = self
+            .consensus
+            .prepare(&caller, pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() });
+        self.space_alarm.admit(request.cost).await?;
+        let reply = patience::propose(&self.context, &self.consensus, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -114,8 +116,10 @@ impl LeaseService {
         request: pb::LeaseRevokeRequest,
         caller: Caller,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        let mut request = pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() };
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
+        let request = self
+            .consensus
+            .prepare(&caller, pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
+        let reply = patience::propose(&self.context, &self.consensus, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }

@@ -121,8 +121,8 @@ impl MaintenanceService {
     ) -> Result<Vec<pb::AlarmMember>, Status> {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if named.alarm != NO_ALARM {
-            let mut request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            patience::propose(&self.context, &self.consensus, &caller, &mut request)
+            let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
+            patience::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request))
                 .await?
                 .result
                 .map_err(RequestError::from)?;
@@ -141,6 +141,7 @@ impl MaintenanceService {
     async fn answer_hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
         // It takes turns: meanwhile a compaction must not free what it has still to read.
         let (store, _hold) = self.shared.held_view();
+        let store = self.shared.for_long(store);
         let found = match self.shared.hashes.at(Revision(request.revision)).await {
             Some(remembered) => remembered,
             None => hash_kv::hash_kv(&store, request.revision, &*self.shared).await?,

@@ -3,27 +3,19 @@
 //! etcd says "too many requests" only to a write, and only while much is committed that is not applied. Its clients do not try
 //! that again. So they must not hear it because a burst met an election. What a queue refused is in no log.
 
-use evenkeel_auth::Caller;
-use evenkeel_proto::etcdserverpb as pb;
-
-use crate::consensus::Consensus;
 use crate::consensus::waiters::Answer;
+use crate::consensus::{Consensus, Prepared};
 use crate::env::Context;
 use crate::error::RequestError;
 
-/// [`Consensus::propose_for`], once there is room.
-pub(super) async fn propose(
-    context: &Context,
-    consensus: &Consensus,
-    caller: &Caller,
-    request: &mut pb::InternalRaftRequest,
-) -> Answer {
-    match consensus.submit(caller, request, None).await {
+/// [`Consensus::submit`], once there is room.
+pub(super) async fn propose(context: &Context, consensus: &Consensus, request: &Prepared) -> Answer {
+    match consensus.submit(request, None).await {
         Err(RequestError::TooManyRequests) if !consensus.lags() => {}
         outcome => return outcome,
     }
     // On the heap: every call would carry room for it.
-    Box::pin(again(context, || consensus.propose_for(caller, request.clone()), || consensus.lags())).await
+    Box::pin(again(context, || consensus.submit(request, None), || consensus.lags())).await
 }
 
 /// [`Consensus::read_barrier`], once there is room.

@@ -107,7 +107,7 @@ impl Sendable for Ranged {
 
     fn piece(self, _: usize, _: &dyn Clock) -> Piece {
         match self.body {
-            Body::Whole(own) => Piece::Last(Encoded { own, shared: Bytes::new() }),
+            Body::Whole(shared) => Piece::Last(Encoded { own: Vec::new(), shared }),
             Body::Parts(parts) => Piece::Then(parts),
         }
     }

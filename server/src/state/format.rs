@@ -12,7 +12,9 @@
 //! it refuses: in a checkpoint the number, in a snapshot a kind of record, and in the entry, and in the answer to who wants to
 //! join, a cluster version above its own ([`fence`]).
 
+use bytes::Bytes;
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
+use prost::Message;
 
 /// That of the first release.
 pub const FIRST: u32 = 1;
@@ -32,13 +34,22 @@ pub fn entry(data_format: u32) -> pb::InternalRaftRequest {
     pb::InternalRaftRequest { data_format, cluster_version_set, ..Default::default() }
 }
 
-/// An entry as this build means it, if it can follow.
-pub fn understood(mut request: pb::InternalRaftRequest) -> Result<pb::InternalRaftRequest, String> {
+/// Reads an entry into an empty `request`, as this build means it, if it can follow.
+pub fn read(payload: Bytes, request: &mut pb::InternalRaftRequest) -> Result<(), Unreadable> {
+    request.merge(payload).map_err(Unreadable::Malformed)?;
     if request.data_format != 0 {
-        known(request.data_format)?;
+        known(request.data_format).map_err(Unreadable::Later)?;
         request.cluster_version_set = None;
     }
-    Ok(request)
+    Ok(())
+}
+
+/// Why an entry cannot be applied.
+pub enum Unreadable {
+    /// It is no request.
+    Malformed(prost::DecodeError),
+    /// It has a format of later builds.
+    Later(String),
 }
 
 /// Refuses a format of later builds.

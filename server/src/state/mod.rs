@@ -8,6 +8,7 @@
 //! Imports `env`.
 
 pub mod auth;
+pub mod buffers;
 mod cluster;
 pub mod entry;
 pub mod format;

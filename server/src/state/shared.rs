@@ -17,10 +17,12 @@ use tokio::sync::watch;
 use super::State;
 use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
+use super::buffers::Buffers;
 use super::hash_kv::Remembered;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
+use crate::env::bulky::Bulky;
 use crate::env::lock::taken;
 use crate::env::{Clock, Context};
 use crate::error::RequestError;
@@ -28,6 +30,9 @@ use crate::release::Version;
 
 /// A cache that was not used for so long, or twice that, is emptied.
 const IDLE: Duration = Duration::from_secs(60);
+
+/// With more versions, what only an old copy still holds may take over a millisecond to free.
+const QUICKLY_FREED_VERSIONS: u64 = 16_384;
 
 /// The state, for whoever reads it.
 pub struct Shared {
@@ -37,6 +42,7 @@ pub struct Shared {
     /// The floor below which no dead version is left.
     swept: watch::Sender<Revision>,
     values: ValueReader,
+    buffers: Buffers,
     published: Published,
     sessions: Sessions,
     /// What `HashKV` says of the last compactions.
@@ -64,6 +70,7 @@ impl Shared {
             recent,
             context: context.clone(),
             values: ValueReader::new(log, &state.store)?,
+            buffers: Buffers::default(),
             applied: watch::Sender::new(Index(state.store.applied().0)),
             swept: watch::Sender::new(state.store.compacted()),
             published: Published::of(&state, context),
@@ -92,6 +99,11 @@ impl Shared {
     /// The values in its log.
     pub fn values(&self) -> &ValueReader {
         &self.values
+    }
+
+    /// For large answers.
+    pub fn buffers(&self) -> &Buffers {
+        &self.buffers
     }
 
     /// Follows the applied index.
@@ -143,6 +155,16 @@ impl Shared {
         self.read().store.clone()
     }
 
+    /// See [`Store::fetch`].
+    pub fn fetch_keys(&self, keys: &[&[u8]]) {
+        self.read().store.fetch(keys);
+    }
+
+    /// For a pinned copy that is kept while many entries may be applied.
+    pub fn for_long<T>(&self, copy: T) -> Bulky<T> {
+        Bulky::new(&self.context.env.clock, QUICKLY_FREED_VERSIONS < self.published.versions(), copy)
+    }
+
     /// As [`Shared::view`], with the values in it: they can be read for as long as the hold lives.
     pub fn held_view(&self) -> (Store, evenkeel_storage::Hold) {
         // Under the lock no value of the state can go out of use before the hold is there.
@@ -189,10 +211,10 @@ impl Shared {
     }
 
     /// A pinned copy of everything, and the segments in which none of its values lies.
-    pub(crate) fn checkpoint_state(&self) -> (State, BTreeSet<u32>) {
+    pub(crate) fn checkpoint_state(&self) -> (Bulky<State>, BTreeSet<u32>) {
         // Under the lock, so that the copy and the counts are of one moment.
         let state = self.read();
-        (state.clone(), self.values.log().unused_segments())
+        (self.for_long(state.clone()), self.values.log().unused_segments())
     }
 
     /// The state, to be looked at.
@@ -205,10 +227,11 @@ impl Shared {
         taken(self.clock(), || self.state.try_write(), || self.state.write())
     }
 
-    /// Gives the cache of values back when nobody has used it for a while, for as long as the member lives.
+    /// Gives the cache of values and the buffers back when nobody has used them for a while, for as long as the member lives.
     pub async fn give_back_when_idle(self: Arc<Self>) {
         while self.context.sleep(IDLE).await.is_ok() {
             self.values.log().clear_cache_if_unused();
+            self.buffers.clear_if_unused();
         }
     }
 
@@ -287,9 +310,10 @@ impl Writer {
     /// Replaces the state by a snapshot's; `follow` sees the new one before anybody else does. Says in which segments none of
     /// its values lies.
     pub fn replace(&self, state: State, follow: impl FnOnce(&Store)) -> BTreeSet<u32> {
+        let _old; // Freed when the lock is.
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
-        *current = state;
+        _old = self.0.for_long(std::mem::replace(&mut *current, state));
         self.0.hashes.forget();
         let before = self.0.published.auth();
         self.0.published.update(&current);

@@ -14,6 +14,7 @@ use prost::Message;
 
 use super::schema::{self, Lease, Rows};
 use crate::env::Context;
+use crate::env::bulky::Bulky;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 use crate::state::{State, to_wire};
@@ -31,7 +32,7 @@ pub struct Backup {
     context: Arc<Context>,
     shared: Arc<Shared>,
     /// Has all versions up to `revision`, and perhaps later ones.
-    pinned: (Store, Hold),
+    pinned: Bulky<(Store, Hold)>,
     revision: Revision,
     /// That of the newest row so far.
     written: Revision,
@@ -70,7 +71,7 @@ impl Backup {
             version: schema::storage_version(&state),
             small: schema::small_buckets(&state),
             leases,
-            pinned: (state.store, hold),
+            pinned: shared.for_long((state.store, hold)),
             written: Revision::EMPTY_STORE,
             layout: None,
             writer: Writer::new(Layout::default()),
@@ -161,7 +162,7 @@ impl Backup {
         if newest.0.compacted() == self.pinned.0.compacted()
             || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
         {
-            self.pinned = newest;
+            *self.pinned = newest;
         }
     }
 

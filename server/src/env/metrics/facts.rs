@@ -31,8 +31,8 @@ pub struct Facts {
     /// size, used and in all: they compare it with the quota, and defragment when much of it is not in use.
     pub used_bytes: u64,
     pub log_disk_bytes: u64,
-    /// Memory of the index, of the newest events, of cached values, and of entries that are kept for others.
-    pub memory_bytes: [u64; 4],
+    /// Memory of the index, of the newest events, of cached values, of entries that are kept for others, and of free buffers.
+    pub memory_bytes: [u64; 5],
     /// Room on this member's disk.
     pub room: Room,
     pub data_format: u32,

@@ -36,7 +36,7 @@ impl Metrics {
         self.db_total_bytes.set(as_gauge(facts.used_bytes));
         self.db_in_use_bytes.set(as_gauge(facts.used_bytes));
         self.log_disk_bytes.set(as_gauge(facts.log_disk_bytes));
-        for (part, bytes) in ["index", "events", "values", "entries"].into_iter().zip(facts.memory_bytes) {
+        for (part, bytes) in ["index", "events", "values", "entries", "buffers"].into_iter().zip(facts.memory_bytes) {
             self.memory.with_label_values(&[part]).set(as_gauge(bytes));
         }
         self.memory

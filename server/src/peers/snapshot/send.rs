@@ -167,7 +167,7 @@ struct Sender {
 
 impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
-        let (to, index) = (self.to, self.meta.index);
+        let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.for_long(state));
         point!(self.context, "snapshot.before_send");
         let hold = (!self.context.config.mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
         let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());

@@ -106,7 +106,12 @@ impl AuthService {
                 let token = format!("{:032x}", env.secrets.random());
                 let token_sha256 = fingerprint(token.as_bytes()).to_vec().into();
                 let login = Some(Box::new(pb::Login { token_sha256, given_at_seconds: env.clock.wall().as_secs() }));
-                self.consensus.propose_for(&caller, pb::InternalRaftRequest { login, ..Default::default() }).await?;
+                self.consensus
+                    .submit(
+                        &self.consensus.prepare(&caller, pb::InternalRaftRequest { login, ..Default::default() }),
+                        None,
+                    )
+                    .await?;
                 Ok(token)
             }
             Tokens::Jwt(keys) => {

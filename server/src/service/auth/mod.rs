@@ -93,7 +93,8 @@ impl AuthService {
                 self.versions.raise_format(format::USERS).await?;
             }
         }
-        let reply = patience::propose(&self.context, &self.consensus, &caller, &mut request).await?;
+        let reply =
+            patience::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request)).await?;
         Ok(Some(self.consensus.header(reply.revision)))
     }
 }

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_mvcc::{RangeQuery, Store};
 use evenkeel_storage::Place;
 use futures_util::{StreamExt, stream};
@@ -18,7 +19,8 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::KvService;
 use super::range::{Asked, Body, Ranged};
-use crate::env::{Context, block_in_place};
+use crate::env::Context;
+use crate::env::bulky::Bulky;
 use crate::error::RequestError;
 use crate::service::call::Piece;
 use crate::service::long_reads::Turn;
@@ -33,7 +35,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 struct LongList {
     context: Arc<Context>,
     shared: Arc<Shared>,
-    store: Store,
+    store: Bulky<Store>,
     query: RangeQuery,
     frame: Frame,
     _pin: Pin,
@@ -62,6 +64,7 @@ impl KvService {
         let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
         let len = len + frame.encoded_len();
         let (context, shared, query) = (self.context.clone(), self.shared.clone(), asked.query.clone());
+        let store = shared.for_long(store);
         let list = LongList { _pin: shared.values().pin(&places), context, shared, store, query, frame };
 
         let (give, mut take) = mpsc::channel(1);
@@ -74,8 +77,8 @@ impl KvService {
             }
             take.poll_recv(cx).map(|part| match part.unwrap_or(Err(RequestError::Timeout)) {
                 Ok(part) => {
-                    left = left.checked_sub(Vec::len(&part)).expect("a list is as long as it was measured");
-                    Some(Piece::Part(part.into()))
+                    left = left.checked_sub(Bytes::len(&part)).expect("a list is as long as it was measured");
+                    Some(Piece::Part(part))
                 }
                 Err(error) => Some(Piece::Failed(error.into())),
             })
@@ -85,21 +88,20 @@ impl KvService {
     }
 }
 
-type Give = mpsc::Sender<Result<Vec<u8>, RequestError>>;
+type Give = mpsc::Sender<Result<Bytes, RequestError>>;
 
 impl LongList {
     async fn run(self, give: Give) {
         let last = self.all_but_the_last(&give).await;
-        let (context, has_many) = (self.context.clone(), rows::ROWS_PER_TURN < self.store.version_count() as usize);
-        // The copy may be the only one left of much of the index.
-        block_in_place(&*context.env.clock, has_many, || drop(self));
+        let context = self.context.clone();
+        drop(self);
         hand_over(&context, &give, last).await;
     }
 
-    async fn all_but_the_last(&self, give: &Give) -> Result<Vec<u8>, RequestError> {
+    async fn all_but_the_last(&self, give: &Give) -> Result<Bytes, RequestError> {
         let (began, most) = (self.context.now(), PART_BYTES.min(self.context.config.limits.whole_list_bytes));
         let mut rest = self.store.list(&self.query)?.rows().peekable();
-        let (mut part, mut some) = (Vec::new(), Vec::new());
+        let (buffers, mut part, mut some) = (self.shared.buffers(), Vec::new(), Vec::new());
         self.frame.begin(&mut part);
         loop {
             let mut len = 0;
@@ -107,16 +109,19 @@ impl LongList {
                 len += rows::encoded_len(&row);
                 some.push(row);
             }
-            part.reserve(len + self.frame.encoded_len());
+            match part.is_empty() {
+                true => part = buffers.take(len + self.frame.encoded_len()),
+                false => part.reserve(len + self.frame.encoded_len()),
+            }
             rows::encode(&some, &mut part, &self.shared).await?;
             some.clear();
             if rest.peek().is_none() {
                 self.frame.end(&mut part);
-                return Ok(part);
+                return Ok(buffers.lend(part));
             }
             if PATIENCE <= self.context.since(began) && !give.is_closed() {
                 tokio::task::yield_now().await;
-            } else if !hand_over(&self.context, give, Ok(std::mem::take(&mut part))).await {
+            } else if !hand_over(&self.context, give, Ok(buffers.lend(std::mem::take(&mut part)))).await {
                 // No part may follow one that was left out.
                 return Err(RequestError::Timeout);
             }
@@ -125,7 +130,7 @@ impl LongList {
 }
 
 /// False when the client is gone, or takes nothing.
-async fn hand_over(context: &Context, give: &Give, part: Result<Vec<u8>, RequestError>) -> bool {
+async fn hand_over(context: &Context, give: &Give, part: Result<Bytes, RequestError>) -> bool {
     tokio::select! {
         biased;
         sent = give.send(part) => sent.is_ok(),

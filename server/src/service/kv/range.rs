@@ -3,6 +3,7 @@
 //! One key is looked up under the state's lock. More are read from a pinned copy: a list in key order straight from the index,
 //! and, if it is large, [in parts](super::long_list); what is sorted or filtered once all its rows are known.
 
+use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{End, Key, RangeQuery, RangeResult, Row, Store};
 use evenkeel_proto::etcdserverpb as pb;
@@ -19,6 +20,11 @@ use crate::state::lookup::{self, NoValues};
 use crate::state::rows::{self, Frame};
 use crate::state::{from_wire, to_wire};
 
+/// A list with more rows gets room for as many of their size as a whole answer holds,
+const FIRST_ROWS: usize = 1_024;
+/// or for so many. Pages that it does not fill cost nothing.
+const RESERVED_ROWS_MAX: usize = 16_384;
+
 /// A `RangeResponse`, encoded.
 pub(in crate::service) struct Ranged {
     pub count: i64,
@@ -28,7 +34,7 @@ pub(in crate::service) struct Ranged {
 }
 
 pub(in crate::service) enum Body {
-    Whole(Vec<u8>),
+    Whole(Bytes),
     /// Made as its client takes it.
     Parts(Work),
 }
@@ -37,7 +43,7 @@ impl Ranged {
     /// Of an asker that takes no parts.
     pub fn decoded(self) -> pb::RangeResponse {
         let Body::Whole(bytes) = self.body else { unreachable!("nobody has asked for parts") };
-        pb::RangeResponse::decode(bytes::Bytes::from(bytes)).expect("our own encoding")
+        pb::RangeResponse::decode(bytes).expect("our own encoding")
     }
 }
 
@@ -135,6 +141,10 @@ impl KvService {
                 if most < len {
                     return None;
                 }
+                if found.len() == FIRST_ROWS {
+                    // Step by step, all would be copied twice over.
+                    found.reserve((most / (len / FIRST_ROWS)).min(RESERVED_ROWS_MAX));
+                }
                 found.push(row);
             }
             Some((list.count(found.len()), found, len))
@@ -155,10 +165,10 @@ impl KvService {
 
     async fn encoded(&self, frame: Frame, found: &[Row<&Key>], rows_len: usize) -> Result<Ranged, RequestError> {
         let len = frame.encoded_len() + rows_len;
-        let mut bytes = Vec::with_capacity(len);
+        let mut bytes = self.shared.buffers().take(len);
         frame.begin(&mut bytes);
         rows::encode(found, &mut bytes, &self.shared).await?;
         frame.end(&mut bytes);
-        Ok(Ranged { count: frame.count, rows: found.len(), len, body: Body::Whole(bytes) })
+        Ok(Ranged { count: frame.count, rows: found.len(), len, body: Body::Whole(self.shared.buffers().lend(bytes)) })
     }
 }

@@ -22,9 +22,9 @@ const STREAMS: usize = 200;
 
 const COLUMNS: [&str; 5] = ["allocations", "their bytes", "system calls", "their bytes", "syncs"];
 const NOTED: [(&str, [f64; 5]); 6] = [
-    ("put", [14.4, 6_500.0, 0.031, 683.0, 0.011]),
+    ("put", [12.1, 4_460.0, 0.031, 683.0, 0.011]),
     ("get", [8.7, 3_100.0, 0.02, 383.0, 0.0]),
-    ("update of Kubernetes", [34.4, 17_100.0, 0.03, 766.0, 0.01]),
+    ("update of Kubernetes", [32.0, 9_760.0, 0.03, 766.0, 0.01]),
     ("page of 500 from memory", [28.1, 242_000.0, 0.7, 140_000.0, 0.0]),
     ("page of 500 from the log", [48.3, 404_000.0, 3.7, 301_000.0, 0.0]),
     ("event, a stream for each watcher", [0.253, 105.0, 0.02, 329.0, 0.005]),
