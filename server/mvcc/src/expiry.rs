@@ -77,10 +77,6 @@ impl Page {
 
     pub fn book(&mut self, floor: i64, tally: &Tally) {
         let Usage { versions, key_bytes, value_bytes } = tally.usage;
-        // One that gets several mostly gets one for each floor.
-        if (4 * BOOKING_BYTES..5 * BOOKING_BYTES).contains(&self.bookings.len()) {
-            self.bookings.reserve_exact((PAGE_FLOORS as usize * BOOKING_BYTES).saturating_sub(self.bookings.len()));
-        }
         make_room(BOOKING_BYTES, &mut self.bookings);
         self.bookings.push(floor.rem_euclid(PAGE_FLOORS) as u8);
         self.bookings.extend_from_slice(&tally.shares.to_le_bytes());
@@ -137,10 +133,8 @@ impl Expiry {
         }
         let number = Page::number_of(floor);
         let last = self.open.as_ref().map(|(last, _)| last).or_else(|| self.pages.last().map(|(last, _)| last));
-        if last.is_none_or(|last| *last < number)
-            && let Some((number, page)) = self.open.replace((number, Arc::default()))
-        {
-            self.pages.insert(number, page);
+        if last.is_none_or(|last| *last < number) {
+            self.open_page(number);
         }
         if let Some((_, page)) = self.open.as_mut().filter(|(open, _)| *open == number) {
             return Arc::make_mut(page).book(floor, tally);
@@ -153,6 +147,15 @@ impl Expiry {
                 (Some((number, Arc::new(page))), ())
             }
         });
+    }
+
+    /// It has room for a booking at each floor, and gives back what is left of that when the next one is opened.
+    fn open_page(&mut self, number: i64) {
+        let page = Page { bookings: Vec::with_capacity(PAGE_FLOORS as usize * BOOKING_BYTES), ..Page::default() };
+        if let Some((number, mut page)) = self.open.replace((number, Arc::new(page))) {
+            Arc::make_mut(&mut page).bookings.shrink_to_fit();
+            self.pages.insert(number, page);
+        }
     }
 
     /// What dies when the floor rises from `from` to `to`.
@@ -199,6 +202,14 @@ impl Expiry {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn a_page_with_few_bookings_takes_little_memory() {
+        let (mut expiry, tally) =
+            (Expiry::of([]), Tally { shares: 7, usage: Usage { versions: 1, ..Usage::default() } });
+        (0..40).for_each(|page| expiry.book(page * PAGE_FLOORS, &tally));
+        assert_eq!(expiry.pages.iter().filter(|(_, page)| page.bookings.capacity() <= BOOKING_BYTES).count(), 39);
+    }
 
     proptest! {
         #[test]

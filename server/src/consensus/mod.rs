@@ -131,7 +131,9 @@ impl Consensus {
         Prepared { id, data, kind: RequestKind::of(&request), cost: quota::cost(&request) }
     }
 
-    /// Proposes a request, and waits until this member has applied it. Only what a full queue has refused may be submitted again.
+    /// Proposes a request, and waits until this member has applied it.
+    ///
+    /// It may be submitted again after [`RequestError::TooManyRequests`] alone: whoever says so knows that it is in no log.
     pub async fn submit(&self, request: &Prepared, only_in_term: Option<u64>) -> Answer {
         if self.lags() {
             self.context.metrics.limits.apply_backlog.reached.inc();

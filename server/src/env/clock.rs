@@ -43,7 +43,11 @@ impl Clock for RealClock {
     fn block_in_place(&self, wait: &mut dyn FnMut()) {
         let flavor = tokio::runtime::Handle::try_current().map(|runtime| runtime.runtime_flavor());
         match flavor {
-            Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(wait),
+            Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| {
+                wait();
+                // This thread may be no worker any more, and only those give back when they are idle.
+                evenkeel_allocator::give_back();
+            }),
             _ => wait(),
         }
     }

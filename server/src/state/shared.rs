@@ -162,7 +162,9 @@ impl Shared {
 
     /// For a pinned copy that is kept while many entries may be applied.
     pub fn for_long<T>(&self, copy: T) -> Bulky<T> {
-        Bulky::new(&self.context.env.clock, QUICKLY_FREED_VERSIONS < self.published.versions(), copy)
+        // Dead versions are not counted, however many are left to sweep.
+        let is_large = QUICKLY_FREED_VERSIONS < self.published.versions() || !self.is_swept();
+        Bulky::new(&self.context.env.clock, is_large, copy)
     }
 
     /// As [`Shared::view`], with the values in it: they can be read for as long as the hold lives.

@@ -212,6 +212,7 @@ mod tests {
             keys.into_iter().for_each(|key| keep(&mut cache, key, &[key.0 as u8]));
             cache.forget(2);
             assert_eq!(keys.map(|key| cache.get(key).map(|value| value[0])), [Some(1), None, None, Some(3)]);
+            assert_eq!(cache.written.room.bytes, cache.written.values.len() * cost(&[0]));
         }
     }
 

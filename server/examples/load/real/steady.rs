@@ -15,7 +15,7 @@ const HISTORY: u64 = 100_000;
 const LINES: u64 = 5;
 /// A cache is emptied within two minutes.
 const IDLE: Duration = Duration::from_secs(130);
-const PARTS: [&str; 6] = ["index", "events", "values", "entries", "watchers", "calls"];
+const PARTS: [&str; 7] = ["index", "events", "values", "entries", "buffers", "watchers", "calls"];
 
 pub async fn bench(options: &Options, puts: u64) -> Result<(), Failure> {
     let data = options.data.join("data");

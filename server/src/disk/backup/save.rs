@@ -27,6 +27,9 @@ const LEASES_PER_TURN: usize = 4_096;
 /// What a version takes of a piece beside its key and value, about.
 const ROW_BYTES: usize = 64;
 
+/// What an old copy has kept of more changes takes over a millisecond to free.
+const QUICKLY_FREED_CHANGES: u64 = 1_024;
+
 /// A backup on its way out, without its SHA-256.
 pub struct Backup {
     context: Arc<Context>,
@@ -162,7 +165,10 @@ impl Backup {
         if newest.0.compacted() == self.pinned.0.compacted()
             || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
         {
-            *self.pinned = newest;
+            // After a client that has stalled, they are far apart.
+            let changes = newest.0.version_count().abs_diff(self.pinned.0.version_count());
+            let old = std::mem::replace(&mut *self.pinned, newest);
+            drop(Bulky::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes, old));
         }
     }
 

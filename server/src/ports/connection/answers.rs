@@ -62,8 +62,15 @@ impl Answering {
         let Encoded { mut own, mut shared } = message;
         let unpacked = own.len() + shared.len();
         if self.is_gzip {
-            own.extend_from_slice(&std::mem::take(&mut shared));
-            own = block_in_place(clock, QUICKLY_PACKED_BYTES < own.len(), || grpc::gzip(&own));
+            let rest = std::mem::take(&mut shared);
+            // A list is all in one part, and may have a gigabyte.
+            own = block_in_place(clock, QUICKLY_PACKED_BYTES < unpacked, move || match own.is_empty() {
+                true => grpc::gzip(&rest),
+                false => {
+                    own.extend_from_slice(&rest);
+                    grpc::gzip(&own)
+                }
+            });
         }
         let len = own.len() + shared.len();
         let prefix = grpc::prefix(len, self.is_gzip);

@@ -167,6 +167,7 @@ impl Peer for Receiver {
         Ok(tonic::Response::new(Frame { envelope }))
     }
 
+    /// The router takes [`Receiver::stream_route`] in its place.
     async fn stream(&self, request: tonic::Request<Streaming<Frame>>) -> Result<tonic::Response<StreamEnd>, Status> {
         self.receive_until_stop(request.into_inner()).await?;
         Ok(tonic::Response::new(StreamEnd {}))

@@ -136,6 +136,22 @@ impl Gathered {
 /// A value that has to be read, and its number among those wanted.
 type Missing = (Wanted, usize);
 
+/// By their places. Neighbouring keys were often written one after the other: such stretches are moved as they are.
+fn sort(missing: &mut Vec<Missing>) {
+    let place = |(value, _): &Missing| u64::from(value.place.segment) << 32 | u64::from(value.place.offset);
+    if missing.is_sorted_by_key(place) {
+        return;
+    }
+    let follows = |one: &Missing, next: &Missing| {
+        place(next).wrapping_sub(place(one)) <= u64::from(one.0.place.len) + GAP_BYTES_MAX
+    };
+    let mut stretches = Vec::from_iter(missing.chunk_by(follows));
+    stretches.sort_unstable_by_key(|stretch| place(&stretch[0]));
+    *missing = stretches.concat();
+    // One look, unless stretches reach into each other.
+    missing.sort_by_key(place);
+}
+
 /// Whether these values are most of their runs.
 fn is_dense(runs: &[Run], values: &[Missing]) -> bool {
     let read: u64 = runs.iter().map(|run| run.range.end - run.range.start).sum();
@@ -232,8 +248,7 @@ impl ValueLog {
         if missing.is_empty() {
             return;
         }
-        // Neighbouring keys were often written one after the other, and this sort is quick with what is nearly in order.
-        missing.sort_by_key(|(value, _)| u64::from(value.place.segment) << 32 | u64::from(value.place.offset));
+        sort(missing);
         let segments = lock(&self.segments);
         let mut last = None;
         missing.retain(|&(Wanted { place, .. }, number)| {
