@@ -7,9 +7,9 @@ use alloc::sync::Arc;
 
 /// Beyond so many bytes of keys the oldest revisions go: events hold keys, which may be large, but no values.
 const KEY_BYTES_MAX: usize = 32 << 20;
-/// Without watchers only so few events are kept that they are still in the processor's cache when they go. The first watcher finds
-/// older ones in the store's history.
-const UNWATCHED_EVENTS_MAX: usize = 16;
+/// Without watchers, events are kept for those who may come and begin a moment ago, as all do whose member has failed. From the
+/// history each would have them read and encoded for itself.
+const UNWATCHED_EVENTS_MAX: usize = 4_096;
 
 /// A ring of the events of the newest revisions, without a gap between them.
 pub(crate) struct EventLog {
