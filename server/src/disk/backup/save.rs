@@ -165,10 +165,10 @@ impl Backup {
         if newest.0.compacted() == self.pinned.0.compacted()
             || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
         {
-            // After a client that has stalled, they are far apart.
+            // After a client that has stalled, they are far apart. What a sweep has dropped meanwhile is not counted.
             let changes = newest.0.version_count().abs_diff(self.pinned.0.version_count());
             let old = std::mem::replace(&mut *self.pinned, newest);
-            drop(Bulky::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes, old));
+            drop(Bulky::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes || !old.0.is_swept(), old));
         }
     }
 
