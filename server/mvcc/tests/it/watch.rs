@@ -1,5 +1,6 @@
 //! Watchers against the history: whatever the pulls, the ring and the compactions, nothing is skipped or repeated.
 
+use crate::pool::Pool;
 use crate::random;
 use crate::store::Pair;
 use evenkeel_mvcc::*;
@@ -272,5 +273,24 @@ proptest! {
         let due = (from..=to).map(|main| (main, run.wanted(&spec, main))).filter(|(_, events)| !events.is_empty());
         prop_assert_eq!(told, due.collect::<Vec<_>>());
         prop_assert_eq!(cursor.0, to + 1);
+    }
+}
+
+/// Watchers come in crowds when another member has failed, and all begin a moment ago.
+#[test]
+fn without_watchers_the_ring_keeps_some_thousand_events() {
+    let mut store = Store::new();
+    let mut watchers = Watchers::new(store.revision(), 32_768);
+    let (key, value, lease) = (Key::from(&b"k"[..]), ValueRef::EMPTY, LeaseId::NONE);
+    let put = Put { key: key.clone(), value, lease, prev_kv: false, ignore_value: false, ignore_lease: false };
+    for index in 1..=5_000 {
+        let outcome = store.apply(index, 1, &Command::Put(put.clone()), &Pool::default());
+        watchers.publish(&outcome.ok().and_then(|outcome| outcome.events).expect("a put is an event"));
+    }
+    for (back, is_recent) in [(4_000, true), (4_200, false)] {
+        let now = WatchSpec::from_now(Interval { start: key.clone(), end: End::Single });
+        let id = watchers.create(WatchSpec { start_revision: store.revision().0 - back, ..now });
+        let pulled = watchers.pull_recent(id, store.compacted(), PullLimit { events: 1, bytes: 1 });
+        assert_eq!(matches!(pulled, Ok(Pull::Batch(_))), is_recent, "{back} revisions back: {pulled:?}");
     }
 }

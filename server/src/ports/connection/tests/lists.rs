@@ -1,9 +1,10 @@
-//! Large lists, which come in parts.
+//! Large lists, which are made in turns or come in parts.
 
 use evenkeel_http2::StreamId;
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::bench::{Bench, Client, WIDE, key, list, put};
+use crate::state::rows::ROWS_PER_TURN;
 
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 1_000;
@@ -59,6 +60,23 @@ async fn a_list_in_parts_is_the_same_list() {
     let (_bench, mut client) = filled().await;
     for limit in [1, 9, 10, 11, 150, KEYS] {
         assert_whole(&client.call("KV/Range", pb::RangeRequest { limit: limit as i64, ..list(KEYS) }).await, limit);
+    }
+}
+
+#[tokio::test]
+async fn a_whole_list_has_each_row_once_wherever_its_turns_end() {
+    let (bench, keys) = (Bench::start(|_| {}).await, 2 * ROWS_PER_TURN + 2);
+    let mut client = bench.connect(WIDE);
+    for numbers in Vec::from_iter(0..keys).chunks(100) {
+        let puts = numbers.iter().map(|number| pb::request_op::Request::RequestPut(put(*number, 8)));
+        let success = puts.map(|put| pb::RequestOp { request: Some(put) }).collect();
+        client.call::<()>("KV/Txn", pb::TxnRequest { success, ..Default::default() }).await;
+    }
+    for rows in [ROWS_PER_TURN - 1, ROWS_PER_TURN, ROWS_PER_TURN + 1, 2 * ROWS_PER_TURN, keys] {
+        let listed: pb::RangeResponse =
+            client.call("KV/Range", pb::RangeRequest { limit: rows as i64, ..list(keys) }).await;
+        assert!(listed.kvs.into_iter().map(|kv| kv.key).eq((0..rows).map(key)), "{rows} rows");
+        assert_eq!((listed.count, listed.more), (keys as i64, rows < keys));
     }
 }
 
