@@ -5,10 +5,11 @@
 //! `retention`.
 //!
 //! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
-//! lie between two: an entry pays for `VERSIONS_PER_ENTRY` versions at most, whatever the store holds, and a restart applies
-//! one entry for as many versions that it reads. Under a load that would have them follow within `REST`, one is put off until
-//! then, and an entry pays for fewer. Files of changes alone would need a new format and their
-//! merging, and to find ten thousand scattered changes among a million keys they would still walk a third of the index.
+//! lie between two: an entry pays for `VERSIONS_PER_ENTRY` versions, and a restart applies one entry for as many versions that it
+//! reads. Under a load that would have them follow within `REST`, one is put off until then, and an entry pays for fewer. It pays
+//! for more where one comes early: after `checkpoint_log_bytes`, or to free segments. Files of changes alone would need a new
+//! format and their merging, and to find ten thousand scattered changes among a million keys they would still walk a third of
+//! the index.
 //!
 //! One that does not fit on the disk leaves nothing behind, and is tried again.
 //!
