@@ -337,6 +337,26 @@ pub const GALLERY: &[Plant] = &[
         Mutant::ParkedForgetsTerm,
         "what may be proposed in one term only, and waits for a transfer, is handed to the next leader",
     ),
+    own(
+        "stale-auth-serves",
+        Mutant::StaleAuthServes,
+        "a member that cannot apply the log authorizes requests by its outdated view of the users",
+    ),
+    own(
+        "tail-corruption-as-torn",
+        Mutant::TailCorruptionAsTorn,
+        "corruption at the end of the WAL is taken for a torn write",
+    ),
+    own(
+        "votes-after-loss",
+        Mutant::VotesAfterLoss,
+        "a member that may have lost acknowledged entries votes as if it had lost none",
+    ),
+    own(
+        "lost-entries-ignored",
+        Mutant::LostEntriesIgnored,
+        "a leader ignores that a follower has lost entries which it had acknowledged",
+    ),
     benign(
         "benign-small-batches",
         Mutant::BenignSmallBatches,

@@ -157,6 +157,14 @@ pub enum Mutant {
     ClientWatchHangs,
     /// A client sends a write again that may have happened.
     ClientRepeatsWrite,
+    /// A member that cannot apply the log authorizes requests by its outdated view of the users.
+    StaleAuthServes,
+    /// Corruption at the end of the WAL is taken for a torn write.
+    TailCorruptionAsTorn,
+    /// A member that may have lost acknowledged entries votes and campaigns as if it had lost none.
+    VotesAfterLoss,
+    /// A leader ignores that a follower has lost entries which it had acknowledged.
+    LostEntriesIgnored,
 }
 
 /// The bugs switched on in one member. Without the feature there is nothing to switch: it has no size.
