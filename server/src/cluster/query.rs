@@ -131,6 +131,7 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         log_is_empty: log.end.1 == Index(0),
         last_term: last_term.0,
         last_index: last_index.0,
+        ..QueryAnswer::default()
     })
 }
 
