@@ -35,6 +35,9 @@ use crate::state::values::values_of;
 
 /// After a walk that found nothing worth moving, this many looks are left out.
 const LOOKS_SKIPPED: u32 = 60;
+/// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the limit of a round
+/// would limit the rate of collection, and a log that grows faster would grow without bound.
+const BACKLOG_SPEEDUP: u32 = 50;
 /// Bytes of values moved together, unless one has more.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// How fast values are moved.
@@ -49,8 +52,10 @@ const VERSIONS_PER_TURN: usize = 4_096;
 /// Collects for as long as the member lives.
 pub async fn run(stored: Arc<Stored>, log: WeakLog) {
     let (mut skip, pace, mut unreadable) = (0, Pace::default(), BTreeSet::new());
+    let mut has_backlog = false;
     loop {
-        let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look).await else { return };
+        let speedup = if std::mem::take(&mut has_backlog) { BACKLOG_SPEEDUP } else { 1 };
+        let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
         if 0 < skip || stored.context.config.mutants.on(Mutant::NoCollection) {
             skip = u32::saturating_sub(skip, 1);
             continue;
@@ -64,7 +69,8 @@ pub async fn run(stored: Arc<Stored>, log: WeakLog) {
                 Ok(Found::Nothing) | Err(Stuck::Stops) => {}
                 // (On a full disk anything that frees a segment is worth another look.)
                 Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
-                Ok(Found::Moved { values, bytes }) => {
+                Ok(Found::Moved { values, bytes, is_at_limit }) => {
+                    has_backlog = is_at_limit;
                     tracing::info!(values, bytes, "moved values out of log segments that are mostly garbage");
                     stored.want_checkpoint();
                 }
@@ -88,8 +94,8 @@ enum Found {
     Nothing,
     /// There is, but moving what lives would not help.
     Vain,
-    /// Values were moved.
-    Moved { values: u64, bytes: u64 },
+    /// Values were moved, perhaps out of as many segments as one round may empty.
+    Moved { values: u64, bytes: u64, is_at_limit: bool },
 }
 
 struct Round<'a> {
@@ -148,7 +154,8 @@ impl Round<'_> {
         if self.stored.context.config.mutants.on(Mutant::CollectWithoutCheckpoint) {
             self.log.downgrade().release(values.log_start(newest, Term(0)), values.unused_segments()).await;
         }
-        Ok(Found::Moved { values: moved, bytes })
+        let is_at_limit = config.limits.collect_segments <= victims.len() && !is_full(self.stored);
+        Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }
 
     /// Those of the candidates, emptiest first, whose values need less than half the room as carries. The present segment
