@@ -101,8 +101,13 @@ impl Raft {
     }
 
     pub(crate) fn heartbeat(&mut self, leader: NodeId, commit: Index, round: Round) {
-        // A correct leader names only what it knows we hold.
-        if commit <= self.log.last() {
+        if self.log.last() < commit {
+            // A leader names only entries that this member has acknowledged, so they are lost.
+            self.loss_revealed(leader, commit);
+            self.reject(leader, commit, self.hard_state.term);
+        } else if self.log.term_at(commit) == Some(self.hard_state.term) {
+            // After a loss, the log may hold another entry at this index than the one that was acknowledged. Only an entry
+            // of the leader's own term proves that the logs agree. Appends carry the commit index of older entries.
             self.commit_upto(commit);
         }
         self.send(leader, Body::HeartbeatResponse { round });

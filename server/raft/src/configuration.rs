@@ -208,6 +208,7 @@ impl Raft {
         let (index, newest) = self.configurations.newest();
         let was_voter = || self.configurations.previous().is_some_and(|previous| previous.is_voter(self.config.id));
         self.candidacy != Candidacy::Unable
+            && self.vote_floor().is_none()
             && (newest.is_voter(self.config.id) || (self.committed < *index && was_voter()))
     }
 

@@ -22,9 +22,10 @@
 use crate::Raft;
 use crate::message::{Body, Message};
 use crate::mutant::Mutant;
+use crate::progress::Progress;
 use crate::quorum::{self, Tally};
 use crate::stand::{Stand, Votes};
-use crate::types::{Configuration, Index, NodeId, Term};
+use crate::types::{Configuration, Index, NodeId, Position, Term};
 
 /// What a candidate says of itself.
 pub(crate) struct Ballot {
@@ -71,7 +72,7 @@ impl Raft {
             if self.config.heartbeat_ticks <= self.ticks.since_heartbeat {
                 self.ticks.since_heartbeat = 0;
                 leading.round_wanted = true;
-                leading.progress.values_mut().for_each(|progress| progress.due = true);
+                leading.progress.values_mut().for_each(Progress::interval_passed);
             }
             if let Some(transfer) = &mut leading.transfer {
                 transfer.ticks += 1;
@@ -191,12 +192,13 @@ impl Raft {
             && self.leader().is_some_and(|leader| leader != from)
             && self.ticks.elapsed < self.config.election_ticks
             && !ballot.force;
-        let up_to_date = (self.log.last_term(), self.log.last()) <= (ballot.last_term, ballot.last_index);
+        let candidate = Position { term: ballot.last_term, index: ballot.last_index };
+        let up_to_date = self.vote_floor().unwrap_or(self.last_position()) <= candidate;
         let own_term = self.hard_state.term;
 
         if ballot.pre_vote {
             let granted = own_term < term && up_to_date && !leased;
-            let even = (self.log.last_term(), self.log.last()) == (ballot.last_term, ballot.last_index);
+            let even = self.last_position() == candidate;
             if granted && matches!(self.stand, Stand::PreCandidate(_)) && (!even || self.config.id < from) {
                 self.become_follower(own_term);
             }

@@ -13,7 +13,7 @@ use crate::stand::{Stand, Ticks};
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let Raft { config, configurations, hard_state, stand, ticks, random: _, log, hand_overs, .. } = self;
-        (configurations, hard_state, stand, log, hand_overs).hash(hasher);
+        (configurations, hard_state, stand, log, hand_overs, self.missing).hash(hasher);
         let Raft { committed, delivered, applied, messages, read_states, snapshots_wanted, told: _, .. } = self;
         (committed, delivered, applied, messages, read_states, snapshots_wanted).hash(hasher);
         let Ticks { elapsed, timeout: _, since_heartbeat, leaderless: _, suspicion } = ticks;

@@ -13,6 +13,7 @@
 //! 4. Committed entries are applied in order, each once; then [`Input::Applied`].
 //! 5. Every [`ReadContext`] is used once, over all lives of the process: begin the numbers somewhere new each time.
 //! 6. A member that cannot make a write durable must stop, unless it can later: nothing rests on when.
+//! 7. A member that may have lost durable entries says so before the first input ([`Raft::set_missing_entries`]).
 //!
 //! Messages may be lost, repeated, delayed and reordered. No message a peer can send makes a step panic; what no
 //! correct member would send is dropped. Assertions fail only when the caller breaks the above, or the core is wrong.
@@ -41,6 +42,7 @@ mod election;
 mod fingerprint;
 mod handover;
 mod log;
+mod loss;
 pub mod message;
 pub mod mutant;
 mod progress;
@@ -66,7 +68,9 @@ pub use message::{Body, Message, ReadContext, Round};
 pub use mutant::{Mutant, Mutants};
 pub use progress::{ProgressView, ReplicationState};
 pub use ready::{Data, Input, ProposeError, ReadState, Ready, Role, Standing, Write, WriteSeq};
-pub use types::{ConfigEntry, Configuration, Entry, HardState, Index, NodeId, Payload, SnapshotMeta, Term};
+pub use types::{
+    ConfigEntry, Configuration, Entry, HardState, Index, MissingEntries, NodeId, Payload, Position, SnapshotMeta, Term,
+};
 
 use configuration::Configurations;
 use handover::HandOvers;
@@ -84,6 +88,8 @@ pub struct Raft {
     ticks: Ticks,
     random: Random,
     candidacy: Candidacy,
+    /// See `loss.rs`.
+    missing: Option<MissingEntries>,
 
     log: Log,
     hand_overs: HandOvers,
@@ -128,6 +134,7 @@ impl Raft {
             stand: Stand::follower(None),
             ticks: Ticks::default(),
             candidacy: Candidacy::default(),
+            missing: None,
             hand_overs: HandOvers::new(log.last(), hard_state),
             log,
             committed: applied,
@@ -168,6 +175,7 @@ impl Raft {
             Input::Transfer { to } => self.transfer(to),
             Input::Resign { to } => self.resign(to),
         }
+        self.forget_regained_entries();
         self.check();
     }
 

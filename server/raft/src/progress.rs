@@ -6,7 +6,10 @@
 //! | Replicate | the logs agree up to `next` as far as we know | a stream, within the window |
 //! | Snapshot | it needs entries we no longer have | nothing until the transfer ends |
 //!
-//! Heartbeats go out in every state. Invariant: `matched < next`, and `matched` only grows within one leadership.
+//! Heartbeats go out in every state. Invariant: `matched < next`, and `matched` only grows within one leadership, unless the
+//! follower has lost entries. A delayed rejection looks like such a loss, so the leader concludes it only after rejections of
+//! acknowledged entries in [`LOSS_INTERVALS`] heartbeat intervals with no acknowledgement in between. A wrong conclusion would
+//! be harmless: `matched` falls, and entries are sent again.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -14,6 +17,9 @@ use core::mem;
 use crate::message::Round;
 use crate::mutant::{Mutant, Mutants};
 use crate::types::Index;
+
+/// The number of heartbeat intervals in which a follower must reject acknowledged entries before they count as lost.
+const LOSS_INTERVALS: u8 = 3;
 
 /// How a leader sends to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -57,6 +63,12 @@ pub(crate) struct Progress {
     /// Replicate: something sent may be lost; ask with an empty append.
     pub(crate) ping: bool,
     pub(crate) window: Window,
+    /// The follower has rejected an acknowledged entry in the current heartbeat interval.
+    pub(crate) denied: bool,
+    /// The number of earlier intervals in which it did so, since it last confirmed `matched`.
+    pub(crate) denials: u8,
+    /// It has lost entries that it had acknowledged up to this index, and that has not been reported yet.
+    pub(crate) lost: Option<Index>,
 }
 
 impl Progress {
@@ -72,6 +84,9 @@ impl Progress {
             due: false,
             ping: false,
             window: Window { mutants, ..Window::default() },
+            denied: false,
+            denials: 0,
+            lost: None,
         }
     }
 
@@ -101,6 +116,9 @@ impl Progress {
     /// Returns whether that is news.
     pub(crate) fn accepted(&mut self, matched: Index, base: Index) -> bool {
         let news = self.matched < matched;
+        if self.matched <= matched {
+            (self.denied, self.denials) = (false, 0);
+        }
         self.matched = self.matched.max(matched);
         self.window.free(self.matched);
         match self.state {
@@ -129,6 +147,26 @@ impl Progress {
             self.probe(prev_index.min(hint.next()), false);
         }
         current
+    }
+
+    /// The follower rejects an entry that it has acknowledged; the logs may agree at `hint`.
+    pub(crate) fn denied(&mut self, hint: Index) {
+        self.denied = true;
+        if self.denials + 1 < LOSS_INTERVALS {
+            return;
+        }
+        (self.denied, self.denials) = (false, 0);
+        let acknowledged = mem::take(&mut self.matched);
+        self.lost = Some(acknowledged);
+        if self.state != ReplicationState::Snapshot {
+            self.probe(acknowledged.min(hint.next()), false);
+        }
+    }
+
+    /// A heartbeat interval has passed.
+    pub(crate) fn interval_passed(&mut self) {
+        self.due = true;
+        self.denials += u8::from(mem::take(&mut self.denied));
     }
 
     /// It is alive: whatever waits for an answer that may be lost tries again, once per heartbeat interval.

@@ -233,8 +233,12 @@ impl Raft {
             Term(0) => hint_index,
             _ => self.log.newest_of_term(hint_index, hint_term).0,
         };
-        if let Some(progress) = self.progress_of(from) {
+        let mutants = self.config.mutants;
+        let Some(progress) = self.progress_of(from) else { return };
+        if Index(0) == prev_index || progress.matched < prev_index {
             progress.rejected(prev_index, hint);
+        } else if !mutants.on(Mutant::LostEntriesIgnored) {
+            progress.denied(hint);
         }
     }
 

@@ -16,6 +16,34 @@ pub struct Term(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
+/// The term and index of an entry. Positions are ordered as an election orders logs: by term, then by index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Position {
+    /// The entry's term.
+    pub term: Term,
+    /// The entry's index.
+    pub index: Index,
+}
+
+/// Entries that a member may have acknowledged and no longer holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct MissingEntries {
+    /// The newest position that its log may have reached.
+    pub last: Position,
+    /// Its disk is known to have corrupted them. Otherwise they may be part of a torn write, which was never acknowledged.
+    pub is_certain: bool,
+}
+
+impl MissingEntries {
+    /// One description that covers both.
+    pub fn merge(one: Option<MissingEntries>, other: Option<MissingEntries>) -> Option<MissingEntries> {
+        one.into_iter().chain(other).reduce(|one, other| MissingEntries {
+            last: one.last.max(other.last),
+            is_certain: one.is_certain || other.is_certain,
+        })
+    }
+}
+
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}", self.0)

@@ -221,3 +221,90 @@ fn log_older_than_its_checkpoint_is_left_behind() {
     let raft = Raft::new(config(), restored);
     assert_eq!((raft.first_index(), raft.last_index(), raft.persisted()), (Index(6), Index(5), Index(5)));
 }
+
+fn position(term: u64, index: u64) -> Position {
+    Position { term: Term(term), index: Index(index) }
+}
+
+/// Whether the member would vote for a candidate whose log ends there.
+fn grants(raft: &Raft, last: Position) -> bool {
+    let mut raft = raft.clone();
+    let body = Body::VoteRequest { pre_vote: false, last_index: last.index, last_term: last.term, force: true };
+    raft.step(Input::Message { from: NodeId(3), message: Message { term: Term(9), body } });
+    settle(&mut raft).contains(&Body::VoteResponse { pre_vote: false, granted: true })
+}
+
+#[test]
+fn member_with_missing_entries_votes_as_if_it_had_them_until_they_are_back() {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[3], 0);
+    settle(&mut raft);
+    raft.set_missing_entries(MissingEntries { last: position(3, 3), is_certain: false });
+    let candidates = [position(3, 2), position(2, 9), position(3, 3), position(4, 1)];
+    assert_eq!(candidates.map(|last| grants(&raft, last)), [false, false, true, true]);
+    raft.step(Input::Campaign);
+    assert_eq!((raft.standing().role, settle(&mut raft)), (Role::Follower, vec![]));
+
+    append(&mut raft, 3, (1, 3), &[3], 0);
+    assert!(raft.missing_entries().is_some());
+    append(&mut raft, 3, (2, 3), &[3], 0);
+    assert_eq!(raft.missing_entries(), None);
+    raft.step(Input::Campaign);
+    assert_eq!(raft.standing().role, Role::PreCandidate);
+}
+
+#[test]
+fn only_a_certain_loss_is_reported_as_part_of_the_log() {
+    for (is_certain, reported) in [(false, position(0, 0)), (true, position(3, 3))] {
+        let mut raft = follower(config());
+        raft.set_missing_entries(MissingEntries { last: position(3, 3), is_certain });
+        assert_eq!(raft.reported_position(), reported);
+    }
+}
+
+#[test]
+fn commit_index_beyond_the_log_reveals_a_loss() {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[3], 0);
+    settle(&mut raft);
+    receive(&mut raft, 4, Body::Heartbeat { commit: Index(5), round: Round(1) });
+    let rejection =
+        Body::AppendRejected { prev_index: Index(5), hint_index: Index(1), hint_term: Term(3), needs_snapshot: false };
+    assert!(settle(&mut raft).contains(&rejection));
+    assert_eq!((raft.committed(), raft.hard_state().vote), (Index(0), Some(LEADER)));
+    assert_eq!([position(3, 1), position(4, 5)].map(|last| grants(&raft, last)), [false, true]);
+}
+
+#[test]
+fn heartbeat_commits_no_entry_that_may_have_come_back_with_an_older_disk() {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[3, 3], 0);
+    receive(&mut raft, 4, Body::Heartbeat { commit: Index(2), round: Round(1) });
+    assert_eq!(raft.committed(), Index(0));
+}
+
+#[test]
+fn leader_sends_acknowledged_entries_again_only_after_repeated_rejections() {
+    let mut raft = follower(config());
+    raft.step(Input::Campaign);
+    for pre_vote in [true, false] {
+        receive(&mut raft, 4, Body::VoteResponse { pre_vote, granted: true });
+        settle(&mut raft);
+    }
+    let rejects = |raft: &mut Raft| {
+        let (prev_index, hint_index, hint_term) = (Index(1), Index(0), Term(0));
+        receive(raft, 4, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false });
+        settle(raft).iter().any(|body| matches!(body, Body::AppendRequest { entries, .. } if !entries.is_empty()))
+    };
+    for _ in 0..2 {
+        receive(&mut raft, 4, Body::AppendAccepted { matched: Index(1) });
+        settle(&mut raft);
+        for _ in 0..2 {
+            assert!((0..5).all(|_| !rejects(&mut raft)), "delayed rejections prove nothing");
+            raft.step(Input::Tick);
+        }
+    }
+    assert_eq!(raft.take_followers_with_loss(), []);
+    assert!(rejects(&mut raft));
+    assert_eq!((raft.take_followers_with_loss(), raft.committed()), (vec![(LEADER, Index(1))], Index(1)));
+}
