@@ -85,7 +85,7 @@ struct Shared {
     pool: Pool,
     unsafe_no_fsync: bool,
     /// Held for as long as anyone can write.
-    _lock: fs::File,
+    _lock: Option<fs::File>,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
@@ -102,15 +102,27 @@ impl RealDisk {
         let lock_path = root.join(LOCK);
         let lock = OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(&lock_path);
         let lock = lock.map_err(failed(&lock_path))?;
-        match lock.try_lock() {
-            Ok(()) => {}
-            Err(fs::TryLockError::WouldBlock) => return Err(OpenError::Locked { dir: root }),
-            Err(fs::TryLockError::Error(source)) => return Err(OpenError::Io { path: lock_path, source }),
-        }
+        locked(lock.try_lock(), &root)?;
+        RealDisk::start(root, unsafe_no_fsync, Some(lock))
+    }
+
+    /// Opens a directory that no member is using, to read it. Nothing is created, so it may be on a read-only file system.
+    pub fn open_to_read(root: impl AsRef<Path>) -> Result<RealDisk, OpenError> {
+        let root = root.as_ref().to_owned();
+        let lock = match fs::File::open(root.join(LOCK)) {
+            Ok(lock) => Some(lock),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(source) => return Err(OpenError::Io { path: root.join(LOCK), source }),
+        };
+        lock.iter().try_for_each(|lock| locked(lock.try_lock_shared(), &root))?;
+        RealDisk::start(root, false, lock)
+    }
+
+    fn start(root: PathBuf, unsafe_no_fsync: bool, lock: Option<fs::File>) -> Result<RealDisk, OpenError> {
+        let failed = |source| OpenError::Io { path: root.clone(), source };
         let (jobs, queue) = sync_channel(JOBS_MAX);
-        let io_thread = thread::Builder::new().name("disk".to_owned()).spawn(move || run(queue));
-        io_thread.map_err(failed(&root))?;
-        let pool = Pool::start(WAITING_THREADS).map_err(failed(&root))?;
+        thread::Builder::new().name("disk".to_owned()).spawn(move || run(queue)).map_err(failed)?;
+        let pool = Pool::start(WAITING_THREADS).map_err(failed)?;
         Ok(RealDisk { shared: Arc::new(Shared { root, jobs, pool, unsafe_no_fsync, _lock: lock }), log: None })
     }
 
@@ -135,6 +147,13 @@ impl Drop for RealDisk {
         }
         self.shared.pool.settle();
     }
+}
+
+fn locked(attempt: Result<(), fs::TryLockError>, root: &Path) -> Result<(), OpenError> {
+    attempt.map_err(|error| match error {
+        fs::TryLockError::WouldBlock => OpenError::Locked { dir: root.to_owned() },
+        fs::TryLockError::Error(source) => OpenError::Io { path: root.join(LOCK), source },
+    })
 }
 
 fn run(queue: Receiver<Job>) {

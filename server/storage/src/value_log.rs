@@ -149,12 +149,16 @@ impl ValueLog {
 
     /// Keeps every segment there is now, whatever is released, for somebody who goes on reading an older state.
     pub fn hold(self: &Arc<Self>) -> Hold {
-        let newest = lock(&self.segments).keys().next_back().copied().unwrap_or(0);
+        let newest = self.newest_segment().unwrap_or(0);
         let mut holds = lock(&self.holds);
         holds.next += 1;
         let number = holds.next;
         holds.upto.insert(number, newest);
         Hold { log: Arc::clone(self), number }
+    }
+
+    pub(crate) fn newest_segment(&self) -> Option<u32> {
+        lock(&self.segments).keys().next_back().copied()
     }
 
     pub(crate) fn newest_held(&self) -> Option<u32> {

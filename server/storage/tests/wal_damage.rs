@@ -64,7 +64,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn flipped_bit_in_any_batch_but_the_last_is_refused(which in any::<prop::sample::Index>(), at in any::<u32>(), bit in 0..8u8) {
+    fn flipped_bit_in_any_batch_before_the_last_is_refused(which in any::<prop::sample::Index>(), at in any::<u32>(), bit in 0..8u8) {
         let built = build(14);
         let batches = &built.batches[..built.batches.len() - 1];
         let &(segment, begin, end) = which.get(batches);
@@ -201,7 +201,8 @@ fn torn_last_batch_is_repaired_whatever_arrived_of_it() {
     };
     let (from, until) = (512 + 1024, 512 + 1024 + 2560);
     assert_ne!(before[from..until], after[from..until]);
-    assert_eq!(before[until..], after[until..]);
+    let trailer = SEGMENT_BYTES as usize - 512;
+    assert_eq!(before[until..trailer], after[until..trailer]);
     for arrived in 0..1u32 << 5 {
         let disk = disk.copy();
         disk.edit(&path(1), |bytes| {
@@ -216,7 +217,7 @@ fn torn_last_batch_is_repaired_whatever_arrived_of_it() {
         assert_eq!(recovered.repaired.is_some(), !whole && arrived != 0, "{arrived:b}");
         if let Some(repair) = recovered.repaired {
             assert_eq!((repair.file, repair.offset), (path(1), from as u64));
-            assert_eq!(disk.bytes(&path(1))[from..], before[from..], "leftovers stayed");
+            assert_eq!(disk.bytes(&path(1))[from..trailer], before[from..trailer], "leftovers stayed");
         }
     }
 }
@@ -272,9 +273,10 @@ fn value_that_imitates_batches_does_not_block_recovery() {
             wal.commit(Batch { entries: &[entry(1, index, 1200, 1)], ..Batch::default() }).await.unwrap();
         }
         assert_eq!(wal.current_segment(), 2);
-        // Each sector lies where it lay in the file it was copied from. (The last ones are kept for votes.)
+        // Each sector lies where it lay in the file it was copied from. (The last ones are kept for votes and the trailer.)
         let end = wal.values().segments()[1].used_bytes;
-        let carry = Bytes::copy_from_slice(&stored[end as usize + 48..(SEGMENT_BYTES - SEGMENT_BYTES / 8) as usize]);
+        let carry =
+            Bytes::copy_from_slice(&stored[end as usize + 48..(SEGMENT_BYTES - SEGMENT_BYTES / 8 - 512) as usize]);
         let done = wal.commit(Batch { carries: &[carry], ..Batch::default() }).await.unwrap();
         assert_eq!((done.batches[0].offset, done.carry_places[0].offset), (end, end + 48));
         end as usize

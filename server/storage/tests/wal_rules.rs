@@ -43,17 +43,22 @@ fn what_was_committed_is_recovered_with_its_places() {
 }
 
 #[test]
-fn batch_is_one_write_and_one_sync() {
-    let disk = TestDisk::new();
-    run(async {
-        let mut wal = Wal::create(disk.shared(), options(1 << 20)).await.unwrap();
-        let before = disk.changes();
-        let entries: Vec<_> = (1..=20).map(|index| entry(1, index, 30, 0)).collect();
-        wal.commit(Batch { entries: &entries, ..Batch::default() }).await.unwrap();
-        assert_eq!(disk.changes() - before, 2);
-        wal.commit(Batch::default()).await.unwrap();
-        assert_eq!(disk.changes() - before, 2, "an empty batch costs nothing");
-    });
+fn batch_is_one_write_and_one_sync_and_in_a_cluster_a_write_of_the_trailer() {
+    for (is_only_member, changes) in [(true, 2), (false, 3)] {
+        let disk = TestDisk::new();
+        run(async {
+            let mut wal = Wal::create(disk.shared(), options(1 << 20)).await.unwrap();
+            if is_only_member {
+                wal.set_only_member();
+            }
+            let before = disk.changes();
+            let entries: Vec<_> = (1..=20).map(|index| entry(1, index, 30, 0)).collect();
+            wal.commit(Batch { entries: &entries, ..Batch::default() }).await.unwrap();
+            assert_eq!(disk.changes() - before, changes);
+            wal.commit(Batch::default()).await.unwrap();
+            assert_eq!(disk.changes() - before, changes, "an empty batch costs nothing");
+        });
+    }
 }
 
 #[test]
@@ -150,8 +155,8 @@ fn next_segment_is_there_in_time_for_large_entries() {
             append(&mut wal, index, 3 << 19).await;
             dearest = dearest.max(disk.changes() - before);
         }
-        // As above, but for three pieces of zeros and a rest.
-        assert!(dearest <= 2 + 2 + 2 + 4 * 2 + 1, "a commit made {dearest} changes");
+        // As above, but for three pieces of zeros and a rest, the batch's trailer, and the finished segment's with its sync.
+        assert!(dearest <= 2 + 2 + 2 + 4 * 2 + 1 + 1 + 2, "a commit made {dearest} changes");
     });
 }
 

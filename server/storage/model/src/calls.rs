@@ -8,7 +8,7 @@ use evenkeel_storage::OpenMode;
 
 use super::Choice;
 use super::image::all_zero;
-use super::inode::{Change, Inode};
+use super::inode::{Change, Inode, SECTOR_BYTES};
 use super::names::{Ino, NameChange, Target, ancestors, normal, parent};
 use super::store::Store;
 
@@ -178,7 +178,9 @@ impl Store {
         self.counters.silent_faults += u64::from(lands_at != offset);
         let inode = self.inode(handle.ino);
         inode.astray |= lands_at != offset;
-        if !all_zero(&data) {
+        // The last sector of a segment is rewritten with every batch, and says nothing about where the batches end.
+        let is_trailer = end == inode.view.len() && end - offset == SECTOR_BYTES;
+        if !all_zero(&data) && !is_trailer {
             inode.last_write = offset;
         }
         inode.change(seq, Change::Write { offset, lands_at, data });

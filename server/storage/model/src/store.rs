@@ -10,7 +10,7 @@ use super::Choices;
 use super::fault::Faults;
 use super::image::Image;
 use super::inode::Inode;
-use super::names::{Ino, Names, Target, normal};
+use super::names::{Ino, NameChange, Names, Target, normal, parent};
 use super::syncs::InFlight;
 
 /// What a disk did so far.
@@ -161,6 +161,16 @@ impl Store {
         }
         self.counters.silent_faults += u64::from(hit);
         hit
+    }
+
+    /// Renames a file within its directory, durably and whatever faults are on. Does nothing when there is no such file.
+    pub fn move_file(&mut self, from: &str, to: &str) {
+        let Some(ino) = self.file_of(from) else { return };
+        let (seq, dir) = (self.next_seq(), parent(to));
+        self.names
+            .change(seq, NameChange::Rename { from: from.to_owned(), to: to.to_owned(), target: Target::File(ino) });
+        self.names.sync(dir, seq);
+        self.counters.silent_faults += 1;
     }
 
     pub(super) fn file_of(&self, path: &str) -> Option<Ino> {

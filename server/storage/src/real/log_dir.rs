@@ -9,7 +9,8 @@ use std::{fmt, fs, io};
 
 use super::{LOCK, OpenError, RealDisk};
 use crate::checkpoint::CHECKPOINT_DIR;
-use crate::wal::WAL_DIR;
+use crate::guard::WAL_GUARD;
+use crate::wal::{WAL_DIR, is_out_of_space};
 
 /// Why the log is not taken from where the flags say. No data were touched.
 #[derive(Debug)]
@@ -82,6 +83,10 @@ impl RealDisk {
             let linked = std::os::unix::fs::symlink(&wanted, &inside);
             linked.and_then(|()| fs::File::open(root)?.sync_all()).map_err(unusable(&inside))?;
         }
+        match fs::File::create(wanted.join(WAL_GUARD)) {
+            Err(error) if !is_out_of_space(&error) => return Err(unusable(&wanted)(error)),
+            _ => {}
+        }
         self.log = Some(Box::new(log));
         Ok(())
     }
@@ -114,7 +119,8 @@ fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 fn has_files(dir: &Path) -> Result<bool, LogDirError> {
-    let is_nothing = |entry: fs::DirEntry| entry.file_name() == LOCK || entry.file_name() == "lost+found";
+    let is_nothing =
+        |entry: fs::DirEntry| [LOCK, WAL_GUARD, "lost+found"].iter().any(|name| entry.file_name() == *name);
     match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         entries => Ok(!entries.map_err(unusable(dir))?.all(|entry| entry.is_ok_and(is_nothing))),

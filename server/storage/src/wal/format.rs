@@ -27,6 +27,8 @@
 //!                    `config_bytes`
 //! ```
 //!
+//! The last 4 KiB of a segment take no batch, and its last sector is the trailer (`end.rs`).
+//!
 //! Why each part is there:
 //! - The *seed* is mixed into every checksum of its segment and follows from the chain before it, so that neither
 //!   a batch of the file's earlier life nor bytes a client stored can pass for a batch of this segment.
@@ -40,7 +42,7 @@
 use bytes::{BufMut, Bytes};
 use evenkeel_raft::{HardState, Index, NodeId, Term};
 
-use super::{Identity, Place};
+use super::{Identity, LogStart, Options, Place};
 use crate::advice::BadHeader;
 use crate::bytes_in::{take_u8, take_u32, take_u64};
 
@@ -92,6 +94,23 @@ pub(crate) struct SegmentHeader {
 }
 
 impl SegmentHeader {
+    /// The header of a segment without a predecessor, with which a log begins after a checkpoint.
+    pub fn first(options: &Options, start: LogStart, hard_state: HardState) -> SegmentHeader {
+        let identity = options.identity;
+        SegmentHeader {
+            segment: start.segment,
+            identity,
+            file_bytes: options.segment_bytes,
+            recycled: false,
+            seed: SegmentHeader::next_seed(identity.cluster_id ^ identity.member_id.rotate_left(32), 0, start.segment),
+            next_index: start.index.next(),
+            previous_term: start.term,
+            hard_state,
+            previous_end: 0,
+            previous_chain: 0,
+        }
+    }
+
     /// The header's sector, and the checksum with which the segment's chain begins.
     pub fn encode(&self) -> (Bytes, u32) {
         let mut out = Vec::with_capacity(SECTOR as usize);

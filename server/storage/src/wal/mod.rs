@@ -15,25 +15,37 @@
 //!   another segment is no such failure: nothing had been promised of what was to go there.
 //! - Segments are freed only by [`Wal::release`], and never while an entry or value in them may be asked for.
 //!
-//! The bytes are described in `format.rs`, the rules of recovery in `recovery.rs`.
+//! The bytes are described in `format.rs`, and `end.rs`, the rules of recovery in `survey.rs` and `loss.rs`.
 
 mod config_bytes;
+mod dump;
+mod end;
 mod error;
 pub(crate) mod format;
+mod loss;
 mod recovery;
 mod release;
+mod replay;
+mod salvage;
 pub(crate) mod scan;
 pub(crate) mod segment;
 mod spares;
+mod survey;
 mod writer;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use evenkeel_raft::{Entry, HardState, Index, Mutants, Term};
+use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Mutants, Term};
 
+pub use dump::{Dump, Dumped};
+pub use end::END_FILE;
 pub use error::{WalError, is_out_of_space};
+pub use loss::{Loss, LossKind};
 pub use release::{Release, Released};
+pub use salvage::Salvage;
+pub use segment::path as segment_path;
+pub use survey::Survey;
 
 use crate::disk::{Disk, File};
 use crate::value_log::ValueLog;
@@ -147,7 +159,7 @@ pub struct Recovered {
     pub repaired: Option<Repair>,
 }
 
-/// A batch torn by a crash was removed. It had not been acknowledged.
+/// An unreadable last batch was removed. [`Wal::missing_entries`] says whether it may have been acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
     /// The file.
@@ -171,6 +183,11 @@ pub struct Wal {
     health: Health,
     /// Batches are written and not synced ([`Wal::write_planted`]).
     unsynced: bool,
+    end_file: end::EndFile,
+    /// It counts only until the log reaches it: see [`Wal::missing_entries`].
+    missing: Option<MissingEntries>,
+    /// See [`Wal::set_only_member`].
+    is_only_member: bool,
 }
 
 /// The segment being written.

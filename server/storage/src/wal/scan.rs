@@ -159,6 +159,19 @@ impl BatchReader {
         Ok(None)
     }
 
+    /// Moves to the first intact batch header after `offset`, whatever precedes it. False if there is none.
+    pub async fn skip_to_batch_after(&mut self, offset: u32) -> Result<bool, WalError> {
+        let (segment, seed) = (self.header.segment, self.header.seed);
+        for at in (offset + SECTOR..self.header.file_bytes).step_by(SECTOR as usize) {
+            let sector = self.window(u64::from(at), u64::from(SECTOR)).await?;
+            if let Some((batch, _)) = BatchHeader::decode(sector, seed, segment, at) {
+                (self.offset, self.chain) = (at, batch.previous_chain);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Whether an intact batch header of this segment's life lies at the reader's position.
     pub async fn header_here(&mut self) -> Result<bool, WalError> {
         let (segment, seed, at) = (self.header.segment, self.header.seed, self.offset);
@@ -166,6 +179,12 @@ impl BatchReader {
             return Ok(false);
         }
         Ok(BatchHeader::decode(self.window(u64::from(at), u64::from(SECTOR)).await?, seed, segment, at).is_some())
+    }
+
+    /// The sector that holds the segment's trailer.
+    pub async fn last_sector(&self) -> Result<Bytes, WalError> {
+        let end = u64::from(self.header.file_bytes);
+        read_at(&*self.file, end - u64::from(SECTOR)..end).await.map_err(WalError::io(&self.name, "reading"))
     }
 
     pub fn damaged(&self, offset: u32, what: impl Into<String>) -> WalError {

@@ -16,7 +16,8 @@ pub(crate) struct Listing {
     pub spares: Vec<String>,
 }
 
-pub(crate) fn path(segment: u32) -> String {
+/// The name of a segment's file.
+pub fn path(segment: u32) -> String {
     format!("{WAL_DIR}/{segment:016x}.seg")
 }
 
@@ -68,11 +69,17 @@ pub(crate) struct Opened {
 pub(crate) async fn open(disk: &dyn Disk, segment: u32, mode: OpenMode) -> Result<Opened, WalError> {
     let name = path(segment);
     let file = disk.open(&name, mode).await.map_err(WalError::io(&name, "opening"))?;
-    let (header, chain) = read_header(&*file, &name, segment).await?;
+    let (header, chain, len) = read_header(&*file, &name, segment).await?;
+    check_length(&name, &header, len)?;
     Ok(Opened { file, name, header, chain })
 }
 
-async fn read_header(file: &dyn File, name: &str, segment: u32) -> Result<(SegmentHeader, u32), WalError> {
+/// Reads a header and the file's length, which may differ from the one that the header states.
+pub(super) async fn read_header(
+    file: &dyn File,
+    name: &str,
+    segment: u32,
+) -> Result<(SegmentHeader, u32, u64), WalError> {
     let damaged = |what: &str| WalError::Damaged { file: name.to_owned(), offset: 0, what: what.to_owned() };
     let len = file.len().await.map_err(WalError::io(name, "asking for the length"))?;
     if len < u64::from(SECTOR) {
@@ -87,10 +94,16 @@ async fn read_header(file: &dyn File, name: &str, segment: u32) -> Result<(Segme
     if header.segment != segment {
         return Err(damaged(&format!("this is segment {:x}, not the one its name says", header.segment)));
     }
-    if u64::from(header.file_bytes) != len || header.file_bytes % SECTOR != 0 {
-        return Err(damaged(&format!("the file has {len} bytes instead of {}", header.file_bytes)));
+    Ok((header, chain, len))
+}
+
+/// Fails unless a file has the length that its header states.
+pub(super) fn check_length(name: &str, header: &SegmentHeader, len: u64) -> Result<(), WalError> {
+    if u64::from(header.file_bytes) == len && header.file_bytes.is_multiple_of(SECTOR) {
+        return Ok(());
     }
-    Ok((header, chain))
+    let what = format!("the file has {len} bytes instead of {}", header.file_bytes);
+    Err(WalError::Damaged { file: name.to_owned(), offset: 0, what })
 }
 
 /// Refuses the log of another cluster or member.

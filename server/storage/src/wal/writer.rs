@@ -11,11 +11,12 @@ use std::sync::Arc;
 
 use evenkeel_raft::{Entry, Index, Mutant, Payload, Term};
 
+use super::end::{EndRecord, trailer_bytes};
 use super::format::{BATCH_HEADER, BatchBuilder, Record, SECTOR, SegmentHeader, sector_up};
 use super::spares::Spare;
-use super::{Batch, Committed, Current, Place, WAL_DIR, Wal, WalError, config_bytes, segment};
+use super::{Batch, Committed, Current, Identity, Place, WAL_DIR, Wal, WalError, config_bytes, segment};
 use crate::RECORD_BYTES_MAX;
-use crate::disk::Disk;
+use crate::disk::{Disk, Pending};
 use crate::value_log::{SegmentEntry, ValueLog};
 
 /// A batch takes no more records once it has this many bytes; the rest goes into a second one.
@@ -49,7 +50,17 @@ impl Wal {
             false => 0,
         };
         self.begin()?;
-        let committed = self.write_records(records(), total, kept).await;
+        let changes_membership = !configs.is_empty();
+        self.is_only_member &= !changes_membership && batch.snapshot.is_none();
+        let committed = async {
+            let committed = self.write_records(records(), total, kept, changes_membership).await?;
+            // A member that lost such an entry would not know whom to ask for it, so its loss must never pass for a torn write.
+            if changes_membership {
+                self.write_end_file().await?;
+            }
+            Ok(committed)
+        };
+        let committed = committed.await;
         self.end(committed)
     }
 
@@ -107,13 +118,14 @@ impl Wal {
         records: impl Iterator<Item = Record<'a>>,
         mut left: u64,
         kept: u64,
+        changes_membership: bool,
     ) -> Result<Committed, WalError> {
         let mut committed = Committed::default();
         let mut building: Option<BatchBuilder> = None;
         for record in records {
             let bytes = record.encoded_bytes();
             if let Some(builder) = building.take_if(|builder| !self.takes(builder, bytes)) {
-                committed.add_batch(self.write(builder).await?);
+                committed.add_batch(self.write(builder, changes_membership).await?);
             }
             let builder = match &mut building {
                 Some(builder) => builder,
@@ -133,7 +145,7 @@ impl Wal {
             }
         }
         if let Some(builder) = building {
-            committed.add_batch(self.write(builder).await?);
+            committed.add_batch(self.write(builder, changes_membership).await?);
         }
         Ok(committed)
     }
@@ -141,29 +153,38 @@ impl Wal {
     /// Whether a record of `bytes` still goes into this batch.
     fn takes(&self, builder: &BatchBuilder, bytes: u64) -> bool {
         let after = builder.bytes() + bytes;
-        after <= BATCH_BYTES && u64::from(self.current.end) + sector_up(after) <= u64::from(self.current.file_bytes)
+        after <= BATCH_BYTES && sector_up(after) <= self.current.free_bytes()
     }
 
     /// Begins a batch of `bytes`, in a new segment when the current one has no room for it and what is `kept`.
     async fn start_batch(&mut self, bytes: u64, kept: u64) -> Result<BatchBuilder, WalError> {
         let whole = sector_up(u64::from(BATCH_HEADER) + bytes);
-        if u64::from(self.current.file_bytes - self.current.end) < whole + kept {
+        if self.current.free_bytes() < whole + kept {
             self.next_segment(whole).await?;
         }
         let Current { seed, segment, end, chain, .. } = self.current;
         Ok(BatchBuilder::new(seed, segment, end, chain, whole as usize))
     }
 
-    async fn write(&mut self, builder: BatchBuilder) -> Result<Place, WalError> {
+    async fn write(&mut self, builder: BatchBuilder, changes_membership: bool) -> Result<Place, WalError> {
         let (bytes, chain) = builder.finish();
         let len = bytes.len() as u32;
+        // Entries that this batch brings back count as missing until it is durable.
+        let record = EndRecord { changes_membership, missing: self.missing, ..self.end_record() };
         let current = &mut self.current;
-        let end = u64::from(current.end) + u64::from(len);
+        let (offset, end) = (u64::from(current.end), u64::from(current.end) + u64::from(len));
         let place = Place { segment: current.segment, offset: current.end, len };
-        assert!(end <= u64::from(current.file_bytes), "a batch ending at {end} does not fit into its segment");
-        let mut written = match self.unsynced {
-            true => current.file.write_at(u64::from(current.end), bytes).await,
-            false => current.file.write_at_and_sync(u64::from(current.end), bytes).await,
+        assert!(u64::from(len) <= current.free_bytes(), "a batch ending at {end} does not fit into its segment");
+        let mut written = if self.unsynced {
+            current.file.write_at(offset, bytes).await
+        } else if self.is_only_member {
+            current.file.write_at_and_sync(offset, bytes).await
+        } else {
+            // In this order, so that a process crash never leaves a trailer without its batch.
+            let batch = current.file.write_at(offset, bytes);
+            let trailer = current.write_trailer(&EndRecord { in_flight: end as u32, ..record }, self.options.identity);
+            let synced = trailer.expect("a segment with room for a batch has a trailer").await;
+            batch.await.and(synced)
         };
         if written.is_err() && self.options.mutants.on(Mutant::FsyncRetry) {
             written = current.file.sync().await;
@@ -172,6 +193,7 @@ impl Wal {
         current.end = end as u32;
         current.chain = chain;
         self.values.set_used(current.segment, current.end);
+        self.missing = self.missing_entries();
         self.spares.advance(&*self.disk, u64::from(len)).await?;
         Ok(place)
     }
@@ -181,7 +203,7 @@ impl Wal {
         if self.unsynced {
             self.sync_planted().await?;
         }
-        let file_bytes = u64::from(self.options.segment_bytes).max(u64::from(SECTOR) + batch_bytes);
+        let file_bytes = file_bytes_for(batch_bytes, self.options.segment_bytes.into());
         let spare = self.spares.take(&*self.disk, file_bytes).await?;
         let before = &self.current;
         let next = before.segment + 1;
@@ -197,8 +219,13 @@ impl Wal {
             previous_end: before.end,
             previous_chain: before.chain,
         };
-        self.current = Wal::activate(&*self.disk, &self.values, spare, header).await?;
-        Ok(())
+        let next = Wal::activate(&*self.disk, &self.values, spare, header).await?;
+        let finished = std::mem::replace(&mut self.current, next);
+        // Before the new segment takes a batch, something outside it must show that it exists.
+        match finished.write_trailer(&self.end_record(), self.options.identity) {
+            Some(written) => written.await.map_err(WalError::io(&finished.name, "writing the trailer")),
+            None => self.write_end_file().await,
+        }
     }
 
     /// Turns a spare file into a segment: header, then name, then the name's durability. The commit that needs the segment
@@ -253,6 +280,26 @@ impl Wal {
             last = entry.index;
         }
     }
+}
+
+impl Current {
+    /// The bytes that batches may still take.
+    fn free_bytes(&self) -> u64 {
+        let usable = self.file_bytes.saturating_sub(trailer_bytes(self.file_bytes.into()));
+        usable.saturating_sub(self.end).into()
+    }
+
+    /// Writes the trailer and syncs the segment. `None` if an older build has filled the segment to its last sector.
+    pub(super) fn write_trailer(&self, record: &EndRecord, identity: Identity) -> Option<Pending> {
+        let offset = Some(self.file_bytes - SECTOR).filter(|offset| self.end <= *offset)?;
+        Some(self.file.write_at_and_sync(offset.into(), record.encode(identity, self.seed)))
+    }
+}
+
+/// The length of a segment file for a batch of this size: the usual one, unless the batch does not fit into that.
+fn file_bytes_for(batch_bytes: u64, usual: u64) -> u64 {
+    let needed = |file_bytes| u64::from(SECTOR) + batch_bytes + u64::from(trailer_bytes(file_bytes));
+    if needed(usual) <= usual { usual } else { needed(u64::MAX) }
 }
 
 impl Committed {

@@ -1,0 +1,25 @@
+//! Files that keep etcd from starting on a directory of ours.
+//!
+//! When etcd finds no `.wal` file, it deletes its WAL directory, which holds all our values, and serves an empty store. That
+//! happens when an old image is rolled back. Before it does so, etcd 3.4 to 3.7 creates the directory `member/snap`, and it exits
+//! if a regular file has that name.
+
+use std::io;
+
+use crate::disk::{Disk, OpenMode};
+use crate::wal::is_out_of_space;
+
+/// The empty file in the place of etcd's snapshot directory.
+pub const GUARD: &str = "snap";
+/// The empty file in a separate `--wal-dir`, which etcd may be given together with another data directory. etcd takes it for
+/// a WAL that it cannot read.
+pub(crate) const WAL_GUARD: &str = ".evenkeel.wal";
+
+/// Creates the guard unless it exists. Returns false if the disk is too full even for an empty file.
+pub async fn install(disk: &dyn Disk) -> io::Result<bool> {
+    match disk.open(GUARD, OpenMode::Create).await {
+        Ok(_) => disk.sync_dir("").await.map(|()| true),
+        Err(error) if is_out_of_space(&error) => Ok(false),
+        Err(error) => Err(error),
+    }
+}

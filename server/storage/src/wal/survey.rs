@@ -1,0 +1,224 @@
+//! Reading a log without changing it: the first half of recovery, and all that offline tools need.
+//!
+//! Segments before the last one were complete before their successor got its name, and the successor's header says where they
+//! end. Anything unreadable in them is corruption. In the last segment, reading stops at the first offset without an intact
+//! batch. Only one batch is in flight at any time, so an intact later batch header proves corruption there. Otherwise the end
+//! records decide (`loss.rs`).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use evenkeel_raft::{Entry, HardState, Index, MissingEntries, Mutant, Position, Term};
+
+use super::end::{EndRecord, newer_vote};
+use super::loss::Loss;
+use super::replay::Log;
+use super::scan::{BatchReader, RawBatch};
+use super::segment::{self, Listing};
+use super::{LogStart, Options, Place, Wal, WalError};
+use crate::disk::{Disk, OpenMode};
+use crate::value_log::{SegmentEntry, ValueLog};
+
+/// What a log holds, as far as it can be read.
+pub struct Survey {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) options: Options,
+    pub(super) start: LogStart,
+    pub(super) listing: Listing,
+    pub(super) values: Arc<ValueLog>,
+    /// Stands at the readable end.
+    pub(super) reader: BatchReader,
+    pub(super) log: Log,
+    /// The newest batch of the reader's segment.
+    pub(super) newest: Option<Range<u64>>,
+    /// The log's last entry before it was fitted to the checkpoint.
+    pub(super) last_logged: (Index, Term),
+    /// The log ends before the checkpoint or disagrees with it, so none of its entries count.
+    pub(super) superseded: bool,
+    pub(super) hard_state: HardState,
+    pub(super) missing: Option<MissingEntries>,
+    pub(super) loss: Option<Loss>,
+    has_end_file: bool,
+    has_partial_batch: bool,
+}
+
+impl Wal {
+    /// Reads a log from the checkpoint's start on and changes nothing. Corruption after the header of the first segment is no
+    /// error here: it is reported by [`Survey::loss`].
+    pub async fn survey(disk: Arc<dyn Disk>, options: Options, start: LogStart) -> Result<Survey, WalError> {
+        options.check();
+        let listing = segment::list(&*disk).await?;
+        let Ok(first) = listing.segments.binary_search(&start.segment) else {
+            return Err(WalError::MissingSegment { file: segment::path(start.segment) });
+        };
+        let values = Arc::new(ValueLog::new(disk.clone(), options.cache_bytes));
+        for &older in &listing.segments[..first] {
+            register(&values, &open(&*disk, older, &options).await?);
+        }
+        let reader = open(&*disk, start.segment, &options).await?;
+        register(&values, &reader);
+        let mut survey = Survey {
+            disk,
+            options,
+            start,
+            listing,
+            values,
+            log: Log::begin(reader.header()),
+            reader,
+            newest: None,
+            last_logged: Default::default(),
+            superseded: false,
+            hard_state: HardState::default(),
+            missing: None,
+            loss: None,
+            has_end_file: false,
+            has_partial_batch: false,
+        };
+        let unreadable = match survey.read_segments().await {
+            Ok(()) => None,
+            Err(WalError::Damaged { .. }) if options.mutants.on(Mutant::MidlogAsTorn) => None,
+            Err(error @ (WalError::Damaged { .. } | WalError::MissingSegment { .. })) => Some(error),
+            Err(error) => return Err(error),
+        };
+        survey.conclude(unreadable).await?;
+        Ok(survey)
+    }
+}
+
+impl Survey {
+    /// The term and the vote. They may come from an end record, if the batch that held them is lost.
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
+    }
+
+    /// The readable entries, each with the location of its payload. The first ones may be covered by the checkpoint.
+    pub fn entries(&self) -> &[(Entry, Place)] {
+        &self.log.entries
+    }
+
+    /// The newest entry that the log or the checkpoint holds.
+    pub fn last(&self) -> Position {
+        Position { term: self.log.last_term(), index: self.log.last() }
+    }
+
+    /// The part of the log that cannot be read.
+    pub fn loss(&self) -> Option<&Loss> {
+        self.loss.as_ref()
+    }
+
+    /// Entries that an earlier start found missing and that have not come back yet.
+    pub fn missing_entries(&self) -> Option<MissingEntries> {
+        self.missing
+    }
+
+    /// Whether the end file is intact. A directory of an older build has none.
+    pub fn has_end_file(&self) -> bool {
+        self.has_end_file
+    }
+
+    /// Whether the header of an unreadable batch lies at the readable end, as after a torn write.
+    pub fn has_partial_batch(&self) -> bool {
+        self.has_partial_batch
+    }
+
+    /// Whether these bytes lie before the readable end.
+    pub fn reaches(&self, place: Place) -> bool {
+        (place.segment, place.offset.saturating_add(place.len)) <= self.end()
+    }
+
+    /// The reader of the values in the readable segments.
+    pub fn values(&self) -> Arc<ValueLog> {
+        self.values.clone()
+    }
+
+    /// The segment and the offset at which the readable log ends.
+    pub fn end(&self) -> (u32, u32) {
+        (self.reader.header().segment, self.reader.offset())
+    }
+
+    async fn read_segments(&mut self) -> Result<(), WalError> {
+        let newest = *self.listing.segments.last().expect("the first segment is there");
+        for next in self.start.segment + 1..=newest {
+            let opened = match self.listing.segments.binary_search(&next) {
+                Ok(_) => open(&*self.disk, next, &self.options).await,
+                Err(_) => Err(WalError::MissingSegment { file: segment::path(next) }),
+            };
+            let next = match opened {
+                Ok(next) => next,
+                Err(error) => return self.read_to_open_end().await.and(Err(error)),
+            };
+            let (end, chain) = (next.header().previous_end, next.header().previous_chain);
+            while let Some(batch) = self.reader.step_until(end).await? {
+                self.add(&batch)?;
+            }
+            if self.reader.chain() != chain {
+                return Err(self.reader.damaged(end, "the segment does not end in the batch that its successor names"));
+            }
+            self.log.check_against(&next)?;
+            register(&self.values, &next);
+            (self.reader, self.newest) = (next, None);
+        }
+        self.read_to_open_end().await
+    }
+
+    async fn read_to_open_end(&mut self) -> Result<(), WalError> {
+        while let Some(batch) = self.reader.step_open_ended().await? {
+            self.add(&batch)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, batch: &RawBatch) -> Result<(), WalError> {
+        self.newest = Some(u64::from(batch.offset())..u64::from(self.reader.offset()));
+        self.log.add(&self.reader, batch)
+    }
+
+    /// Fits the log to the checkpoint and compares it with the end records.
+    async fn conclude(&mut self, unreadable: Option<WalError>) -> Result<(), WalError> {
+        let (identity, seed, end) = (self.options.identity, self.reader.header().seed, self.end());
+        self.values.set_used(end.0, end.1);
+        self.has_partial_batch = self.reader.header_here().await?;
+        self.last_logged = (self.log.last(), self.log.last_term());
+        self.superseded = self.log.settle(self.start)?;
+        let mut trailer = EndRecord::decode(&self.reader.last_sector().await?, identity, seed);
+        let mut end_file = EndRecord::read(&*self.disk, identity).await?;
+        if self.options.mutants.on(Mutant::TailCorruptionAsTorn) || self.options.mutants.on(Mutant::MidlogAsTorn) {
+            (trailer, end_file) = (None, None);
+        }
+        self.has_end_file = end_file.is_some();
+        self.loss = Loss::find(end, self.last().index.next(), (trailer, end_file), unreadable);
+        self.hard_state = self.log.hard_state;
+        for record in trailer.iter().chain(&end_file) {
+            // To adopt a vote that never became durable is harmless: the member had decided on it.
+            if end <= (record.segment, record.in_flight) {
+                self.hard_state = newer_vote(self.hard_state, record.hard_state);
+            }
+            let missing = record.missing.filter(|missing| self.last() < missing.last);
+            self.missing = MissingEntries::merge(self.missing, missing);
+        }
+        Ok(())
+    }
+}
+
+async fn open(disk: &dyn Disk, segment: u32, options: &Options) -> Result<BatchReader, WalError> {
+    let opened = segment::open(disk, segment, OpenMode::Read).await?;
+    segment::check_identity(&opened.name, opened.header.identity, options.identity)?;
+    Ok(BatchReader::new(opened))
+}
+
+/// Makes a segment known to the value log. Its header also says where the previous segment ends.
+fn register(values: &ValueLog, reader: &BatchReader) {
+    let header = reader.header();
+    if values.newest_segment().is_some_and(|previous| previous + 1 == header.segment) {
+        values.set_used(header.segment - 1, header.previous_end);
+    }
+    let entry = SegmentEntry {
+        file: Some(reader.file().clone()),
+        given_up: None,
+        file_bytes: header.file_bytes,
+        used: header.file_bytes,
+        next_index: header.next_index,
+        live_bytes: 0,
+    };
+    values.add_segment(header.segment, entry);
+}
