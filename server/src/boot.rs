@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
-use evenkeel_raft::{HardState, Index, Raft, Restored, Term};
+use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
-use evenkeel_storage::wal::{Identity, Options};
-use evenkeel_storage::{LogStart, Place, Wal, WalError};
+use evenkeel_storage::wal::{Identity, LossKind, Options, Repair};
+use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, without_advice};
 
 use crate::cluster::join::{self, Others};
 use crate::cluster::{self, force_new, founding};
@@ -20,6 +20,7 @@ use crate::disk::checkpoint;
 use crate::env::{Env, Event, Ids, point};
 use crate::error::ServeError;
 use crate::integrity::rejoin::{ASIDE, Plan};
+use crate::integrity::wal;
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
@@ -48,6 +49,11 @@ pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
 
 /// Founds a cluster, joins one, or comes back from the data directory.
 pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
+    if !guard::install(&*env.disk).await.map_err(|e| bad_data(config, format!("{}: {e}", guard::GUARD)))? {
+        tracing::warn!(
+            "the disk is too full to create the file member/snap; if etcd is started on this directory, it erases it"
+        );
+    }
     if config.checks.rejoin
         && let Some(plan) = Plan::unfinished(&*env.disk).await.map_err(|e| bad_data(config, e))?
     {
@@ -141,21 +147,8 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     point!(env, "boot.before_log");
-    let (mut wal, mut recovered) =
-        Wal::open(Arc::clone(disk), options(config, ids), found.start).await.map_err(|error| match error {
-            WalError::Damaged { .. } => damaged(config, error),
-            // A file that is missing may be on a disk that is not mounted.
-            error => bad_data(config, error),
-        })?;
+    let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
     point!(env, "boot.log_read");
-    if let Some(repair) = recovered.repaired.take() {
-        tracing::warn!(
-            file = repair.file,
-            offset = repair.offset,
-            bytes = repair.bytes,
-            "removed a torn, unacknowledged write at the end of the log"
-        );
-    }
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }
@@ -177,8 +170,54 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
         first_prev_term: recovered.base.1,
         applied: found.start.index,
     };
-    let raft = Raft::new(core_config(config, ids, env.seed), restored);
+    let mut raft = Raft::new(core_config(config, ids, env.seed), restored);
+    missing.into_iter().for_each(|missing| raft.set_missing_entries(missing));
+    note_if_only_member(&raft, ids, &mut wal);
     Ok(Booted { ids, raft, wal, state: found.state, storage, places, has_rejoined: false })
+}
+
+/// Opens the WAL, unless it has lost too much. Also returns the entries that the member must get back from the other voters.
+async fn open_wal(
+    config: &Config,
+    env: &Env,
+    ids: Ids,
+    found: &checkpoint::Found,
+) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
+    let failed = |error| match error {
+        WalError::Damaged { .. } => damaged(config, error),
+        // A file that is missing may be on a disk that is not mounted.
+        error => bad_data(config, error),
+    };
+    let survey = Wal::survey(Arc::clone(&env.disk), options(config, ids), found.start).await.map_err(failed)?;
+    let entries = survey.entries().iter().map(|(entry, _)| entry);
+    let known = cluster::apply::logged(found.state.members(), entries).last().expect("the applied one at least");
+    let has_peers = !config.force_new_cluster && wal::has_other_voters(&known.configuration, ids.member);
+    if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
+        return Err(damaged(config, refusal));
+    }
+    let has_loss = survey.loss().is_some();
+    if let Some(loss) = survey.loss() {
+        env.observer.observe(Event::LastBatchDropped);
+        let (problem, next) = (without_advice(&loss.error()), "the other members will send what is committed of it");
+        match loss.kind {
+            LossKind::Uncertain if has_peers => tracing::warn!(problem, "removed the last write of the WAL; {next}"),
+            LossKind::Uncertain => tracing::warn!(problem, "removed the last write of the WAL"),
+            _ if has_peers => tracing::error!(problem, "the last write of the WAL is corrupt; {next}. Check the disk"),
+            _ => tracing::error!(problem, "the last write of the WAL is corrupt; nothing is lost. Check the disk"),
+        }
+    }
+    let (wal, mut recovered) = survey.open().await.map_err(failed)?;
+    if let Some(Repair { file, offset, bytes }) = recovered.repaired.take().filter(|_| !has_loss) {
+        tracing::warn!(file, offset, bytes, "removed a torn, unacknowledged write at the end of the log");
+    }
+    let missing = wal.missing_entries().filter(|_| has_peers);
+    Ok((wal, recovered, missing))
+}
+
+fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
+    if raft.configuration().members().into_iter().eq([evenkeel_raft::NodeId(ids.member)]) {
+        wal.set_only_member();
+    }
 }
 
 /// Writes the first log and the first checkpoint.
@@ -186,7 +225,7 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
     let disk = &env.disk;
     // A log without a checkpoint is what a crash while founding left: nothing of it was ever acknowledged.
     Wal::discard(&**disk).await.map_err(|e| bad_data(config, e))?;
-    let wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| bad_data(config, e))?;
+    let mut wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| bad_data(config, e))?;
     let state = State::new(Store::new(), cluster);
     let storage = state.cluster().level();
     checkpoint::found(disk, ids, &state, LogStart::BEGINNING).await.map_err(|e| bad_data(config, e))?;
@@ -198,6 +237,7 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
         applied: Index(0),
     };
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
+    note_if_only_member(&raft, ids, &mut wal);
     Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
 }
 

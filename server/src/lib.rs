@@ -16,6 +16,7 @@ pub mod env;
 pub mod error;
 pub mod integrity;
 pub mod leader;
+pub mod offline;
 pub mod peers;
 pub mod pipeline;
 pub mod ports;
@@ -81,6 +82,7 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
 fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
     let Booted { raft, wal, state, storage, places, has_rejoined, .. } = booted;
     context.metrics.repairs.inc_by(has_rejoined.into());
+    context.metrics.cluster_id.with_label_values(&[format!("{:x}", context.ids.cluster)]).set(1);
     let (shared, writer) = Shared::open(context, state, wal.values())?;
     let (consensus, inputs) = Consensus::open(context, &shared);
     let (shared, consensus) = (&shared, &consensus);

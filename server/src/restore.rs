@@ -19,7 +19,7 @@ use evenkeel_mvcc::{
 };
 use evenkeel_raft::{HardState, Index, Term};
 use evenkeel_storage::bbolt::Source;
-use evenkeel_storage::{Batch, Disk, Wal, value_crc};
+use evenkeel_storage::{Batch, Disk, Wal, guard, value_crc};
 
 use crate::boot;
 use crate::cluster::{cluster_id, founding};
@@ -120,6 +120,7 @@ pub async fn restore(
     let floor = if 0 < options.bump_revision { Some(Revision(revision)) } else { contents.compacted };
 
     let ids = Ids { cluster: cluster_id([founder.cluster, contents.hash.into(), revision.unsigned_abs()]), ..founder };
+    guard::install(&**disk).await.map_err(unwritten)?;
     let wal = Wal::create(disk.clone(), boot::options(config, ids)).await.map_err(unwritten)?;
     let batch_max = BATCH_BYTES.min(config.wal_segment_bytes as usize / 16);
     let mut copy = Copy { wal, rows: Vec::new(), placed: 0, values: Vec::new(), bytes: 0, batch_max };
@@ -138,6 +139,7 @@ pub async fn restore(
     checkpoint::found(disk, ids, &state, copy.wal.values().log_start(ENTRY.0, ENTRY.1)).await.map_err(unwritten)?;
     let hard_state = Some(HardState { term: ENTRY.1, ..HardState::default() });
     copy.wal.commit(Batch { hard_state, snapshot: Some(ENTRY), ..Batch::default() }).await.map_err(unwritten)?;
+    copy.wal.sync_end_file().await.map_err(unwritten)?;
     Ok(Restored { ids, revision, keys: state.store.key_count(), warnings })
 }
 

@@ -273,7 +273,7 @@ fn every_file_belongs_to_a_crate() {
 const FLOORS: &[&[&str]] = &[
     &["main", "process"],
     &["lib"],
-    &["restore"],
+    &["restore", "offline"],
     &["boot"],
     &["ports"],
     &["service", "pipeline"],

@@ -114,6 +114,11 @@ impl SimDisk {
         self.0.with(|store, _| store.rot(path, offset, mask))
     }
 
+    /// See [`Store::move_file`].
+    pub fn move_file(&self, from: &str, to: &str) {
+        self.0.with(|store, _| store.move_file(from, to));
+    }
+
     /// See [`Store::files`].
     pub fn files(&self) -> Vec<(String, u64)> {
         self.0.with(|store, _| store.files())

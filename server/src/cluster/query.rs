@@ -53,7 +53,7 @@ impl Log {
         let last = raft.last_index();
         let entries = || (applied.next().0..=last.0).filter_map(|index| raft.entry(Index(index)));
         Log {
-            end: (raft.term_at(last).unwrap_or_default(), last),
+            end: (raft.reported_position().term, raft.reported_position().index),
             cluster: apply::logged((known_upto, &*known), entries()).last().expect("the known one at least"),
             names: names(entries().map(|entry| &entry.payload)),
             has_gap: applied.next() < raft.first_index(),

@@ -248,6 +248,11 @@ impl Roster {
         }
     }
 
+    /// Where one of the others is reached.
+    pub fn urls_of(&self, id: NodeId) -> Vec<String> {
+        self.peers.iter().find(|peer| peer.id == id).map(|peer| peer.urls.clone()).unwrap_or_default()
+    }
+
     /// The URLs of one of the others, another one each `turn`.
     pub fn somebody(&self, turn: usize) -> Option<String> {
         let urls: Vec<&String> = self.peers.iter().flat_map(|peer| &peer.urls).collect();

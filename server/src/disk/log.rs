@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use evenkeel_raft::ready::Write;
-use evenkeel_raft::{Entry, Index};
+use evenkeel_raft::{Entry, Index, MissingEntries};
 use evenkeel_storage::{LogStart, Place};
 use tokio::sync::{mpsc, oneshot};
 
@@ -39,6 +39,8 @@ pub enum LogWork {
     },
     /// A checkpoint does not fit on the disk: it may have some of what is held for later segments, for it frees more.
     GiveRoom,
+    /// The leader has revealed that entries are missing from the WAL. That must be remembered across a restart.
+    NoteMissing(MissingEntries),
     /// Go on in a new segment. The reply names the last entry before it; there is none without room.
     LeaveSegment(oneshot::Sender<Index>),
 }
@@ -73,6 +75,11 @@ impl Log {
         let (reply, answer) = oneshot::channel();
         self.0.send(LogWork::Carry { values, patient, reply }).await.ok()?;
         answer.await.ok()
+    }
+
+    /// See [`LogWork::NoteMissing`]. False if the queue is full.
+    pub fn try_note_missing(&self, missing: MissingEntries) -> bool {
+        self.0.try_send(LogWork::NoteMissing(missing)).is_ok()
     }
 
     /// A handle that does not keep the log task.

@@ -42,6 +42,8 @@ pub enum Event<'a> {
         /// of all up to it.
         log: &'a [(Index, Term)],
     },
+    /// The member is starting, and drops an unreadable last batch that it may have acknowledged.
+    LastBatchDropped,
     /// What was read or received is not what it must be. The member goes on without it, but somebody's disk or program is
     /// at fault.
     Distrusted {

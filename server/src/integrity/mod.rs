@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | a value on the disk is not the one that was written | any read, and `scrub` | `values`: from any member, by its checksum |
 //! | the state is not that of the majority | `compare` | `state`: the leader's takes its place |
+//! | the WAL's last batch cannot be read | the start ([`wal`]) | the leader sends its entries again |
 //! | log or checkpoint cannot be read | the start | [`rejoin`]: as a new member |
 //!
 //! Each member judges itself. So a damaged leader condemns nobody, and nothing is in the log that older builds would have to know.
@@ -17,6 +18,7 @@ mod scrub;
 mod state;
 mod values;
 mod verdict;
+pub mod wal;
 
 use std::sync::Arc;
 use std::time::Duration;

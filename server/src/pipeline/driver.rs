@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use evenkeel_raft::message::{Body, Message};
 use evenkeel_raft::ready::{Input as RaftInput, ProposeError, Role, WriteSeq};
-use evenkeel_raft::{ChangeError, Data, Index, Raft, Term};
+use evenkeel_raft::{ChangeError, Data, Index, Position, Raft, Term};
 use tokio::sync::{mpsc, watch};
 
 use super::apply::ApplyWork;
 use super::first_ticks::{self, FirstTicks};
 use super::parking::{Parked, Parking};
+use super::places::Places;
 use super::reads::Reads;
 use super::retention::{self, Retention};
 use super::{AnswerPeer, Parts};
@@ -42,8 +43,10 @@ use crate::state::shared::Shared;
 mod following;
 mod inbound;
 mod leadership;
+mod loss;
 mod ready;
 mod repair;
+mod report;
 mod space;
 
 /// A read index not confirmed within this is asked for again, under a new context.
@@ -105,11 +108,15 @@ pub struct Driver {
     applied_term: Term,
     scarcity: space::Scarcity,
     following: following::Following,
+    loss: loss::Loss,
+    places: Arc<Places>,
+    /// The end of the log as it was last reported for lack of a quorum.
+    reported: Option<Position>,
 }
 
 impl Driver {
     /// A driver for `raft`.
-    pub fn new(parts: &Parts<'_>, raft: Raft, queues: Queues, answer: AnswerPeer) -> Driver {
+    pub fn new(parts: &Parts<'_>, raft: Raft, places: &Arc<Places>, queues: Queues, answer: AnswerPeer) -> Driver {
         let Parts { context, shared, consensus, .. } = *parts;
         let Queues { inputs, inbox, log, apply, persisted } = queues;
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
@@ -130,6 +137,9 @@ impl Driver {
             applied_term: Term(0),
             scarcity: space::Scarcity::default(),
             following: following::Following::default(),
+            loss: loss::Loss::at_start(raft.missing_entries()),
+            places: places.clone(),
+            reported: None,
             raft,
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -282,6 +292,8 @@ impl Driver {
         self.transfer_if_disk_hangs(now);
         self.watch_space(now);
         self.watch_followers();
+        self.watch_losses(now);
+        self.report_log();
     }
 
     fn input(&mut self, input: Input) {

@@ -1,9 +1,10 @@
-//! The log task: owner of the write-ahead log, one group commit at a time, no timers.
+//! The log task: owner of the write-ahead log, one group commit at a time.
 //!
 //! Whatever was handed over while the last sync ran becomes the next batch: one write and one sync for all of it.
 //! Only when that sync is done do the batch's messages (votes, acknowledgements) leave, and is the core told.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_raft::ready::{Write, WriteSeq};
@@ -18,6 +19,7 @@ use crate::config::limits::Limits;
 use crate::disk::checkpoint;
 use crate::disk::log::{LogWork, size_bytes};
 use crate::disk::stored::Stored;
+use crate::env::seldom::Seldom;
 use crate::env::{Context, Event, point, space};
 use crate::peers::message;
 use crate::state::received::ReceivedSnapshot;
@@ -27,6 +29,10 @@ use crate::state::values::Pin;
 mod room;
 
 use room::{Held, Turn};
+
+/// The WAL's end file is updated this long after a commit. Until then, the only member of a cluster cannot tell corruption of its
+/// last batch from a torn write. Under load it costs one sync per interval.
+const END_FILE_DELAY: Duration = Duration::from_millis(200);
 
 /// The log task's state.
 pub struct LogTask {
@@ -43,6 +49,8 @@ pub struct LogTask {
     held: Held,
     /// A snapshot was installed, and the log does not say so yet.
     marker: Option<(Index, Term)>,
+    /// Runs while the end file lags behind the log.
+    end_file_timer: Option<Seldom<()>>,
 }
 
 /// Why a piece of work was not done.
@@ -80,6 +88,7 @@ impl LogTask {
             apply,
             held: Held::default(),
             marker: None,
+            end_file_timer: None,
         }
     }
 
@@ -92,7 +101,16 @@ impl LogTask {
                 Turn::Work(work) => self.carry_out(work).await,
                 Turn::Look => self.look_for_room().await,
                 Turn::Freed(freed) => freed.map_err(Halt::from),
-                Turn::End => return,
+                Turn::UpdateEndFile => {
+                    self.end_file_timer = None;
+                    self.wal.update_end_file().await.map_err(Halt::from)
+                }
+                Turn::End => {
+                    if let Err(error) = self.wal.sync_end_file().await {
+                        tracing::error!(%error, "failed to record the end of the WAL at shutdown");
+                    }
+                    return;
+                }
             };
             match outcome {
                 Ok(()) => {}
@@ -103,6 +121,9 @@ impl LogTask {
                 }
             }
             self.tell_of_room();
+            if self.end_file_timer.is_none() && self.wal.end_file_lags() {
+                self.end_file_timer = Some(Seldom::boxed(self.context.timer(END_FILE_DELAY)));
+            }
         }
     }
 
@@ -149,6 +170,10 @@ impl LogTask {
                 Err(WalError::NoRoom { .. }) => Ok(()),
                 Err(error) => Err(error.into()),
             },
+            LogWork::NoteMissing(missing) => {
+                self.wal.note_missing(missing);
+                Ok(self.wal.sync_end_file().await?)
+            }
             LogWork::GiveRoom => {
                 self.held.look_at(self.context.now() + room::GIVEN_FOR);
                 self.wal.give_room().await?;

@@ -113,7 +113,7 @@ impl Pipeline {
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());
         let applier = Applier::new(parts, writer, &places, apply_works, &log);
-        let driver = Driver::new(parts, raft, Queues { inputs, inbox, log, apply, persisted }, answer);
+        let driver = Driver::new(parts, raft, &places, Queues { inputs, inbox, log, apply, persisted }, answer);
         let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();
         Pipeline {
             tasks: [

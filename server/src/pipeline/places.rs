@@ -52,6 +52,12 @@ impl Places {
         known.pop_front_if(|(first, _)| *first == index).map(|(_, place)| place)
     }
 
+    /// The place of an entry that has not been applied yet.
+    pub fn get(&self, index: Index) -> Option<Place> {
+        let known = self.known();
+        known.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| known[at].1)
+    }
+
     /// Resolves when places may have come.
     pub async fn filled(&self) {
         self.filled.notified().await;

@@ -282,7 +282,9 @@ fn patience() -> judge::Patience {
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     let member = Path::new(data_dir).join("member");
-    if member.join("snap/db").exists() {
+    // An empty directory, as an installer may create it, makes way for the file of that name which keeps etcd out.
+    let snap = member.join("snap");
+    if snap.is_dir() && std::fs::remove_dir(&snap).is_err() {
         return Err(format!(
             "data directory {data_dir} was written by etcd, whose files are left as they are; \
              save a snapshot of etcd, and give it to `evenkeel util snapshot restore` with an empty --data-dir"

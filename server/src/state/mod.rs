@@ -20,6 +20,7 @@ pub mod published;
 pub mod quota;
 pub mod received;
 pub mod recent_hashes;
+pub mod replay;
 pub mod rows;
 pub mod shared;
 pub mod to_wire;

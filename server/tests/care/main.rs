@@ -5,7 +5,9 @@
 mod damaged_values;
 mod differing_state;
 mod limits;
+mod lost_entries;
 mod metrics;
+mod offline;
 mod rejoin;
 #[path = "../support/mod.rs"]
 mod support;

@@ -13,10 +13,10 @@
 //! And nobody takes a change of who takes part for committed before it is durable on those who decide about it: a
 //! majority of its own configuration (both halves of a joint one), or of the one before.
 //!
-//! After a start the member must find all that was durable. Reads count too: what is not yet durable must not be
+//! After a start the member must find all that was durable, unless it has reported that its disk corrupted the newest entries. Reads count too: what is not yet durable must not be
 //! shown.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::configurations::{Configuration, Configurations};
 use crate::ids::*;
@@ -45,6 +45,10 @@ struct Book {
     term: Term,
     /// Durable votes by term.
     votes: BTreeMap<Term, Option<MemberId>>,
+    /// The next start may lack the newest entries.
+    may_lose_tail: bool,
+    /// Entries that were durable and were lost that way. A leader may still count the member's acknowledgement of them.
+    lost: BTreeSet<(u64, Term)>,
 }
 
 impl Book {
@@ -82,7 +86,9 @@ impl Book {
     }
 
     fn holds(&self, index: u64, term: Term) -> bool {
-        index <= self.snapshot.max(self.durable.base()) || self.durable.get(index) == Some(term)
+        index <= self.snapshot.max(self.durable.base())
+            || self.durable.get(index) == Some(term)
+            || self.lost.contains(&(index, term))
     }
 }
 
@@ -137,6 +143,11 @@ impl Ledger {
             self.books.insert(gone, book);
         }
         self.configurations.replaced(member, gone);
+    }
+
+    /// The member has noticed that its disk corrupted the end of its log.
+    pub fn tail_lost(&mut self, member: MemberId) {
+        self.book(member).may_lose_tail = true;
     }
 
     /// The member takes its log for committed up to here: were those asked who decide about a change of who takes part?
@@ -317,6 +328,13 @@ impl Ledger {
             return Err(fail(at, member, message));
         }
         let (end, end_term) = (found.last_index.0, found.last_term);
+        if std::mem::take(&mut book.may_lose_tail) {
+            book.lost
+                .extend((end + 1..=book.durable.last()).filter_map(|index| Some((index, book.durable.get(index)?))));
+            book.placed.restart(end);
+            book.restart_durable(end, end_term);
+            book.agreed = end;
+        }
         if book.durable.get(end).is_some_and(|durable| durable != end_term) && book.placed.get(end) == Some(end_term) {
             // What it wrote over durable entries survived, although nobody saw it synced.
             let _ = book.durable.put(end, end_term);

@@ -276,6 +276,12 @@ pub enum Observation {
         /// The member.
         member: MemberId,
     },
+    /// White box: the member's disk has corrupted the end of its log, and the member has noticed. Its next start may lack entries
+    /// that were durable, but neither its term nor its vote.
+    TailLost {
+        /// The member.
+        member: MemberId,
+    },
     /// White box: a snapshot replaced the member's log; its state follows ([`Observation::StateReplaced`]).
     SnapshotInstalled {
         /// The member.
@@ -376,6 +382,7 @@ impl Observation {
                 | Appended { .. }
                 | Configured { .. }
                 | Replaced { .. }
+                | TailLost { .. }
                 | SnapshotInstalled { .. }
                 | StateReplaced { .. }
                 | StateFound { .. }

@@ -308,6 +308,7 @@ impl Oracles {
                 self.ledger.replaced(member, gone);
                 self.availability.replaced(member, gone);
             }
+            TailLost { member } => self.ledger.tail_lost(member),
             SnapshotInstalled { member, index, term } => {
                 self.ledger.snapshot_installed(member, index);
                 self.ask(raft::NAME, |all| all.raft.snapshot_installed(at, member, index, term));

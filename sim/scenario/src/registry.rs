@@ -280,6 +280,8 @@ pub const EVENTS: &[EventDoc] = &[
     event("heal", false, "the fault of a step ended"),
     event("boot", true, "a member started"),
     event("fault.power_loss", true, "a member lost power"),
+    event("fault.corrupt_tail", true, "the newest write of a member's WAL was corrupted"),
+    event("wal.tail_dropped", true, "a member dropped a last batch that it may have acknowledged"),
     event("fault.kill", true, "a member was killed"),
     event("panic", true, "a member panicked"),
     EventDoc { tests: &[("code", Kind::Number)], ..event("exit", true, "a member ended by itself") },

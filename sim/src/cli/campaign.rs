@@ -20,6 +20,8 @@ const WANTED: &[&str] = &[
     "watch_fragment",
     "fault.kill",
     "fault.power_loss",
+    "fault.corrupt_tail",
+    "wal.tail_dropped",
 ];
 /// Moments of a campaign at which the places that were come to are told.
 const GROWTH: usize = 10;

@@ -7,6 +7,7 @@
 //! Each fault is drawn by itself. Gathering them around a moment and a member does not pay: it finds fewer planted bugs.
 
 use super::choice::{Choices, ms, ms_range, share};
+use super::corruption;
 use super::draft::Table;
 use super::knobs::Frame;
 use super::profile::Family;
@@ -41,6 +42,10 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
             Family::Clock => clock,
             Family::Points => at_point,
             Family::Stalls => stall,
+            Family::Corruption => {
+                steps.extend(corruption::steps(frame, choices));
+                continue;
+            }
             Family::Membership | Family::Transfer | Family::Maintenance | Family::Releases => continue,
         };
         let name = format!("{family:?}");

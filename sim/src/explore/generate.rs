@@ -7,7 +7,7 @@ use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
-use super::{faults, load, operations};
+use super::{corruption, faults, load, operations};
 
 /// The expectation that a run was worth its time; its name is the kind of failure.
 pub const IDLE: &str = "idle";
@@ -111,6 +111,7 @@ pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
 /// What one part asks of another, wherever the parts come from.
 pub(super) fn reconcile(draft: &mut Draft) {
     let Draft { cluster, clients, steps, expects, .. } = draft;
+    corruption::limit_to_one_disk(steps);
     // Who talks to one member only has nobody left when that one leaves.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {
         let alone = clients.iter_mut().filter(|client| client.get_text("on") == Some("n1"));
@@ -125,7 +126,9 @@ pub(super) fn reconcile(draft: &mut Draft) {
         cluster.set("snapshot_rate", rate.max(written * minority / 2.0) as u64);
     }
     // A member ends by itself when it cannot trust its disk, and when it does not belong (any more); not when that is full.
-    let disk_fails = |step: &Table| step.get_text("error") == Some("eio") || step.get("rot").is_some();
+    let disk_fails = |step: &Table| {
+        step.get_text("error") == Some("eio") || ["rot", corruption::KEY].iter().any(|key| step.get(key).is_some())
+    };
     let may_end = |step: &Table| disk_fails(step) || step.get_text("do") == Some("member");
     expects.retain(|expect| expect.get_text("id") != Some(ENDS));
     if !steps.iter().any(may_end) {
@@ -230,7 +233,8 @@ mod tests {
     #[test]
     fn a_member_may_end_by_itself_only_where_something_gives_it_a_reason() {
         let reason = |step: &Table| {
-            let disk_fails = step.get_text("error") == Some("eio") || step.get("rot").is_some();
+            let disk_fails = step.get_text("error") == Some("eio")
+                || ["rot", corruption::KEY].iter().any(|key| step.get(key).is_some());
             disk_fails || step.get_text("do") == Some("member")
         };
         let mut watched = 0;

@@ -22,6 +22,7 @@
 mod around;
 pub mod choice;
 pub mod corpus;
+mod corruption;
 pub mod draft;
 mod faults;
 pub mod generate;

@@ -37,11 +37,13 @@ pub enum Family {
     Releases,
     /// The connections of clients are cut, slowed and reset.
     Clients,
+    /// The newest write of one member's WAL is corrupted.
+    Corruption,
 }
 
 impl Family {
     /// Every family, with the probability that it takes part in a seed of the default profile.
-    pub const ALL: [(Family, f64); 16] = [
+    pub const ALL: [(Family, f64); 17] = [
         (Family::Cuts, 0.5),
         (Family::Mess, 0.5),
         (Family::Crash, 0.5),
@@ -58,6 +60,7 @@ impl Family {
         (Family::Stalls, 0.4),
         (Family::Releases, 0.1),
         (Family::Clients, 0.3),
+        (Family::Corruption, 0.25),
     ];
 
     /// Whether it makes sense in a cluster of this size.

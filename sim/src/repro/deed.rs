@@ -49,6 +49,7 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
         "disk" if given.of("put_back") == Some("true") => {
             format!("{node} start{s} again with an older copy of the disk")
         }
+        "disk" if given.of("corrupt_tail").is_some() => format!("{node} start{s} again with a corrupt end of the WAL"),
         "disk" if given.of("copied") == Some("true") => format!("the disk of {node} is copied"),
         "disk" => format!("the disk of {node} {}{hold}", given.disk()),
         "clock" => format!("the clock of {node} {}{hold}", given.clock()),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evenkeel_disk_model::Crash;
-use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, Way};
+use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way};
 use evenkeel_scenario::{Link, Messages, Selector, Word};
 use serde_json::json;
 
@@ -256,6 +256,9 @@ impl Stage {
             for nth in 0..step.damaged.unwrap_or(0) {
                 machine.disk.damage(&format!("step/{id}/damage{nth}"));
             }
+            if let Some(how) = step.corrupt_tail {
+                self.corrupt_tail(*number, how, id).await;
+            }
             if step.wiped == Some(true) || step.put_back == Some(true) {
                 self.cluster.kill(*number, Crash::Kill);
                 match step.put_back {
@@ -284,6 +287,29 @@ impl Stage {
             }
             self.relief();
             self.run_log.happened("heal", None);
+        }
+    }
+
+    /// Restarts a member with a corrupt end of its WAL.
+    async fn corrupt_tail(&self, number: u64, how: TailFault, id: &str) {
+        let (machine, voters) = (self.cluster.machine(number), self.cluster.names.voters().len());
+        // The only voter may lose the writes of its last moments to corruption: that is the documented window.
+        let may_be_alone = voters < 2 || voters == 2 && self.is_operated();
+        let was_running = machine.is_meant_to_run();
+        if may_be_alone {
+            self.stop(number).await
+        } else {
+            self.cluster.kill(number, Crash::Kill)
+        }
+        if machine.is_meant_to_run() {
+            return;
+        }
+        let label = self.draws.label(&format!("step/{id}/bit"));
+        if !self.is_calm() && machine.look.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits)) {
+            self.run_log.happened("fault.corrupt_tail", Some(number));
+        }
+        if was_running {
+            self.cluster.start(number);
         }
     }
 

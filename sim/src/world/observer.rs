@@ -17,6 +17,7 @@ use super::status::StatusReporter;
 use crate::chain::Value;
 use crate::disk::SimDisk;
 
+mod corruption;
 mod events;
 
 /// Hears all that one member tells; lives as long as the run, over restarts of the member.
@@ -25,6 +26,7 @@ pub struct MemberObserver {
     disk: SimDisk,
     /// Written, but the disk did not have it for good when it was last asked.
     undurable: Mutex<Vec<Batch>>,
+    tail: Mutex<corruption::Tail>,
 }
 
 struct Batch {
@@ -49,6 +51,7 @@ impl MemberObserver {
             reporter: StatusReporter::new(number, run_log, names),
             disk,
             undurable: Mutex::default(),
+            tail: Mutex::default(),
         })
     }
 
@@ -61,6 +64,7 @@ impl MemberObserver {
     /// The member does not trust its data, or what another one sent, any more. It may when its disk has failed; that it was
     /// full is no reason.
     pub fn doubts(&self, reason: &str) {
+        self.undo_corruption();
         let counters = self.disk.counters();
         if is_out_of_space(reason) || counters.errors + counters.silent_faults == 0 {
             let doubt = format!("does not trust what it has, and its disk never failed: {reason}");
@@ -91,6 +95,7 @@ impl MemberObserver {
         waiting.retain_mut(|batch| {
             let arrived = self.disk.is_durable(&segment_file(batch.segment), batch.offset, batch.len);
             if arrived {
+                self.tail.lock().expect("one thread").newest = Some((batch.segment, batch.offset, batch.len));
                 durable.append(&mut batch.stored);
             }
             !arrived

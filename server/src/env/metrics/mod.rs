@@ -156,6 +156,15 @@ families! {
     "Comparisons with the other members, and what they said of this one."
         corruption_checks: IntCounterVec = counters("evenkeel_corruption_checks_total", &["check", "result"]);
     "How often this member has repaired its data from the others." repairs: IntCounter = counter("evenkeel_repairs_total");
+    "1 while this member lacks entries that it may have acknowledged, and votes only for members that have them."
+        missing_entries: IntGauge = gauge("evenkeel_log_missing_entries");
+    "The current Raft term of this member." raft_term: IntGauge = gauge("evenkeel_raft_term");
+    "The term of the last entry in this member's Raft log." log_last_term: IntGauge = gauge("evenkeel_log_last_term");
+    "The index of the last entry in this member's Raft log." log_last_index: IntGauge = gauge("evenkeel_log_last_index");
+    "While this member has no quorum: the revision after all entries in its Raft log, committed or not. 0 otherwise."
+        log_last_revision: IntGauge = gauge("evenkeel_log_last_revision");
+    "1 for the 'cluster_id' label with the ID of this member's cluster, in hexadecimal."
+        cluster_id: IntGaugeVec = gauges("evenkeel_cluster_id", &["cluster_id"]);
     "Time to write a checkpoint. Nobody waits for it."
         checkpoint_duration: Histogram = histogram("evenkeel_checkpoint_duration_seconds", 0.001, 18);
     "Bytes of memory, by what they are for. The rest of what is resident is the program, and what the allocator keeps."

@@ -22,7 +22,10 @@ impl Driver {
             Inbound::Message { from, bytes } => {
                 self.message(from, &bytes);
             }
-            Inbound::Query { bytes, reply } => query::answer(&self.membership, &self.raft, bytes, reply),
+            Inbound::Query { bytes, reply } => {
+                self.note_replacement(&bytes);
+                query::answer(&self.membership, &self.raft, bytes, reply);
+            }
         }
     }
 

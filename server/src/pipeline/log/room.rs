@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_raft::Body;
 use evenkeel_storage::{Batch, WalError};
+use futures_util::future::OptionFuture;
 
 use super::{Halt, LogTask};
 use crate::disk::log::LogWork;
@@ -29,6 +30,8 @@ pub(super) enum Turn {
     Look,
     /// Files of segments that are not needed any more are gone.
     Freed(Result<(), WalError>),
+    /// The WAL's end file is due.
+    UpdateEndFile,
     End,
 }
 
@@ -45,7 +48,7 @@ pub struct Held {
 impl Held {
     /// Whether this cannot be done before what waits.
     pub(super) fn waits(&self, work: &LogWork) -> bool {
-        self.stuck && !matches!(work, LogWork::Release { .. } | LogWork::GiveRoom)
+        self.stuck && !matches!(work, LogWork::Release { .. } | LogWork::GiveRoom | LogWork::NoteMissing(_))
     }
 
     /// What comes next, unless it does not fit.
@@ -78,9 +81,11 @@ impl LogTask {
         if let Some(work) = self.held.next() {
             return Turn::Work(work);
         }
+        let end_file_is_due = OptionFuture::from(self.end_file_timer.as_mut());
         if !self.held.stuck && !self.wal.is_short() {
             return tokio::select! {
                 biased;
+                Some(()) = end_file_is_due => Turn::UpdateEndFile,
                 work = self.works.recv() => work.map_or(Turn::End, Turn::Work),
                 freed = self.wal.freed(), if self.wal.is_freeing() => Turn::Freed(freed),
             };
@@ -90,6 +95,7 @@ impl LogTask {
             biased;
             // What waits is lost with the process, as it would be with its power. Who waits for it may keep our queue open.
             () = self.context.life.stopped(), if self.held.stuck => Turn::End,
+            Some(()) = end_file_is_due => Turn::UpdateEndFile,
             () = clock.sleep(self.held.look_at.saturating_sub(clock.monotonic())) => Turn::Look,
             work = self.works.recv() => work.map_or(Turn::End, Turn::Work),
         }

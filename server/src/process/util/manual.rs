@@ -74,7 +74,7 @@ fn of_util(util: Command) -> Roff {
     let description = "Called by the name etcdutl, the program takes these commands without the word util.";
     let mut page = begin(
         "evenkeel-util",
-        "work on backups, without a running member",
+        "work on backups and data directories, without a running member",
         "evenkeel util COMMAND [OPTION]...",
         description,
     );

@@ -1,11 +1,15 @@
-//! `evenkeel util`: work on files, without a running member. Commands, flags, output and exit codes are `etcdutl`'s.
+//! `evenkeel util`: work on files, without a running member. The commands on backups are `etcdutl`'s.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an operator's files, and no member runs")]
 
+mod check;
 mod completion;
+mod directory;
 mod file;
 mod manual;
 mod restore;
 mod status;
+mod table;
+mod wal;
 
 use std::ffi::OsString;
 use std::io::Write;
@@ -23,13 +27,13 @@ const MIGRATE_INSTEAD: &str =
 const BBOLT_INSTEAD: &str =
     "a data directory has no bbolt file; `etcdctl snapshot save` makes one, which etcd's tools read";
 
-/// Work on backups, without a running member.
+/// Work on backups and data directories, without a running member.
 #[derive(Parser)]
 #[command(name = "util", infer_subcommands = true, args_override_self = true)]
 struct Util {
     #[command(subcommand)]
     command: Command,
-    /// How a status is printed.
+    /// The output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     write_out: status::Format,
     /// Accepted, no effect: no lock is waited for.
@@ -40,8 +44,32 @@ struct Util {
 #[derive(Subcommand)]
 enum Command {
     /// Backups of Evenkeel or etcd, as `etcdctl snapshot save` makes them.
-    #[command(subcommand)]
+    // The aliases keep abbreviations working that were unique before other commands began with the same letter.
+    #[command(subcommand, alias = "s")]
     Snapshot(Snapshot),
+    /// Print the IDs, term, last index, revision, members and format of data directories, and say which one is the newest.
+    #[command(group = clap::ArgGroup::new("directories").required(true).multiple(true))]
+    Status {
+        /// The data directories.
+        #[arg(group = "directories")]
+        dirs: Vec<PathBuf>,
+        /// A data directory, as the member's flag of this name gives it. It may be repeated.
+        #[arg(long, group = "directories")]
+        data_dir: Vec<PathBuf>,
+    },
+    /// Verify every checksum of a data directory, and say what is lost and what to do. Exits with 1 if anything is corrupt.
+    Check(directory::DataDir),
+    /// The write-ahead log of a data directory.
+    #[command(subcommand)]
+    Wal(Wal),
+    /// Give up the entries that a corrupt WAL has lost, so that the member starts without them. Copy the directory first.
+    AcceptLoss {
+        #[command(flatten)]
+        dir: directory::DataDir,
+        /// Do it even if the cluster has other voters. That can lose acknowledged writes which they still have.
+        #[arg(long)]
+        force: bool,
+    },
     /// Print the hash of a backup's history, as `etcdctl endpoint hashkv` does of a member's. Needs the backup's size in memory.
     Hashkv {
         /// The backup.
@@ -59,6 +87,7 @@ enum Command {
     /// Print the version.
     Version,
     /// Print completions for a shell.
+    #[command(alias = "c")]
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
@@ -79,6 +108,12 @@ enum Command {
 struct Anything {
     #[arg(allow_hyphen_values = true, trailing_var_arg = true, hide = true)]
     rest: Vec<OsString>,
+}
+
+#[derive(Subcommand)]
+enum Wal {
+    /// Print one line for each record, with keys but without values. Exits with 1 if a record is corrupt.
+    Dump(wal::DumpArgs),
 }
 
 #[derive(Subcommand)]
@@ -125,6 +160,10 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
     match command {
         Command::Snapshot(Snapshot::Status { file }) => status::print(&file, format).await,
         Command::Snapshot(Snapshot::Restore(restore)) => restore.run().await,
+        Command::Status { dirs, data_dir } => directory::status(&[data_dir, dirs].concat(), format).await,
+        Command::Check(dir) => check::run(dir.path(), format).await,
+        Command::Wal(Wal::Dump(dump)) => dump.run(format).await,
+        Command::AcceptLoss { dir, force } => directory::accept_loss(dir.path(), force, format).await,
         Command::Hashkv { file, rev } => status::print_hash(&file, rev, format).await,
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();

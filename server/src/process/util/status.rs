@@ -8,6 +8,7 @@ use evenkeel::disk::backup::read::{self, Contents, Fault, Versions};
 use evenkeel_mvcc::{Key, VersionKind, VersionRow};
 
 use super::file::BackupFile;
+use super::table::{Align, table};
 
 /// How a status is printed.
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
@@ -48,7 +49,9 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
     let cells = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size(bytes), version.clone()];
     let text = match format {
         Format::Simple => cells.join(", "),
-        Format::Table => table(["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], &cells),
+        Format::Table => {
+            table(&["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"], &[cells.into()], Align::Right)
+        }
         Format::Json => {
             let version = serde_json::Value::from(version);
             format!(
@@ -69,7 +72,7 @@ pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<()
     let cells = [hash.to_string(), revision.to_string(), compacted.to_string()];
     super::print(&match format {
         Format::Simple => cells.join(", "),
-        Format::Table => table(["HASH", "HASH REVISION", "COMPACT REVISION"], &cells),
+        Format::Table => table(&["HASH", "HASH REVISION", "COMPACT REVISION"], &[cells.into()], Align::Right),
         Format::Json => format!(r#"{{"hash":{hash},"hashRevision":{revision},"compactRevision":{compacted}}}"#),
         Format::Fields => {
             format!("\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\"Compact revision\" : {compacted}")
@@ -82,15 +85,4 @@ fn size(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1_000);
     let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;
     format!("{number:.*} {}", usize::from(number < 10.0), ["B", "kB", "MB", "GB", "TB", "PB", "EB"][power as usize])
-}
-
-fn table<const N: usize>(heads: [&str; N], cells: &[String; N]) -> String {
-    let line = |[left, between, right]: [&str; 3], cell: &dyn Fn(usize, usize) -> String| {
-        let all: Vec<_> = (0..N).map(|column| cell(column, heads[column].len().max(cells[column].len()))).collect();
-        format!("{left}{}{right}", all.join(between))
-    };
-    let rule = |corners| line(corners, &|_, width| "─".repeat(width + 2));
-    let head = line(["│"; 3], &|column, width| format!(" {:^width$} ", heads[column]));
-    let row = line(["│"; 3], &|column, width| format!(" {:>width$} ", cells[column]));
-    [rule(["┌", "┬", "┐"]), head, rule(["├", "┼", "┤"]), row, rule(["└", "┴", "┘"])].join("\n")
 }

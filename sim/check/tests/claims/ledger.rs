@@ -210,3 +210,15 @@ fn what_a_newer_leader_replaces_below_the_end_that_was_found_by_luck_is_gone() {
     check(before().chain([append(2, 2, 2), entry(2, 2, 2), start(2, 2)]), "");
     check(before().chain([start(2, 1)]), "starts with a log up to i2, but i3 was durable");
 }
+
+#[test]
+fn a_member_may_start_without_durable_entries_only_after_it_has_reported_their_corruption() {
+    let stored = [hard(2, 1, None), append(2, 1, 1), entry(2, 1, 1), append(2, 2, 1), entry(2, 2, 1)];
+    let then = |more: &[Observation]| [&stored[..], more].concat();
+    let lost = || Observation::TailLost { member: MemberId(2) };
+    check(then(&[boot(2, 1, 1, 1)]), "starts with a log up to i1, but i2 was durable");
+    check(then(&[lost(), boot(2, 1, 1, 1)]), "");
+    check(then(&[lost(), boot(2, 0, 1, 1)]), "starts in t0, but t1 was durable");
+    check(then(&[lost(), boot(2, 1, 1, 1), accept(2, 2, 1)]), "accepts entries up to i2, but only i1 are durable");
+    check(then(&[lost(), boot(2, 1, 1, 1), append(2, 2, 1), entry(2, 2, 1), boot(2, 1, 1, 1)]), "i2 was durable");
+}

@@ -43,6 +43,17 @@ words! {
     }
 }
 words! {
+    /// What happens to the newest write of a WAL.
+    pub enum TailFault, "fault of a WAL" {
+        /// One of its bits is flipped.
+        Flip = "flip",
+        /// Its first block reads as zeros.
+        Zero = "zero",
+        /// Its segment file is deleted.
+        Delete = "delete",
+    }
+}
+words! {
     /// In which order members are taken.
     pub enum Order, "order" {
         /// The leader last.
@@ -326,6 +337,9 @@ section! {
         copied: Option<bool> = unset(),
         /// Whether the copy takes the disk's place, and the member starts again with what it had then.
         put_back: Option<bool> = unset(),
+        /// The member is killed, the newest durable write of its WAL is corrupted, and it starts again. If it refuses to start,
+        /// the corruption is undone. A member that may be the only voter is stopped gracefully instead of killed.
+        corrupt_tail: Option<TailFault> = unset(),
         /// How long.
         hold as "for": Option<Nanos> = unset(),
     }

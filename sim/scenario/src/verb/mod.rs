@@ -194,12 +194,13 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
                 || disk.rot.is_some()
                 || disk.damaged.is_some()
                 || disk.copied.is_some()
-                || disk.put_back.is_some();
+                || disk.put_back.is_some()
+                || disk.corrupt_tail.is_some();
             if !effects {
                 cx.problem(
                     span,
                     "this step changes nothing: give at least one of fsync, read, names, error, torn, lose_unsynced, \
-                     wiped, rot, damaged, copied, put_back",
+                     wiped, rot, damaged, copied, put_back, corrupt_tail",
                 );
             }
         }

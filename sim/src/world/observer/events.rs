@@ -49,6 +49,7 @@ impl Observer for MemberObserver {
                     seen.storage = Some(storage.minor());
                     seen.release = Some(release.minor());
                 });
+                *self.tail.lock().expect("one thread") = Default::default();
                 self.run_log.runs(member.0, release.minor());
                 let fields = [node, ("term", Value::U64(hard_state.term.0)), ("last", Value::U64(last_index.0))];
                 self.run_log.log_with("booted", &fields, || {
@@ -77,6 +78,7 @@ impl Observer for MemberObserver {
                     self.run_log.observe(Observation::Durable { member, stored });
                 }
             }
+            Event::LastBatchDropped => self.last_batch_dropped(),
             Event::Standing(standing) => self.stands(standing),
             Event::Appended { entries } => {
                 let now = self.run_log.now();

@@ -1,0 +1,144 @@
+//! Verifies every checksum of a data directory: those of the checkpoint, of all WAL batches and of all values in use.
+
+use std::collections::BTreeMap;
+
+use evenkeel_mvcc::{Key, Revision};
+use evenkeel_storage::wal::{Dump, Dumped, END_FILE, LossKind, segment_path};
+use evenkeel_storage::{OpenMode, ReadFor, value_crc, without_advice};
+
+use super::Directory;
+use crate::state::values::values_of;
+
+/// A report names at most this many problems of the WAL, and this many corrupt values.
+pub const NAMED_MAX: usize = 100;
+/// Values are read in groups of at most this many, or this many bytes.
+const GROUP_VALUES: usize = 4_096;
+const GROUP_BYTES: u64 = 8 << 20;
+
+/// The state of a directory, from the best to the worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// Every checksum matches. The last write may be torn, which a power loss explains.
+    #[default]
+    Intact,
+    /// Something is corrupt that holds nothing which is still needed.
+    Harmless,
+    /// Entries or values are lost, and a member starts nevertheless.
+    Degraded,
+    /// A member does not start from the directory.
+    Unusable,
+}
+
+/// What a check has found.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// The worst finding.
+    pub verdict: Verdict,
+    /// Each with its file and offset.
+    pub problems: Vec<String>,
+    /// The first and the last of the entries that are known to be lost.
+    pub lost_entries: Option<(u64, u64)>,
+    /// The number of values in use that cannot be read.
+    pub lost_values: u64,
+    /// The keys and revisions of the first of these.
+    pub lost_keys: Vec<(Key, Revision)>,
+    /// The number of WAL records that were verified.
+    pub records: u64,
+    /// The number of values that were verified.
+    pub values: u64,
+}
+
+impl Report {
+    fn found(&mut self, verdict: Verdict, problem: String) {
+        self.verdict = self.verdict.max(verdict);
+        // Recovery adds the affected entries to the text of a problem.
+        let is_known = self.problems.iter().any(|known| known.starts_with(&problem));
+        if !is_known && self.problems.len() < NAMED_MAX {
+            self.problems.push(problem);
+        }
+    }
+}
+
+impl Directory {
+    /// Checks the directory. `progress` is called often, with the work that is being done.
+    pub async fn check(&self, mut progress: impl FnMut(&dyn Fn() -> String)) -> Result<Report, String> {
+        let mut report = Report::default();
+        self.check_recovery(&mut report).await?;
+        let mut dump = Dump::open(self.disk.clone(), 0).await.map_err(|error| error.to_string())?;
+        while let Some((_, item)) = dump.next_item().await.map_err(|error| error.to_string())? {
+            match item {
+                Dumped::Corruption(error) => report.found(Verdict::Harmless, without_advice(&error)),
+                _ => report.records += 1,
+            }
+            progress(&|| format!("checking the WAL: {} segments left", dump.segments_left() + 1));
+        }
+        self.check_values(&mut report, &mut progress).await;
+        Ok(report)
+    }
+
+    async fn check_recovery(&self, report: &mut Report) -> Result<(), String> {
+        if let Some(refusal) = self.refusal() {
+            report.found(Verdict::Unusable, without_advice(&refusal));
+        }
+        if let Ok(survey) = &self.wal {
+            match survey.loss() {
+                Some(loss) if loss.kind == LossKind::Uncertain => {
+                    report.found(Verdict::Intact, without_advice(&loss.error()))
+                }
+                Some(loss) => report.found(Verdict::Degraded, without_advice(&loss.error())),
+                None if survey.has_partial_batch() => {
+                    let (file, offset) = (segment_path(survey.end().0), survey.end().1);
+                    report.found(Verdict::Intact, format!("{file}: the last write, at offset {offset}, is torn"));
+                }
+                None => {}
+            }
+            if let Some(missing) = survey.missing_entries() {
+                let verdict = if missing.is_certain { Verdict::Degraded } else { Verdict::Intact };
+                report.found(verdict, format!("the member is still waiting for entries up to {}", missing.last.index));
+            }
+            if !survey.has_end_file() && self.disk.open(END_FILE, OpenMode::Read).await.is_ok() {
+                report.found(
+                    Verdict::Harmless,
+                    format!("{END_FILE}: the file is corrupt; the next start writes it again"),
+                );
+            }
+        }
+        if Verdict::Degraded <= report.verdict {
+            let salvage = self.salvage().await?;
+            let (first, last) = (salvage.last().index.next().0, salvage.highest().0);
+            report.lost_entries = (first <= last).then_some((first, last));
+        }
+        Ok(())
+    }
+
+    /// Reads the files directly, so that values are found even in a segment that recovery rejects.
+    async fn check_values(&self, report: &mut Report, progress: &mut impl FnMut(&dyn Fn() -> String)) {
+        let mut values = values_of(&self.checkpoint.state.store).peekable();
+        while values.peek().is_some() {
+            let (mut group, mut count, mut bytes) = (BTreeMap::<u32, Vec<_>>::new(), 0, 0);
+            while let Some((row, at)) = values.next_if(|_| count < GROUP_VALUES && bytes < GROUP_BYTES) {
+                (count, bytes) = (count + 1, bytes + u64::from(at.len));
+                group.entry(at.segment).or_default().push((row, at));
+            }
+            for (segment, wanted) in group {
+                let ranges =
+                    wanted.iter().map(|(_, at)| u64::from(at.offset)..u64::from(at.offset) + u64::from(at.len));
+                let mut found = match self.disk.open(&segment_path(segment), OpenMode::Read).await {
+                    Ok(file) => file.read(ranges.collect(), ReadFor::One).await.into_iter(),
+                    Err(_) => Vec::new().into_iter(),
+                };
+                for (row, at) in wanted {
+                    report.values += 1;
+                    if !found.next().is_some_and(|value| value.is_ok_and(|value| value_crc(&value) == at.crc)) {
+                        report.verdict = report.verdict.max(Verdict::Degraded);
+                        report.lost_values += 1;
+                        report
+                            .lost_keys
+                            .extend(Some((row.key, row.main)).filter(|_| report.lost_values <= NAMED_MAX as u64));
+                    }
+                }
+            }
+            progress(&|| format!("checking values: {} done", report.values));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! A data directory while no member runs on it: what it holds, whether it is intact ([`check`]), and how to go on after a loss.
+
+pub mod check;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use evenkeel_mvcc::Store;
+use evenkeel_raft::{Entry, Index, Mutants, Position};
+use evenkeel_storage::checkpoint::stored_identity;
+use evenkeel_storage::wal::{Identity, Salvage, Survey};
+use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, guard};
+
+use crate::cluster::apply::logged;
+use crate::disk::checkpoint::{self, Found};
+use crate::env::Ids;
+use crate::integrity::wal::{has_other_voters, refusal};
+use crate::state::replay::replay;
+use crate::state::values::ValueReader;
+use crate::state::{Cluster, State};
+
+/// A directory whose checkpoint has been read.
+pub struct Directory {
+    disk: Arc<dyn Disk>,
+    /// Whose it is.
+    pub ids: Ids,
+    /// The newest intact checkpoint.
+    pub checkpoint: Found,
+    /// The WAL from the checkpoint on, or why not even its first segment can be read.
+    pub wal: Result<Survey, WalError>,
+}
+
+/// What [`Directory::accept_loss`] has done.
+pub struct Accepted {
+    /// The newest entry that was kept.
+    pub last: Position,
+    /// The highest index that the log is known to have reached.
+    pub highest: Index,
+}
+
+impl Directory {
+    /// Reads the checkpoint and the WAL, and changes nothing. Fails if there is no usable checkpoint.
+    pub async fn read(disk: Arc<dyn Disk>) -> Result<Directory, String> {
+        const NO_CHECKPOINT: &str =
+            "there is no checkpoint; either no member has started here, or member/checkpoint is lost";
+        let identity = stored_identity(&*disk).await.map_err(|error| error.to_string())?.ok_or(NO_CHECKPOINT)?;
+        let checkpoint = checkpoint::newest(&*disk, identity, Mutants::NONE).await?.ok_or(NO_CHECKPOINT)?;
+        let wal = Wal::survey(disk.clone(), Options::new(identity), checkpoint.start).await;
+        Ok(Directory { disk, ids: Ids { cluster: identity.cluster_id, member: identity.member_id }, checkpoint, wal })
+    }
+
+    /// The cluster as the newest readable entry describes it, committed or not.
+    pub fn cluster(&self) -> Cluster {
+        let entries = self.wal.iter().flat_map(Survey::entries).map(|(entry, _)| entry);
+        self.cluster_after(entries)
+    }
+
+    /// Whether another member votes, and can therefore have what this one has lost.
+    pub fn has_other_voters(&self) -> bool {
+        has_other_voters(&self.cluster().configuration, self.ids.member)
+    }
+
+    /// The state after all readable entries, committed or not.
+    pub async fn replay(&self) -> Result<State, String> {
+        let (survey, mut state) = (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.clone());
+        let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
+        // The final members are put in first, so that the entries in which they publish their names find them.
+        state.change_cluster(|cluster| cluster.members = self.cluster().members);
+        replay(state, survey.entries(), &values).await
+    }
+
+    /// Why a member does not start from this directory, if it does not.
+    pub fn refusal(&self) -> Option<String> {
+        let state = &self.checkpoint.state;
+        match &self.wal {
+            Ok(survey) => refusal(survey, state, self.has_other_voters())
+                .map(|error| error.to_string())
+                .or_else(|| self.missing_segment(&survey.values().segments())),
+            Err(error) => Some(error.to_string()),
+        }
+    }
+
+    /// Gives up what cannot be read, so that a member starts from the rest. `None` if nothing has to be given up. Unless `force`
+    /// is set, it fails for a member with other voters, which can get its entries back from them.
+    pub async fn accept_loss(self, force: bool) -> Result<Option<Accepted>, String> {
+        let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
+        match &self.wal {
+            Ok(survey) if is_complete(survey) && self.refusal().is_none() => return Ok(None),
+            Err(error @ (WalError::Io { .. } | WalError::OtherFormat { .. } | WalError::Foreign { .. })) => {
+                return Err(error.to_string());
+            }
+            _ => {}
+        }
+        let salvage = self.salvage().await?;
+        let configuration = self.cluster_after(salvage.entries().iter()).configuration;
+        if !force && (self.has_other_voters() || has_other_voters(&configuration, self.ids.member)) {
+            return Err("this member has other voters, and accepting its loss can lose acknowledged writes of the whole cluster. \
+                        If they still have their data, start them and then this member, which repairs itself or says how to \
+                        replace it. If they do not, repeat this command with --force"
+                .into());
+        }
+        let accepted = Accepted { last: salvage.last(), highest: salvage.highest() };
+        guard::install(&*self.disk).await.map_err(|error| format!("{}: {error}", guard::GUARD))?;
+        let written = salvage.write(&self.disk, Options::new(self.identity()), self.values_end()).await;
+        let start = written.map_err(|error| error.to_string())?;
+        checkpoint::found(&self.disk, self.ids, &self.checkpoint.state, start)
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok(Some(accepted))
+    }
+
+    fn identity(&self) -> Identity {
+        Identity { cluster_id: self.ids.cluster, member_id: self.ids.member }
+    }
+
+    fn cluster_after<'a>(&self, entries: impl Iterator<Item = &'a Entry>) -> Cluster {
+        logged(self.checkpoint.state.members(), entries).last().unwrap_or_default()
+    }
+
+    async fn salvage(&self) -> Result<Salvage, String> {
+        Salvage::read(&self.disk, self.identity(), self.checkpoint.start).await.map_err(|error| error.to_string())
+    }
+
+    /// For each segment in which the checkpoint has values, where the last of them ends.
+    fn values_end(&self) -> BTreeMap<u32, u32> {
+        let mut ends = BTreeMap::<u32, u32>::new();
+        self.checkpoint.state.store.each_value(|at| {
+            if 0 < at.len {
+                let end = ends.entry(at.segment).or_default();
+                *end = at.offset.saturating_add(at.len).max(*end);
+            }
+        });
+        ends
+    }
+
+    fn missing_segment(&self, present: &[SegmentUse]) -> Option<String> {
+        let missing = self.values_end().into_keys().find(|needed| present.iter().all(|it| it.segment != *needed))?;
+        Some(ValueError::Gone { segment: missing }.to_string())
+    }
+}

@@ -1,0 +1,178 @@
+//! What the driver does about lost entries: it logs and records a loss, and finds out when a loss was harmless.
+//!
+//! A member that may have lost entries does not campaign, and votes only for candidates that have them. A leader sends it the
+//! entries again. But a power loss may tear the last write of every member, so that no member has them and no leader can be
+//! elected. A member without a leader therefore asks *all* other voters how far their logs reach, and gives up the entries
+//! that none of them has. If such an entry had been committed, another voter would hold it, unless two disks have failed.
+//!
+//! It asks twice. The leader that had counted this member's acknowledgement may still have been running during the first round,
+//! and may have committed the entry with a voter that had already responded. Its own response shows that it no longer can, so
+//! the second round finds the entry wherever it is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_proto::peer::Query;
+use evenkeel_proto::peer::query::Question;
+use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Term};
+use futures_util::future::join_all;
+use prost::Message;
+use tokio::sync::oneshot;
+
+use super::Driver;
+use crate::cluster::query;
+use crate::env::{Context, address};
+
+/// A voter that does not respond within this many election timeouts is asked again.
+const QUERY_ELECTIONS: u32 = 2;
+/// The interval between two warnings about voters that do not respond.
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The newest position in the logs of all other voters, or the voters that did not respond.
+type Inquiry = Result<Position, Vec<NodeId>>;
+
+/// What the driver remembers about this member's own loss.
+#[derive(Default)]
+pub(super) struct Loss {
+    /// The highest position that the WAL has been told is missing.
+    recorded: Option<Position>,
+    /// The entries had been durable, so getting them back counts as a repair.
+    is_repair: bool,
+    inquiry: Option<oneshot::Receiver<Inquiry>>,
+    next_inquiry: Duration,
+    next_warning: Duration,
+    /// Voters whose machines have asked to replace them. Their logs are gone, so they are not waited for.
+    wiped: Vec<NodeId>,
+}
+
+impl Loss {
+    pub(super) fn at_start(missing: Option<MissingEntries>) -> Loss {
+        let is_repair = missing.is_some_and(|missing| missing.is_certain);
+        Loss { recorded: missing.map(|missing| missing.last), is_repair, ..Loss::default() }
+    }
+}
+
+impl Driver {
+    /// Runs with every tick.
+    pub(super) fn watch_losses(&mut self, now: Duration) {
+        for (peer, index) in self.raft.take_followers_with_loss() {
+            tracing::error!(
+                remote_member_id = %peer,
+                acknowledged_index = index.0,
+                "a member has lost entries that it had acknowledged, and is sent them again; check its disk, and whether its \
+                 machine or data directory was rolled back"
+            );
+        }
+        self.context.metrics.missing_entries.set(self.raft.missing_entries().is_some().into());
+        let Some(missing) = self.raft.missing_entries() else {
+            if self.loss.recorded.is_some() {
+                tracing::info!("this member lacks no committed entry any more, and takes part in elections as usual");
+                self.context.metrics.repairs.inc_by(std::mem::take(&mut self.loss).is_repair.into());
+            }
+            return;
+        };
+        if self.loss.recorded < Some(missing.last) && self.log.try_note_missing(missing) {
+            if self.loss.recorded.replace(missing.last).is_none() {
+                tracing::error!(
+                    last_index = self.raft.last_index().0,
+                    acknowledged_index = missing.last.index.0,
+                    "this member has lost entries that it had acknowledged; its machine or data directory was probably rolled \
+                     back. The leader sends them again; a leader of an older build does so only after a leadership transfer"
+                );
+            }
+            self.loss.is_repair = true;
+        }
+        self.inquire(missing, now);
+    }
+
+    /// Notes a voter that has lost its data, when `query` is its machine's request to replace it.
+    pub(super) fn note_replacement(&mut self, query: &Bytes) {
+        // If this member's disk has certainly failed too, an entry may really be lost, and an operator must decide.
+        if self.raft.missing_entries().is_some_and(|missing| !missing.is_certain)
+            && let Ok(Query { question: Some(Question::Replace(replace)), .. }) = Query::decode(query.clone())
+        {
+            let voters = self.awaited_voters().into_iter();
+            self.loss
+                .wiped
+                .extend(voters.filter(|(_, urls)| address::same(urls, &replace.peer_urls)).map(|(id, _)| id));
+        }
+    }
+
+    fn inquire(&mut self, missing: MissingEntries, now: Duration) {
+        let Some(inquiry) = &mut self.loss.inquiry else {
+            if self.raft.standing().leader.is_none() && self.loss.next_inquiry <= now {
+                let (reply, inquiry) = oneshot::channel();
+                let (context, voters) = (self.context.clone(), self.awaited_voters());
+                self.loss.inquiry = Some(inquiry);
+                tokio::spawn(async move { _ = reply.send(ask_twice(&context, &voters).await) });
+            }
+            return;
+        };
+        let Ok(outcome) = inquiry.try_recv() else { return };
+        (self.loss.inquiry, self.loss.next_inquiry) = (None, now + self.context.config.election_timeout / 2);
+        match outcome {
+            Ok(reached) if reached < missing.last => {
+                tracing::warn!(
+                    missing_index = missing.last.index.0,
+                    reached_index = reached.index.0,
+                    "no other voter has the newest entries that this member lost, so they were never committed"
+                );
+                self.raft.set_missing_entries(MissingEntries { last: reached, ..missing });
+            }
+            Err(silent) if self.loss.next_warning <= now && self.raft.standing().leader.is_none() => {
+                self.loss.next_warning = now + WARNING_INTERVAL;
+                tracing::warn!(
+                    missing_index = missing.last.index.0,
+                    unreachable = ?silent.iter().map(ToString::to_string).collect::<Vec<_>>(),
+                    "this member may have lost acknowledged entries, and votes only for a member that has them. If no leader is \
+                     elected, start the unreachable voters; if they are gone permanently, stop this member and run `evenkeel \
+                     util accept-loss --force`"
+                );
+            }
+            _ => {}
+        }
+    }
+
+    /// The other voters, with their URLs.
+    fn awaited_voters(&self) -> BTreeMap<NodeId, Vec<String>> {
+        let configuration = self.raft.configuration();
+        let voters = configuration.voters.union(&configuration.outgoing).copied();
+        let others = voters.filter(|id| id.0 != self.context.ids.member && !self.loss.wiped.contains(id));
+        others.map(|id| (id, self.roster.urls_of(id))).collect()
+    }
+}
+
+async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>>) -> Inquiry {
+    let mut reached = Position::default();
+    for _ in 0..2 {
+        let responses = join_all(voters.keys().map(|id| last_position(context, *id, voters))).await;
+        let silent: Vec<NodeId> =
+            voters.keys().zip(&responses).filter(|(_, it)| it.is_none()).map(|(id, _)| *id).collect();
+        if !silent.is_empty() {
+            return Err(silent);
+        }
+        reached = responses.into_iter().flatten().fold(reached, Position::max);
+    }
+    Ok(reached)
+}
+
+/// How far the log of one voter reaches, or that of the member which has replaced it at its URLs.
+async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<Position> {
+    let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
+    for url in &voters[&voter] {
+        let response = tokio::select! {
+            biased;
+            response = query::ask(&*context.env.network, url, &query) => response,
+            () = context.timer(QUERY_ELECTIONS * context.config.election_timeout) => continue,
+        };
+        let Ok(response) = response else { continue };
+        // A member that is installing a snapshot gives neither its id nor its position.
+        let is_other_voter = |id| id != voter.0 && (id == context.ids.member || voters.contains_key(&NodeId(id)));
+        if response.log_is_empty && response.from == 0 || response.from != 0 && !is_other_voter(response.from) {
+            return Some(Position { term: Term(response.last_term), index: Index(response.last_index) });
+        }
+    }
+    None
+}

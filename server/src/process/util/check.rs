@@ -1,0 +1,111 @@
+//! `check`: what is corrupt in a data directory, what is lost by that, and what to do.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use evenkeel::offline::Directory;
+use evenkeel::offline::check::{Report, Verdict};
+use evenkeel_storage::without_advice;
+use serde_json::json;
+
+use super::directory::{fields, open};
+use super::status::Format;
+use super::table::{Align, printable, table};
+use super::{print, tell};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(3);
+const REPLACE: &str =
+    "move the data directory aside and start the member with --initial-cluster-state existing --replace";
+const RESTORE: &str =
+    "restore a backup, or put back a copy of the directory that was made while the member was stopped";
+
+/// Prints the report. Fails if anything is corrupt.
+pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
+    let (report, advice) = match Directory::read(open(dir, false)?).await {
+        Ok(directory) => {
+            let mut told = Instant::now();
+            let progress = |line: &dyn Fn() -> String| {
+                if PROGRESS_EVERY <= told.elapsed() {
+                    told = Instant::now();
+                    tell(&line());
+                }
+            };
+            let report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;
+            let advice = advice(&report, directory.has_other_voters());
+            (report, advice)
+        }
+        Err(why) => {
+            let report =
+                Report { verdict: Verdict::Unusable, problems: vec![without_advice(&why)], ..Report::default() };
+            let advice = format!(
+                "Nothing can be read without a checkpoint that this build can use. If the checkpoint is corrupt and other \
+                 members have a quorum, {REPLACE}. Otherwise {RESTORE}."
+            );
+            (report, advice)
+        }
+    };
+    let verdict = match report.verdict {
+        Verdict::Intact => "intact",
+        Verdict::Harmless => "harmless corruption",
+        Verdict::Degraded => "data lost",
+        Verdict::Unusable => "cannot start",
+    };
+    let keys = report.lost_keys.iter().map(|(key, revision)| json!({"key": printable(key), "revision": revision.0}));
+    let object = json!({
+        "dataDir": dir.to_string_lossy(),
+        "verdict": verdict,
+        "recordsChecked": report.records,
+        "valuesChecked": report.values,
+        "problems": report.problems,
+        "lostEntries": report.lost_entries.map(|(first, last)| json!({"first": first, "last": last})),
+        "lostValues": report.lost_values,
+        "lostKeys": keys.collect::<Vec<_>>(),
+        "advice": advice,
+    });
+    print(&match format {
+        Format::Json => object.to_string(),
+        Format::Fields => fields(&object),
+        Format::Simple | Format::Table => text(&report, verdict, &advice),
+    })?;
+    if report.verdict == Verdict::Intact { Ok(()) } else { Err(format!("{}: {verdict}", dir.display())) }
+}
+
+fn advice(report: &Report, has_other_voters: bool) -> String {
+    let keys = "To be rid of a lost value, overwrite or delete its key and then compact.";
+    let keys = if 0 < report.lost_values { format!(" {keys}") } else { String::new() };
+    match report.verdict {
+        Verdict::Intact => "Nothing has to be done.".to_owned(),
+        Verdict::Harmless => "Nothing that the member needs is affected. Check the disk.".to_owned(),
+        Verdict::Degraded if has_other_voters => {
+            "Start the member, which gets what it has lost from the other members. Check the disk.".to_owned()
+        }
+        Verdict::Degraded => {
+            format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.{keys}")
+        }
+        Verdict::Unusable if has_other_voters => format!(
+            "If the other members have a quorum, {REPLACE}. If they have lost their data too, copy the directory, run `evenkeel \
+             util accept-loss --force` on it, and start the member with --force-new-cluster."
+        ),
+        Verdict::Unusable => format!(
+            "To get the data back, {RESTORE}. To go on without what is lost, copy the directory and run `evenkeel util \
+             accept-loss` on it.{keys}"
+        ),
+    }
+}
+
+fn text(report: &Report, verdict: &str, advice: &str) -> String {
+    let entries = report.lost_entries.map_or("none known".to_owned(), |(first, last)| format!("{first} to {last}"));
+    let counts = [report.records, report.values].map(|count| count.to_string());
+    let row = [&[verdict.to_owned()][..], &counts, &[entries, report.lost_values.to_string()]].concat();
+    let heads = ["VERDICT", "RECORDS CHECKED", "VALUES CHECKED", "LOST ENTRIES", "LOST VALUES"];
+    let mut lines = vec![table(&heads, &[row], Align::Right)];
+    lines.extend(report.problems.iter().map(|problem| format!("- {problem}")));
+    if !report.lost_keys.is_empty() {
+        let rows = report.lost_keys.iter().map(|(key, revision)| vec![printable(key), revision.0.to_string()]);
+        lines.push(table(&["KEY WITH A LOST VALUE", "REVISION"], &rows.collect::<Vec<_>>(), Align::Left));
+    }
+    let unnamed = report.lost_values - report.lost_keys.len() as u64;
+    lines.extend((0 < unnamed).then(|| format!("... and {unnamed} more")));
+    lines.push(advice.to_owned());
+    lines.join("\n")
+}

@@ -1,0 +1,194 @@
+//! `status` and `accept-loss`, and how all commands on a data directory open it.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io};
+
+use evenkeel::offline::{Accepted, Directory};
+use evenkeel_storage::real::{OpenError, RealDisk};
+use evenkeel_storage::{Disk, without_advice};
+use serde_json::{Value, json};
+
+use super::print;
+use super::status::Format;
+use super::table::{Align, printable, table};
+
+/// One data directory, as a flag or as an argument.
+#[derive(clap::Args)]
+#[group(required = true, multiple = false)]
+pub struct DataDir {
+    /// The data directory.
+    dir: Option<PathBuf>,
+    /// The data directory, as the member's flag of this name gives it.
+    #[arg(long)]
+    data_dir: Option<PathBuf>,
+}
+
+impl DataDir {
+    pub fn path(&self) -> &Path {
+        self.dir.as_ref().or(self.data_dir.as_ref()).expect("one of the two is required")
+    }
+}
+
+/// Opens the files of a stopped member.
+pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
+    let (shown, member) = (dir.display(), dir.join("member"));
+    if member.join("snap/db").exists() {
+        return Err(format!("{shown} was written by etcd; use etcdutl"));
+    }
+    match fs::read_dir(&member) {
+        Ok(_) => {}
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Err(format!("{shown} is not a data directory: it has no directory `member`"));
+        }
+        Err(error) => return Err(format!("cannot read {}: {error}", member.display())),
+    }
+    match if to_write { RealDisk::open(&member, false) } else { RealDisk::open_to_read(&member) } {
+        Ok(disk) => Ok(Arc::new(disk)),
+        Err(OpenError::Locked { .. }) => Err(format!("{shown} is in use by another process; stop the member first")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Prints the status of one or more directories side by side.
+pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
+    let mut all = Vec::new();
+    for dir in dirs {
+        let read = Directory::read(open(dir, false)?).await;
+        let directory = read.map_err(|why| format!("{}: {}", dir.display(), without_advice(&why)))?;
+        all.push(describe(dir, &directory).await);
+    }
+    let text = match (format, &all[..]) {
+        (Format::Json, [one]) => one.to_string(),
+        (Format::Json, _) => Value::from(all).to_string(),
+        (Format::Fields, _) => all.iter().map(fields).collect::<Vec<_>>().join("\n\n"),
+        (Format::Simple | Format::Table, _) => side_by_side(&all),
+    };
+    print(&text)
+}
+
+async fn describe(dir: &Path, directory: &Directory) -> Value {
+    let (start, survey) = (directory.checkpoint.start, directory.wal.as_ref().ok());
+    let (last_term, last_index) = survey.map_or((start.term, start.index), |it| (it.last().term, it.last().index));
+    let hard_state = survey.map(|survey| survey.hard_state());
+    let cluster = directory.cluster();
+    let member = |(id, info): (&u64, &evenkeel::state::MemberInfo)| json!({"id": format!("{id:x}"), "name": info.name, "peerURLs": info.peer_urls, "isLearner": info.is_learner});
+    let replayed = directory.replay().await;
+    let loss = survey.and_then(|survey| Some(survey.loss()?.error().to_string()));
+    let problem = directory.refusal().or(loss).or(replayed.as_ref().err().cloned());
+    let state = replayed.as_ref().unwrap_or(&directory.checkpoint.state);
+    let members = if replayed.is_ok() { &state.cluster().members } else { &cluster.members };
+    json!({
+        "dataDir": dir.to_string_lossy(),
+        "clusterId": format!("{:x}", directory.ids.cluster),
+        "memberId": format!("{:x}", directory.ids.member),
+        "term": hard_state.map(|state| state.term.0),
+        "vote": hard_state.and_then(|state| state.vote).map(|vote| vote.to_string()),
+        "lastTerm": last_term.0,
+        "lastIndex": last_index.0,
+        "revision": replayed.as_ref().ok().map(|state| state.store.revision().0),
+        "checkpointIndex": start.index.0,
+        "dataFormat": state.format(),
+        "members": members.iter().map(member).collect::<Vec<_>>(),
+        "problem": problem.map(|problem| without_advice(&problem)),
+    })
+}
+
+/// The output format `fields`: one line for each field.
+pub fn fields(object: &Value) -> String {
+    let lines = object.as_object().into_iter().flatten().map(|(name, value)| format!("\"{name}\" : {value}"));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+fn side_by_side(all: &[Value]) -> String {
+    const ROWS: [(&str, &str); 9] = [
+        ("cluster ID", "clusterId"),
+        ("member ID", "memberId"),
+        ("term", "term"),
+        ("vote", "vote"),
+        ("last term", "lastTerm"),
+        ("last index", "lastIndex"),
+        ("revision", "revision"),
+        ("checkpoint index", "checkpointIndex"),
+        ("data format", "dataFormat"),
+    ];
+    let cell = |value: &Value| match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => printable(text.as_bytes()),
+        other => other.to_string(),
+    };
+    let row =
+        |head: &str, of: &dyn Fn(&Value) -> String| [head.to_owned()].into_iter().chain(all.iter().map(of)).collect();
+    let heads: Vec<String> = row("", &|status| cell(&status["dataDir"]));
+    let mut rows: Vec<Vec<String>> = ROWS.iter().map(|(head, name)| row(head, &|status| cell(&status[name]))).collect();
+    let member = |member: &Value| {
+        let urls: Vec<String> = member["peerURLs"].as_array().into_iter().flatten().map(cell).collect();
+        let role = if member["isLearner"] == true { " (learner)" } else { "" };
+        format!("{} {} {}{role}", cell(&member["id"]), cell(&member["name"]), urls.join(","))
+    };
+    for at in 0..all.iter().filter_map(|status| Some(status["members"].as_array()?.len())).max().unwrap_or(0) {
+        rows.push(row(if at == 0 { "members" } else { "" }, &|status| {
+            status["members"].get(at).map(member).unwrap_or_default()
+        }));
+    }
+    let mut lines = vec![table(&heads, &rows, Align::Left)];
+    for status in all.iter().filter(|status| !status["problem"].is_null()) {
+        let (dir, problem) = (cell(&status["dataDir"]), cell(&status["problem"]));
+        lines.push(format!("{dir}: {problem}. Run `evenkeel util check` on it."));
+    }
+    let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
+    if all.iter().any(|status| status["clusterId"] != all[0]["clusterId"]) {
+        lines.push("These directories belong to different clusters, so their logs cannot be compared.".to_owned());
+    } else if 1 < all.len() {
+        let newest = all.iter().filter(|status| Some(position(status)) == all.iter().map(position).max());
+        lines.push(format!("Newest: {}", newest.map(|status| cell(&status["dataDir"])).collect::<Vec<_>>().join(", ")));
+    }
+    lines.join("\n")
+}
+
+/// Gives up what is lost, and says what that was.
+pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), String> {
+    let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
+    let directory = Directory::read(open(dir, true)?).await.map_err(named)?;
+    let accepted = directory.accept_loss(force).await;
+    give_to_owner(&dir.join("member")).map_err(|error| named(format!("cannot set the owner of new files: {error}")))?;
+    let accepted = accepted.map_err(named)?;
+    let directory = Directory::read(open(dir, false)?).await.map_err(named)?;
+    let revision = directory.replay().await.ok().map(|state| state.store.revision().0);
+    let lost =
+        accepted.as_ref().map(|Accepted { last, highest }| (last.index.0 + 1, highest.0)).filter(|it| it.0 <= it.1);
+    let outcome = json!({
+        "changed": accepted.is_some(),
+        "lostEntries": lost.map(|(first, last)| json!({"first": first, "last": last})),
+        "revision": revision,
+    });
+    let given_up = match lost {
+        Some((first, last)) => format!("Entries {first} to {last} and any later ones were given up."),
+        None => "The unreadable part of the WAL was given up. No entry is known to be lost.".to_owned(),
+    };
+    let revision = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
+    print(&match format {
+        Format::Json => outcome.to_string(),
+        Format::Fields => fields(&outcome),
+        _ if accepted.is_none() => "The member starts from this directory as it is. Nothing was changed.".to_owned(),
+        _ => format!(
+            "{given_up} The member can now start{revision}.\nRun `evenkeel util check` to see whether values are lost too. \
+             Restart clients that cache or watch, such as kube-apiserver, because they may have seen later revisions."
+        ),
+    })
+}
+
+/// An operator may run a repair as root, while the member runs as the owner of its directory.
+fn give_to_owner(member: &Path) -> io::Result<()> {
+    let owner = member.metadata()?;
+    for folder in [member.to_owned(), member.join("wal"), member.join("checkpoint")].iter().filter(|it| it.is_dir()) {
+        for file in fs::read_dir(folder)? {
+            let (file, root) = (file?, 0);
+            if owner.uid() != root && file.metadata()?.uid() == root {
+                std::os::unix::fs::lchown(file.path(), Some(owner.uid()), Some(owner.gid()))?;
+            }
+        }
+    }
+    Ok(())
+}

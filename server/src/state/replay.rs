@@ -1,0 +1,59 @@
+//! The state that a log reaches, found without waiting for a quorum to commit its entries.
+
+use bytes::Bytes;
+use evenkeel_mvcc::Command;
+use evenkeel_raft::{Entry, Mutants, Payload};
+use evenkeel_storage::{Place, Purpose};
+
+use super::entry::{self, Planted};
+use super::format::{self, Unreadable};
+use super::lookup::{self, Memory};
+use super::values::ValueReader;
+use super::{State, from_wire};
+use crate::release::Release;
+
+/// The number of entries between two pauses for other tasks.
+const ENTRIES_PER_TURN: usize = 256;
+
+/// Applies to a copy of the state the entries that follow it, committed or not. Changes of membership are left out.
+pub async fn replay(mut state: State, entries: &[(Entry, Place)], values: &ValueReader) -> Result<State, String> {
+    let applied = state.store.applied().0;
+    for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {
+        match &entry.payload {
+            Payload::Data(data) => {
+                let applied = apply(&mut state, entry, (Bytes::from_owner(data.clone()), *place), values).await;
+                applied.map_err(|why| format!("entry {} cannot be applied: {why}", entry.index))?;
+            }
+            Payload::Empty | Payload::Config(_) => state.store.note_applied(entry.index.0, entry.term.0),
+        }
+        if count % ENTRIES_PER_TURN == ENTRIES_PER_TURN - 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+    Ok(state)
+}
+
+async fn apply(
+    state: &mut State,
+    entry: &Entry,
+    (payload, place): (Bytes, Place),
+    values: &ValueReader,
+) -> Result<(), String> {
+    let mut request = Default::default();
+    format::read(payload.clone(), &mut request).map_err(|unreadable| match unreadable {
+        Unreadable::Malformed(error) => error.to_string(),
+        Unreadable::Later(reason) => reason,
+    })?;
+    let mut command = from_wire::command(&request, |value| from_wire::value_ref(place, &payload, value));
+    let mut memory = Memory::new(values, Purpose::PassOn);
+    let planted = Planted { mutants: Mutants::NONE, release: Release::NEWEST };
+    loop {
+        let applied = entry::apply(state, (entry.index, entry.term), &request, command.as_ref(), &memory, planted);
+        let Err(absent) = applied else { return Ok(()) };
+        let read = match &mut command {
+            Some(Command::Txn(txn)) => lookup::prepare(&state.store, txn, absent, &mut memory).await,
+            _ => memory.read(absent, Vec::new()).await,
+        };
+        read.map_err(|error| error.to_string())?;
+    }
+}

@@ -1,0 +1,115 @@
+//! A member's disk loses entries that the member has acknowledged.
+
+use std::process::Command;
+
+use super::*;
+
+/// Three members that are all down. Only the first two have the key `acknowledged`, and the second one's copy is corrupt.
+async fn corrupt_on_a_bare_majority(stop: fn(&mut Node)) -> Cluster {
+    let mut cluster = filled(3, "--election-timeout=500").await;
+    let leader = leader(&cluster);
+    cluster.nodes.swap(0, leader);
+    cluster.nodes[2].kill();
+    rpc(&cluster.nodes[0]).ok("KV/Put", &format!("key: 'acknowledged' value: '{}'", value("acknowledged"))).await;
+    cluster.nodes[..2].iter_mut().rev().for_each(stop);
+    spoil(&cluster.nodes[1], "acknowledged");
+    cluster
+}
+
+#[tokio::test]
+async fn a_member_with_a_corrupt_last_write_does_not_elect_a_leader_that_lacks_it() {
+    for stop in [Node::kill, |node: &mut Node| drop(node.terminate())] {
+        let mut cluster = corrupt_on_a_bare_majority(stop).await;
+        // The second start shows that the loss is remembered after the WAL has been repaired.
+        cluster.nodes[1].start();
+        cluster.nodes[1].logged("the other members will send what is committed");
+        cluster.nodes[1].logged("votes only for a member that has them");
+        cluster.nodes[1].kill();
+        cluster.nodes[1..].iter_mut().for_each(Node::start);
+        for node in &mut cluster.nodes[1..] {
+            node.logged("this member has no quorum");
+        }
+        cluster.nodes[0].start();
+        for node in &mut cluster.nodes {
+            node.logged(READY);
+            assert_eq!(has(node, "acknowledged").await, Ok(true));
+            assert!(files(node, "wal", ".damaged").is_empty(), "the member keeps its ID and its files");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_single_member_refuses_a_corrupt_last_write_until_the_loss_is_accepted() {
+    for is_killed in [false, true] {
+        let mut cluster = filled(1, "").await;
+        let node = &mut cluster.nodes[0];
+        if is_killed {
+            let (segment, end_file) = (&files(node, "wal", ".seg")[0], node.data().join("member/wal-end"));
+            let modified = |path: &PathBuf| path.metadata().unwrap().modified().unwrap();
+            until("the end file is updated", async || modified(segment) < modified(&end_file)).await;
+            node.kill();
+        } else {
+            node.terminate();
+        }
+        spoil(node, "last");
+        node.start();
+        let (status, log) = node.ends();
+        let named = ["wal/0000000000000001.seg", "this affects entr", "evenkeel util accept-loss"];
+        assert!(status.code() == Some(1) && named.iter().all(|text| log.contains(text)), "{log}");
+        let accepted = offline::json(node, &["accept-loss"], 0);
+        assert!(
+            accepted["revision"] == 4 && accepted["lostEntries"]["first"] == accepted["lostEntries"]["last"],
+            "{accepted}"
+        );
+        assert_eq!(offline::json(node, &["accept-loss"], 0)["changed"], false);
+        start(node);
+        assert_eq!((has(node, "c").await, has(node, "last").await), (Ok(true), Ok(false)));
+    }
+}
+
+#[tokio::test]
+async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
+    let mut cluster = filled(3, "--election-timeout=5000").await;
+    let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
+    cluster.nodes.swap(0, leader);
+    let [leader, follower, _] = &mut cluster.nodes[..] else { unreachable!() };
+    follower.terminate();
+    assert!(support::run(Command::new("cp").arg("-a").arg(follower.data()).arg(&copy)).status.success());
+    start(follower);
+    rpc(follower).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
+    rpc(follower).ok("KV/Range", "key: 'new'").await;
+    follower.terminate();
+    follower.wipe();
+    std::fs::rename(copy, follower.data()).unwrap();
+    follower.start();
+    follower.logged("this member has lost entries that it had acknowledged");
+    leader.logged("a member has lost entries that it had acknowledged");
+    follower.logged(READY);
+    assert_eq!(has(follower, "new").await, Ok(true));
+    until("the repair is counted", async || metric(follower, "evenkeel_repairs_total") == 1.0).await;
+}
+
+#[tokio::test]
+async fn etcd_exits_without_harm_on_our_directories() {
+    let Some(etcd) = support::reference("etcd") else { return };
+    let mut cluster = Cluster::new(1);
+    let (wal, elsewhere) = (cluster.directory().join("wal"), cluster.directory().join("elsewhere"));
+    let node = &mut cluster.nodes[0];
+    node.add(&format!("--wal-dir={}", wal.display()));
+    start(node);
+    rpc(node).ok("KV/Put", &format!("key: 'a' value: '{}'", value("a"))).await;
+    node.terminate();
+    // As in a directory of a release that had no guard.
+    std::fs::remove_file(node.data().join("member/snap")).unwrap();
+    start(node);
+    node.terminate();
+    for data in [elsewhere, node.data().to_owned()] {
+        let ours = std::mem::replace(&mut node.program, etcd.clone());
+        node.add(&format!("--data-dir={}", data.display()));
+        node.start();
+        assert!(!node.ends().0.success());
+        node.program = ours;
+    }
+    start(node);
+    assert_eq!(has(node, "a").await, Ok(true));
+}

@@ -1,0 +1,115 @@
+//! The commands that read the directory of a stopped member, and what a member without a quorum says about its log.
+
+use serde_json::Value;
+
+use super::*;
+
+/// The output and the error output of `evenkeel util`, which must exit with this code.
+fn util(arguments: &[&str], code: i32) -> (String, String) {
+    let output = support::run(&mut support::evenkeel(["util"].iter().chain(arguments)));
+    let (out, error) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    assert_eq!(output.status.code(), Some(code), "{arguments:?}: {out}{error}");
+    (out, error)
+}
+
+fn dir(node: &Node) -> &str {
+    node.data().to_str().unwrap()
+}
+
+pub fn json(node: &Node, command: &[&str], code: i32) -> Value {
+    serde_json::from_str(&util(&[command, &["--data-dir", dir(node), "-w", "json"]].concat(), code).0).unwrap()
+}
+
+#[tokio::test]
+async fn the_newest_directory_is_named_offline_and_by_a_member_without_a_quorum() {
+    let mut cluster = filled(3, "--election-timeout=500").await;
+    let leader = leader(&cluster);
+    cluster.nodes.swap(0, leader);
+    cluster.nodes[2].kill();
+    // Only the first branch writes, so the revision cannot be found by counting entries.
+    for compared in ["a", "b"] {
+        let compare = format!("compare {{ key: 'a' target: VALUE value: '{}' }}", value(compared));
+        rpc(&cluster.nodes[0]).ok("KV/Txn", &format!("{compare} success {{ request_put {{ key: 'd' }} }}")).await;
+    }
+    assert!(util(&["status", dir(&cluster.nodes[0])], 1).1.contains("stop the member first"));
+    cluster.nodes[..2].iter_mut().for_each(Node::kill);
+    let [newest, _, lagging] = &mut cluster.nodes[..] else { unreachable!() };
+    let (status, behind) = (json(newest, &["status"], 0), json(lagging, &["status"], 0));
+    assert_eq!((&status["revision"], &behind["revision"], &status["dataFormat"]), (&6.into(), &5.into(), &1.into()));
+    let mut names: Vec<&str> =
+        status["members"].as_array().unwrap().iter().map(|it| it["name"].as_str().unwrap()).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["n1", "n2", "n3"]);
+    assert!(util(&["status", dir(lagging), dir(newest)], 0).0.ends_with(&format!("Newest: {}\n", dir(newest))));
+
+    let metrics = format!("http://127.0.0.1:{}", support::free_port());
+    newest.add(&format!("--listen-metrics-urls={metrics}"));
+    newest.start();
+    let line: Value = serde_json::from_str(&newest.logged("this member has no quorum")).unwrap();
+    let scrape = page(&metrics, "/metrics");
+    for (logged, metric, field) in [("last-index", "index", "lastIndex"), ("last-revision", "revision", "revision")] {
+        assert_eq!(line[logged], status[field], "{line}");
+        assert_eq!(sum(&scrape, &format!("evenkeel_log_last_{metric}")), status[field].as_f64());
+    }
+}
+
+#[tokio::test]
+async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
+    let mut cluster = filled(1, "--snapshot-count=2").await;
+    let node = &mut cluster.nodes[0];
+    let has_checkpoint_of_a =
+        async || files(node, "checkpoint", ".ckpt").iter().all(|it| *it >= it.with_file_name("0000000000000005"));
+    until("a checkpoint has the first key", has_checkpoint_of_a).await;
+    node.terminate();
+    let intact = json(node, &["check"], 0);
+    assert!(intact["verdict"] == "intact" && intact["valuesChecked"].as_u64() > Some(0), "{intact}");
+    spoil(node, "a");
+    let report = json(node, &["check"], 1);
+    assert!(report["verdict"] == "cannot start" && report["lostEntries"].is_null(), "{report}");
+    assert_eq!(report["lostKeys"], serde_json::json!([{"key": "a", "revision": 2}]));
+    assert!(util(&["check", dir(node)], 1).0.contains("evenkeel util accept-loss"));
+    assert_eq!(json(node, &["accept-loss"], 0)["revision"], 5);
+    assert_eq!(json(node, &["check"], 1)["verdict"], "data lost");
+    start(node);
+    assert!(has(node, "a").await.is_err());
+    assert_eq!((has(node, "b").await, has(node, "last").await), (Ok(true), Ok(true)));
+}
+
+#[tokio::test]
+async fn a_member_with_other_voters_accepts_a_loss_only_by_force() {
+    let mut cluster = filled(2, "--election-timeout=500").await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let node = &mut cluster.nodes[0];
+    spoil(node, "c");
+    assert!(util(&["accept-loss", dir(node)], 1).1.contains("--force"));
+    assert_eq!(json(node, &["accept-loss", "--force"], 0)["revision"], 3);
+    node.add("--force-new-cluster");
+    start(node);
+    assert_eq!((has(node, "b").await, has(node, "c").await), (Ok(true), Ok(false)));
+}
+
+#[tokio::test]
+async fn a_dump_shows_keys_as_text_and_no_values_and_goes_on_after_corruption() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    rpc(node).ok("KV/Put", r"key: 'é\n\033[2J\377' value: 'secret'").await;
+    node.terminate();
+    let (table, _) = util(&["wal", "dump", dir(node)], 0);
+    assert!(table.contains(r"Put é\n\u{1b}[2J\xff (6 bytes)") && !table.contains("secret"), "{table}");
+    spoil(node, "b");
+    let records = json(node, &["wal", "dump"], 1);
+    let is_shown = |it: &&Value| it["type"] == "corruption" || it["details"].as_str().unwrap().starts_with("Put");
+    let kinds: Vec<&Value> = records.as_array().unwrap().iter().filter(is_shown).map(|it| &it["type"]).collect();
+    assert_eq!(kinds, ["request", "corruption", "request", "request", "request"]);
+}
+
+#[test]
+fn a_path_that_is_no_data_directory_is_rejected_and_left_alone() {
+    let empty = tempfile::tempdir().unwrap();
+    for command in [&["status"][..], &["check"], &["wal", "dump"], &["accept-loss"]] {
+        let error = util(&[command, &[empty.path().to_str().unwrap()]].concat(), 1).1;
+        assert!(error.contains("is not a data directory"), "{error}");
+        util(command, 128);
+    }
+    assert_eq!(empty.path().read_dir().unwrap().count(), 0);
+}

@@ -1,0 +1,102 @@
+//! Corruption of the newest write in a member's WAL.
+//!
+//! A member may react in two ways. It may drop the batch and say so, and then the durability check allows it to start with a
+//! shorter log. Or it may refuse to start, and then the fault is undone, as by an operator who has a good copy of the file. A
+//! member that starts with a shorter log and says nothing fails the run.
+
+use evenkeel_check::observation::Observation;
+use evenkeel_scenario::verb::TailFault;
+use evenkeel_storage::wal::END_FILE;
+
+use super::{MemberObserver, segment_file};
+
+/// A zeroed write loses at most one block.
+const BLOCK_BYTES: u64 = 4096;
+/// Where the end file has the segment and the offset up to which the WAL is durable (`storage/src/wal/end.rs`).
+const DURABLE_END_AT: u64 = 32;
+
+/// What is known about the end of one member's WAL.
+#[derive(Default)]
+pub(super) struct Tail {
+    /// The segment, offset and length of the newest batch that the last process has made durable.
+    pub newest: Option<(u32, u64, u64)>,
+    /// A fault that the member has not reacted to yet.
+    pub fault: Option<Fault>,
+}
+
+pub(super) enum Fault {
+    /// The bits of these masks are flipped, from this offset on.
+    Flipped {
+        file: String,
+        offset: u64,
+        masks: Vec<u8>,
+    },
+    Deleted {
+        file: String,
+    },
+}
+
+impl MemberObserver {
+    /// Corrupts the newest durable batch of a member that is down. `below` draws a number. With `only_if_recorded`, a batch is
+    /// spared that the end file does not cover yet. Returns whether there was a batch to corrupt.
+    pub fn corrupt_tail(&self, how: TailFault, only_if_recorded: bool, below: impl FnOnce(u64) -> u64) -> bool {
+        let mut tail = self.tail.lock().expect("one thread");
+        let Some((segment, offset, len)) = tail.newest.take() else { return false };
+        let file = segment_file(segment);
+        let newest_file =
+            self.disk.files().into_iter().map(|(name, _)| name).filter(|name| name.ends_with(".seg")).max();
+        if newest_file.as_ref() != Some(&file)
+            || only_if_recorded && self.recorded_end() < Some((segment, offset + len))
+        {
+            return false;
+        }
+        let fault = match how {
+            TailFault::Flip => {
+                let bit = below(8 * len);
+                Fault::Flipped { file, offset: offset + bit / 8, masks: vec![1 << (bit % 8)] }
+            }
+            TailFault::Zero => {
+                let masks = self.disk.peek(&file, offset, len.min(BLOCK_BYTES) as usize).unwrap_or_default().into();
+                Fault::Flipped { file, offset, masks }
+            }
+            TailFault::Delete => Fault::Deleted { file },
+        };
+        self.toggle(&fault, true);
+        tail.fault = Some(fault);
+        true
+    }
+
+    /// The member has said that it drops its last batch.
+    pub(super) fn last_batch_dropped(&self) {
+        self.run_log.happened("wal.tail_dropped", Some(self.number.0));
+        if self.tail.lock().expect("one thread").fault.take().is_some() {
+            self.run_log.observe(Observation::TailLost { member: self.number });
+        }
+    }
+
+    /// The member has refused to start.
+    pub(super) fn undo_corruption(&self) {
+        if let Some(fault) = self.tail.lock().expect("one thread").fault.take() {
+            self.toggle(&fault, false);
+        }
+    }
+
+    fn toggle(&self, fault: &Fault, on: bool) {
+        match fault {
+            Fault::Flipped { file, offset, masks } => {
+                (*offset..).zip(masks).for_each(|(at, mask)| _ = self.disk.rot(file, at, *mask));
+            }
+            Fault::Deleted { file } if on => self.disk.move_file(file, &format!("{file}.gone")),
+            Fault::Deleted { file } => self.disk.move_file(&format!("{file}.gone"), file),
+        }
+    }
+
+    fn recorded_end(&self) -> Option<(u32, u64)> {
+        let bytes = self
+            .disk
+            .peek(END_FILE, DURABLE_END_AT, 8)
+            .filter(|_| self.disk.is_durable(END_FILE, DURABLE_END_AT, 8))?;
+        let (segment, offset) = (bytes.first_chunk()?, bytes.last_chunk()?);
+        Some((u32::from_le_bytes(*segment), u32::from_le_bytes(*offset).into()))
+    }
+}
