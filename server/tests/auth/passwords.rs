@@ -98,7 +98,8 @@ async fn guesses_are_limited_and_writes_go_on_meanwhile() {
     let nobody = with_users(&mut cluster).await;
     let writer = logged_in(&nobody, "writer").await;
     let guesses = tokio::spawn(async move {
-        futures_util::future::join_all((0..300).map(|_| log_in(&nobody, "root", "guess"))).await
+        let guesses = Vec::from_iter((0..300).map(|number| format!("guess {number}")));
+        futures_util::future::join_all(guesses.iter().map(|guess| log_in(&nobody, "root", guess))).await
     });
     let mut writes = 0;
     while !guesses.is_finished() {
@@ -109,6 +110,20 @@ async fn guesses_are_limited_and_writes_go_on_meanwhile() {
         guesses.await.unwrap().into_iter().map(Result::unwrap_err).partition(|error| error == FAILED);
     assert!(refused.iter().all(|error| error.ends_with("too many requests")), "{refused:?}");
     assert!((10..150).contains(&tried.len()) && 10 < writes, "{} guesses, {writes} writes", tried.len());
+}
+
+#[tokio::test]
+async fn a_client_that_retries_an_old_password_does_not_block_the_correct_one() {
+    let mut cluster = cluster(1, &[]);
+    let nobody = with_users(&mut cluster).await;
+    let (root, old) = (logged_in(&nobody, "root").await, password("reader"));
+    root.ok("Auth/UserChangePassword", "name: 'reader' password: 'the new secret'").await;
+    for _ in 0..5 {
+        while log_in(&nobody, "reader", &old).await.unwrap_err() == FAILED {}
+        log_in(&nobody, "reader", "the new secret").await.unwrap();
+    }
+    root.ok("Auth/UserChangePassword", &format!("name: 'reader' password: '{old}'")).await;
+    log_in(&nobody, "reader", &old).await.expect("the password is correct again");
 }
 
 #[tokio::test]

@@ -2,12 +2,17 @@
 //!
 //! Addresses take turns, so that one that floods delays the others by one hash. Failures are counted by user and address together:
 //! nobody can lock a user out from elsewhere, or, from behind the same proxy, all users.
+//!
+//! A client that retries one wrong password is not guessing. Such repeats have a budget of their own, so they never use up the
+//! attempts that a client with the correct password needs. A repeat is recognized by 32 bits of a digest whose key exists only in
+//! this process; no password is kept.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use crate::error::RequestError;
@@ -19,26 +24,76 @@ const WAITING_OF_ONE_MAX: usize = 1_024;
 /// After so many failures there is one attempt for each that is forgiven.
 const FAILURES_FREE: u32 = 10;
 const FORGIVEN_EVERY: Duration = Duration::from_secs(1);
+/// Wrong passwords that are recognized, for each user and address.
+const WRONG_PASSWORDS_MAX: usize = 16;
+
+/// Identifies a password without revealing it.
+pub type PasswordTag = [u8; 4];
 
 /// The logins of one member.
 pub struct Attempts {
     at_once: usize,
+    tag_key: u128,
     waiting: Semaphore,
     queues: Mutex<BTreeMap<Option<IpAddr>, Weak<Semaphore>>>,
-    /// When all is forgiven. No more of them than hashes can be made until then.
-    failures: Mutex<BTreeMap<(Option<IpAddr>, Fingerprint), Duration>>,
+    /// Each entry costs a hash and is removed when its failures are forgiven, so the hashing rate bounds their number.
+    failures: Mutex<BTreeMap<(Option<IpAddr>, Fingerprint), Failures>>,
+}
+
+/// The recent failures of one user from one address.
+#[derive(Default)]
+struct Failures {
+    /// When all failures with a new password are forgiven, and all with a password that had failed before.
+    guesses_until: Duration,
+    repeats_until: Duration,
+    /// Oldest first.
+    wrong: VecDeque<PasswordTag>,
+}
+
+impl Failures {
+    /// While guesses are throttled, repeats are too. Otherwise the response would reveal, at any rate, whether a guess matches
+    /// another client's old or mistyped password.
+    fn throttles(&self, password: PasswordTag, now: Duration) -> bool {
+        let is_used_up = |until| now + FORGIVEN_EVERY * (FAILURES_FREE - 1) < until;
+        is_used_up(self.guesses_until) || self.wrong.contains(&password) && is_used_up(self.repeats_until)
+    }
+
+    fn add(&mut self, password: PasswordTag, now: Duration) {
+        let is_repeat = self.wrong.contains(&password);
+        let until = if is_repeat { &mut self.repeats_until } else { &mut self.guesses_until };
+        *until = now.max(*until) + FORGIVEN_EVERY;
+        if !is_repeat {
+            if self.wrong.len() == WRONG_PASSWORDS_MAX {
+                self.wrong.pop_front();
+            }
+            self.wrong.push_back(password);
+        }
+    }
 }
 
 impl Attempts {
-    /// Where so many hashes are made at a time.
-    pub fn new(at_once: usize) -> Attempts {
-        Attempts { at_once, waiting: Semaphore::new(WAITING_MAX), queues: Mutex::default(), failures: Mutex::default() }
+    /// Computes `at_once` hashes at a time. `tag_key` must be random and secret.
+    pub fn new(at_once: usize, tag_key: u128) -> Attempts {
+        Attempts {
+            at_once,
+            tag_key,
+            waiting: Semaphore::new(WAITING_MAX),
+            queues: Mutex::default(),
+            failures: Mutex::default(),
+        }
+    }
+
+    /// The tag of `password` while the user has the password hash `hash`: a wrong password may become the correct one.
+    pub fn tag(&self, password: &str, hash: &[u8]) -> PasswordTag {
+        let keyed = Sha256::new().chain_update(self.tag_key.to_le_bytes()).chain_update(fingerprint(hash));
+        *keyed.chain_update(password).finalize().first_chunk().expect("a digest has 32 bytes")
     }
 
     /// What `matches` says when its turn has come, unless this is one attempt too many.
     pub async fn attempt(
         &self,
         name: &str,
+        password: PasswordTag,
         from: Option<IpAddr>,
         now: impl Fn() -> Duration,
         matches: impl Future<Output = bool>,
@@ -47,15 +102,14 @@ impl Attempts {
         let queue = self.queue(from).ok_or(RequestError::TooManyRequests)?;
         let _turn = queue.acquire().await.expect("never closed");
         let who = (from, fingerprint(name.as_bytes()));
-        let forgiven_at = self.failures.lock().expect("not poisoned").get(&who).copied();
-        if forgiven_at.is_some_and(|at| now() + FORGIVEN_EVERY * (FAILURES_FREE - 1) < at) {
+        if self.failures.lock().expect("not poisoned").get(&who).is_some_and(|known| known.throttles(password, now())) {
             return Err(RequestError::TooManyRequests);
         }
         let matches = matches.await;
         if !matches {
             let (mut failures, now) = (self.failures.lock().expect("not poisoned"), now());
-            failures.retain(|_, forgiven_at| now < *forgiven_at);
-            *failures.entry(who).or_insert(now) += FORGIVEN_EVERY;
+            failures.retain(|_, known| now < known.guesses_until.max(known.repeats_until));
+            failures.entry(who).or_default().add(password, now);
         }
         Ok(matches)
     }
@@ -79,24 +133,73 @@ mod tests {
 
     const REFUSED: Option<Result<bool, RequestError>> = Some(Err(RequestError::TooManyRequests));
 
+    /// The correct password is `right`.
+    fn log_in(
+        attempts: &Attempts,
+        name: &str,
+        password: &str,
+        host: u8,
+        second: u64,
+    ) -> Option<Result<bool, RequestError>> {
+        let (tag, from) = (attempts.tag(password, b"hash"), Some([10, 0, 0, host].into()));
+        attempts.attempt(name, tag, from, || Duration::from_secs(second), ready(password == "right")).now_or_never()
+    }
+
     fn guess(attempts: &Attempts, name: &str, host: u8, second: u64) -> Option<Result<bool, RequestError>> {
-        attempts
-            .attempt(name, Some([10, 0, 0, host].into()), || Duration::from_secs(second), ready(false))
-            .now_or_never()
+        log_in(attempts, name, "wrong", host, second)
     }
 
     #[test]
     fn who_guesses_gets_one_attempt_a_second_and_locks_nobody_else_out() {
-        let attempts = &Attempts::new(1);
-        let taken = |name, host, second| (0..100).filter(|_| guess(attempts, name, host, second) != REFUSED).count();
+        let attempts = &Attempts::new(1, 7);
+        let taken = |name, host, second| {
+            (0..100).filter(|n| log_in(attempts, name, &format!("{second}/{n}"), host, second) != REFUSED).count()
+        };
         assert_eq!([taken("root", 1, 0), taken("root", 2, 0), taken("app", 1, 0)], [10, 10, 10]);
         assert_eq!([taken("root", 1, 1), taken("root", 1, 4), taken("root", 1, 60)], [1, 3, 10]);
     }
 
     #[test]
+    fn repeated_wrong_passwords_are_throttled_without_blocking_the_correct_one() {
+        let (attempts, mut hashed) = (&Attempts::new(1, 7), 0);
+        for second in 0..60 {
+            for password in ["old", "older", "oldest"].repeat(30) {
+                hashed += usize::from(log_in(attempts, "root", password, 1, second) != REFUSED);
+                assert_eq!(log_in(attempts, "root", "right", 1, second), Some(Ok(true)));
+            }
+        }
+        assert_eq!(hashed, 3 + 10 + 59);
+    }
+
+    #[test]
+    fn repeats_between_guesses_buy_no_more_guesses() {
+        let attempts = &Attempts::new(1, 7);
+        let is_taken = |n: &u32| {
+            guess(attempts, "root", 1, 0);
+            log_in(attempts, "root", &n.to_string(), 1, 0) != REFUSED
+        };
+        assert_eq!((0..100).filter(is_taken).count(), 9);
+        assert_eq!(log_in(attempts, "root", "right", 1, 0), REFUSED);
+    }
+
+    #[test]
+    fn what_is_remembered_is_bounded_and_ends_with_a_password_change() {
+        let attempts = &Attempts::new(1, 7);
+        for n in 0..200 {
+            log_in(attempts, "root", &n.to_string(), 1, n / 2);
+        }
+        let remembered = || Vec::from_iter(attempts.failures.lock().unwrap().values().map(|known| known.wrong.len()));
+        assert_eq!(remembered(), [WRONG_PASSWORDS_MAX]);
+        guess(attempts, "app", 1, 1_000);
+        assert_eq!(remembered(), [1]);
+        assert_ne!(attempts.tag("next", b"old hash"), attempts.tag("next", b"new hash"));
+    }
+
+    #[test]
     fn an_address_that_floods_waits_behind_itself() {
-        let attempts = &Attempts::new(1);
-        let waits = |_| Box::pin(attempts.attempt("root", Some([10, 0, 0, 1].into()), Duration::default, pending()));
+        let attempts = &Attempts::new(1, 7);
+        let waits =
+            |_| Box::pin(attempts.attempt("root", [0; 4], Some([10, 0, 0, 1].into()), Duration::default, pending()));
         let mut flood: Vec<_> = (0..WAITING_OF_ONE_MAX).map(waits).collect();
         assert!(flood.iter_mut().all(|attempt| attempt.now_or_never().is_none()));
         assert_eq!([guess(attempts, "root", 1, 0), guess(attempts, "root", 2, 0)], [REFUSED, Some(Ok(false))]);

@@ -83,10 +83,10 @@ impl AuthService {
             Ok(_) => "invalid password",
             Err(_) => "there is no such user",
         };
-        let matches = async {
-            self.context.env.secrets.matches(password.clone(), hash.unwrap_or_default()).await && !password.is_empty()
-        };
-        if self.attempts.attempt(name, from, || self.context.now(), matches).await? {
+        let hash = hash.unwrap_or_default();
+        let tag = self.attempts.tag(password, &hash);
+        let matches = async { self.context.env.secrets.matches(password.clone(), hash).await && !password.is_empty() };
+        if self.attempts.attempt(name, tag, from, || self.context.now(), matches).await? {
             return Ok(users.revision());
         }
         let (user, remote_addr) =

@@ -53,7 +53,10 @@ impl AuthService {
             versions: parts.versions.clone(),
             gate: gate.clone(),
             relay: relay.clone(),
-            attempts: Arc::new(Attempts::new(parts.context.env.secrets.hashes_at_once())),
+            attempts: Arc::new(Attempts::new(
+                parts.context.env.secrets.hashes_at_once(),
+                parts.context.env.secrets.random(),
+            )),
         }
     }
 
