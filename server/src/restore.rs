@@ -119,7 +119,9 @@ pub async fn restore(
         .ok_or_else(|| RestoreError::Config("--bump-revision leaves too few revisions; 1000000000 is usual".into()))?;
     let floor = if 0 < options.bump_revision { Some(Revision(revision)) } else { contents.compacted };
 
-    let ids = Ids { cluster: cluster_id([founder.cluster, contents.hash.into(), revision.unsigned_abs()]), ..founder };
+    // Older builds keep the dropped grants. Members that they restore have other data, and must not join these.
+    let backup = u64::from(contents.hash) | (contents.dropped_grants.len() as u64) << 32;
+    let ids = Ids { cluster: cluster_id([founder.cluster, backup, revision.unsigned_abs()]), ..founder };
     guard::install(&**disk).await.map_err(unwritten)?;
     let wal = Wal::create(disk.clone(), boot::options(config, ids)).await.map_err(unwritten)?;
     let batch_max = BATCH_BYTES.min(config.wal_segment_bytes as usize / 16);
@@ -130,8 +132,8 @@ pub async fn restore(
     copy.flush().await?;
 
     let left_out = contents.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
-    let mut warnings =
-        left_out.map(|kind| format!("the alarm {kind} was raised in the old cluster; it is left out")).collect();
+    let mut warnings = contents.dropped_grants.clone();
+    warnings.extend(left_out.map(|kind| format!("the alarm {kind} was raised in the old cluster; it is left out")));
     let mut state = State::new(index(&contents, copy.rows, Revision(revision), floor, &mut warnings)?, cluster);
     if auth != Auth::default() {
         state.set_auth(auth);

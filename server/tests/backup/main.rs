@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 
 mod beside_etcd;
+mod dormant;
 mod refusals;
 mod restored;
 #[path = "../support/mod.rs"]

@@ -9,7 +9,7 @@ use evenkeel_storage::bbolt::{ReadError, Reader, Source};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::schema;
+use super::{dormant, schema};
 use crate::state::from_wire;
 
 const SHA_BYTES: u64 = 32;
@@ -85,6 +85,8 @@ pub struct Contents {
     pub leases: Vec<(LeaseId, i64)>,
     /// Users and roles.
     pub auth: storepb::Auth,
+    /// A warning for each grant that was left out of `auth` because etcd does not honour it.
+    pub dropped_grants: Vec<String>,
     /// Those that were raised.
     pub alarms: Vec<pb::AlarmMember>,
 }
@@ -165,12 +167,15 @@ impl Contents {
             (schema::AUTH, schema::AUTH_REVISION) => self.auth.revision = u64::from_be_bytes(value.try_into().ok()?),
             (schema::USERS, _) => {
                 // Nobody knows when a password changed last. The bucket with the revision has come before.
-                let (user, now) =
+                let (mut user, now) =
                     (authpb::User::decode(value).ok().filter(|user| user.name == key)?, self.auth.revision);
+                dormant::drop_root_role(&mut user, &mut self.dropped_grants);
                 self.auth.users.push(storepb::User { user: Some(user), added_at: now, logins_from: now });
             }
             (schema::ROLES, _) => {
-                self.auth.roles.push(authpb::Role::decode(value).ok().filter(|role| role.name == key)?)
+                let mut role = authpb::Role::decode(value).ok().filter(|role| role.name == key)?;
+                dormant::drop_permissions(&mut role, &mut self.dropped_grants);
+                self.auth.roles.push(role);
             }
             (schema::LEASE, _) => {
                 let lease = schema::Lease::decode(value).ok().filter(|lease| lease.id.to_be_bytes() == key)?;
