@@ -89,3 +89,19 @@ groups:
         annotations:
           summary: No backup was taken in the last day.
           description: "No member of {{ $labels.job }} has sent a whole backup. Look at the job that runs etcdctl snapshot save."
+
+      - alert: EvenkeelCertificateExpiring
+        expr: evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate expires in less than 14 days.
+          description: "Replace {{ $labels.file }} on {{ $labels.instance }}. The member reloads it without a restart."
+
+      - alert: EvenkeelCertificateExpiring
+        expr: evenkeel_certificate_expiry_timestamp_seconds - time() < 2 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate expires in less than 2 days, or has expired.
+          description: "Replace {{ $labels.file }} on {{ $labels.instance }}. New connections fail once it has expired."

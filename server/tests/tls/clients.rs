@@ -5,7 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, DnType, DnValue, ExtendedKeyUsagePurpose, IsCa, KeyUsagePurpose, SanType,
+    date_time_ymd,
 };
 use rustls::version::{TLS12, TLS13};
 use rustls::{CipherSuite, ClientConnection};
@@ -89,6 +90,7 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
         Identity { certificates: leaf.certificates + &ca.pem(), key: leaf.key }
     };
     let (mut trusted, mut bad) = (ca.pem() + &flat.pem(), vec![(through(flat.intermediate(|_| {})), "may not sign")]);
+    let lists = [&ca, &Ca::new("listed")].map(|issuer| issuer.revoke(7).pem().unwrap()).concat();
     for (limit, reason) in limits {
         let listed = Ca::odd("listed", limit);
         trusted += &listed.pem();
@@ -100,7 +102,7 @@ fn a_ca_vouches_only_as_far_as_it_may_whether_it_is_in_the_file_or_comes_along()
     let mut cluster = secured(1, &ca);
     let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
     std::fs::write(file(node, "ca"), trusted).unwrap();
-    std::fs::write(file(node, "crl"), ca.revoke(7).der()).unwrap();
+    std::fs::write(file(node, "crl"), lists).unwrap();
     node.add(&format!("--client-crl-file={}", file(node, "crl").display()));
     cluster.start();
     for (identity, reason) in &bad {
@@ -131,6 +133,29 @@ fn a_certificate_is_refused_on_every_port_once_it_is_revoked() {
     std::fs::write(&list, ca.revoke(1).pem().unwrap() + &ca.revoke(0x80).pem().unwrap()).unwrap();
     reloaded(node);
     ports.iter().for_each(|url| refused(node, url, &second, "is revoked"));
+}
+
+#[test]
+fn a_revocation_matches_issuer_and_serial() {
+    let root = Ca::odd("root", |it| it.serial_number = Some(9.into()));
+    let issuing = root.intermediate(|it| it.serial_number = Some(9.into()));
+    let other = Ca::new("other");
+    let client =
+        |ca: &Ca, serial: u64| root.client(Some(&ca.issue(|it| it.serial_number = Some(serial.into()))), &TLS13);
+    // The same name in another case and string type.
+    let respelled = Ca::odd("", |it| {
+        it.distinguished_name.push(DnType::CommonName, DnValue::PrintableString("OTHER".try_into().unwrap()))
+    });
+    let mut cluster = secured(1, &root);
+    let (url, node) = (cluster.nodes[0].endpoint.clone(), &mut cluster.nodes[0]);
+    std::fs::write(file(node, "ca"), root.pem() + &issuing.pem() + &other.pem()).unwrap();
+    std::fs::write(file(node, "crl"), issuing.revoke(9).pem().unwrap() + &respelled.revoke(5).pem().unwrap()).unwrap();
+    node.add(&format!("--client-crl-file={}", file(node, "crl").display()));
+    cluster.start();
+    for (ca, revoked, valid) in [(&issuing, 9, 5), (&other, 5, 9)] {
+        refused(&mut cluster.nodes[0], &url, &client(ca, revoked), "it is revoked");
+        served(&url, &client(ca, valid)).unwrap();
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! in simulation. Counting is one or two atomic operations. Figures that somebody else already holds (sizes,
 //! revisions, watchers) are not counted here: they are pulled at each scrape, as [`facts::Facts`].
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_mvcc::Response;
@@ -96,8 +96,8 @@ macro_rules! families {
         pub struct Metrics {
             registry: Registry,
             rpc: rpc::Methods,
-            scraping: Arc<Mutex<()>>,
-            before_scrape: Arc<OnceLock<Box<dyn Fn() + Send + Sync>>>,
+            /// Locked during a scrape.
+            before_scrape: Arc<Mutex<Vec<Box<dyn Fn() + Send>>>>,
             /// What clients can reach.
             pub limits: limits::Limits,
             $(#[doc = $help] pub $field: $type,)*
@@ -110,7 +110,7 @@ macro_rules! families {
                 let make = Maker(&registry);
                 let (rpc, limits) = (rpc::Methods::new(&make), limits::Limits::new(&make));
                 $(let $field = make.$make($name, $help $(, $more)*);)*
-                Metrics { registry, rpc, limits, scraping: Arc::default(), before_scrape: Arc::default(), $($field,)* }
+                Metrics { registry, rpc, limits, before_scrape: Arc::default(), $($field,)* }
             }
         }
     };
@@ -205,6 +205,8 @@ families! {
     "The data format: which builds can read this member's files." data_format: IntGauge = gauge("evenkeel_data_format");
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
     "Logins with a wrong name or password." logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");
+    "When the first of the certificates that were loaded from this file expires, in seconds since 1970."
+        certificate_expiry: IntGaugeVec = gauges("evenkeel_certificate_expiry_timestamp_seconds", &["port", "usage", "file"]);
     "Backups that were sent whole." backups: IntCounter = counter("evenkeel_backups_sent_total");
     "Time of a Hash." hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
     "Time of a HashKV." hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
@@ -338,6 +340,11 @@ impl Metrics {
             histogram.observe(took.as_secs_f64());
         }
         self.wal_bytes.add(bytes as f64);
+    }
+
+    /// Calls `update` at the start of every scrape.
+    pub fn before_each_scrape(&self, update: impl Fn() + Send + 'static) {
+        self.before_scrape.lock().expect("not poisoned").push(Box::new(update));
     }
 
     /// Adds a family that is counted elsewhere.

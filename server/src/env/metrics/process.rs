@@ -24,7 +24,7 @@ impl Metrics {
         ];
         self.register(Box::new(Process { usual: ProcessCollector::for_self(), again }));
         let counted = self.limits.client_connections.clone();
-        let _ = self.before_scrape.set(Box::new(move || files::of_this_process().show(&counted)));
+        self.before_each_scrape(move || files::of_this_process().show(&counted));
     }
 }
 

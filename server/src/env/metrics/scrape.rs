@@ -18,8 +18,8 @@ impl Metrics {
     /// Everything, in Prometheus' text format. `facts` fills in what is not counted here.
     pub fn render(&self, facts: &Facts) -> String {
         // Some families are emptied and filled again.
-        let _alone = self.scraping.lock().unwrap_or_else(PoisonError::into_inner);
-        self.before_scrape.get().into_iter().for_each(|look| look());
+        let updates = self.before_scrape.lock().unwrap_or_else(PoisonError::into_inner);
+        updates.iter().for_each(|update| update());
         self.show_zeros();
         self.show_cluster(facts);
         self.damaged.set(i64::from(facts.damaged));

@@ -69,6 +69,7 @@ impl RealNetwork {
     /// Shows `member` on the peer port, and the network's counters among the member's.
     pub fn show(&self, member: Arc<dyn Inspect>) {
         self.metrics.show_in(member.metrics());
+        self.tls.iter().for_each(|tls| tls.show_in(member.metrics(), "peer"));
         assert!(self.inspect.set(member).is_ok(), "one network serves one member");
     }
 

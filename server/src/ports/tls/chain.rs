@@ -10,7 +10,6 @@
 //! through how many others, and until when.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use webpki::{
@@ -20,6 +19,7 @@ use webpki::{
 use x509_parser::prelude::{X509Certificate, X509Version};
 
 use super::certificate::{self, is_current};
+use super::revoked::Revoked;
 
 const UNKNOWN: &str = "it is signed by an unknown authority";
 
@@ -34,8 +34,8 @@ pub enum Role {
 pub struct Rules<'a> {
     /// The CA file.
     pub trusted: &'a [CertificateDer<'a>],
-    /// Serial numbers.
-    pub revoked: &'a BTreeSet<Vec<u8>>,
+    /// The revocation lists.
+    pub revoked: &'a Revoked,
     /// The signatures that count.
     pub algorithms: &'a [&'a dyn SignatureVerificationAlgorithm],
     /// As what it is shown,
@@ -105,7 +105,7 @@ impl Rules<'_> {
             let validity = certificate.validity();
             return Err(format!("has expired or is not yet valid ({} to {})", validity.not_before, validity.not_after));
         }
-        if self.revoked.contains(&certificate.serial.to_bytes_be()) {
+        if self.revoked.contains(certificate) {
             return Err(format!("is revoked (serial {:x})", certificate.serial));
         }
         match (certificate.extended_key_usage().map_err(|_| "is malformed")?.map(|it| it.value), self.role) {

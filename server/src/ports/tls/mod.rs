@@ -7,9 +7,11 @@
 mod certificate;
 mod chain;
 mod ciphers;
+mod expiry;
 mod identity;
 mod reload;
 mod remote;
+mod revoked;
 mod self_signed;
 mod trust;
 
@@ -25,6 +27,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::socket::Stream;
 use crate::config::tls::{KeyFiles, TlsConfig};
+use crate::env::metrics::Metrics;
+use expiry::Loaded;
 
 /// Both ends of TLS for one kind of port.
 #[derive(Clone)]
@@ -33,6 +37,7 @@ pub struct Tls {
     acceptor: Option<TlsAcceptor>,
     connector: TlsConnector,
     checks_address: bool,
+    files: Arc<[expiry::File]>,
 }
 
 impl Tls {
@@ -45,6 +50,17 @@ impl Tls {
         let own = identity::follow(&config.identity)?;
         let as_client = config.client_identity.as_ref().map_or_else(|| Ok(own.clone()), identity::follow)?;
         let trust = Arc::new(trust::Trust::follow(config, provider.signature_verification_algorithms)?);
+        let files = [
+            ("cert", Some(config.identity.cert.clone()), Loaded::Identity(own.clone())),
+            (
+                "client-cert",
+                config.client_identity.clone().map(|files| files.cert),
+                Loaded::Identity(as_client.clone()),
+            ),
+            ("ca", config.trusted_ca_file.clone(), Loaded::Trusted(trust.trusted.clone())),
+        ];
+        let files =
+            files.into_iter().filter_map(|(usage, path, loaded)| Some(expiry::File { usage, path: path?, loaded }));
 
         let server = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(&versions);
         let mut server =
@@ -60,6 +76,7 @@ impl Tls {
             acceptor: Some(Arc::new(server).into()),
             connector: Arc::new(client).into(),
             checks_address: config.checks_address,
+            files: files.collect(),
         })
     }
 
@@ -81,7 +98,12 @@ impl Tls {
             None => client.with_no_client_auth(),
         };
         client.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(Tls { acceptor: None, connector: Arc::new(client).into(), checks_address: false })
+        Ok(Tls { acceptor: None, connector: Arc::new(client).into(), checks_address: false, files: Arc::default() })
+    }
+
+    /// Shows in `metrics` when the certificates expire. `port` is `client` or `peer`.
+    pub fn show_in(&self, metrics: &Metrics, port: &'static str) {
+        self.files.iter().for_each(|file| file.clone().show_in(metrics, port));
     }
 
     /// Shakes hands with who has connected, `from` this address unless through a socket in the file system. Gives the

@@ -1,28 +1,26 @@
 //! Whether to believe the certificate that the other end shows: it leads to a trusted CA, is not revoked, and has an allowed name.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
-use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+use x509_parser::prelude::X509Certificate;
 
 use super::certificate::{self, Hosts, common_name};
 use super::chain::{Role, Rules, has_signed};
-use super::reload::{self, Followed};
+use super::reload::Followed;
+use super::revoked::Revoked;
 use crate::config::tls::{Allowed, TlsConfig};
 
 /// Judges clients and servers by the same files.
 #[derive(Debug)]
 pub struct Trust {
-    trusted: Arc<Followed<Vec<CertificateDer<'static>>>>,
-    /// Serial numbers, whoever issued them, as in etcd.
-    revoked: Arc<Followed<BTreeSet<Vec<u8>>>>,
+    pub(super) trusted: Arc<Followed<Vec<CertificateDer<'static>>>>,
+    revoked: Arc<Followed<Revoked>>,
     allowed: Allowed,
     asks_clients: bool,
     pub(super) takes_any_server: bool,
@@ -39,7 +37,7 @@ impl Trust {
                 None => Ok(rustls_native_certs::load_native_certs().certs),
             })?,
             revoked: Followed::new(Vec::from_iter(crl.clone()), move || {
-                crl.as_deref().map_or(Ok(BTreeSet::new()), revoked)
+                crl.as_deref().map_or(Ok(Revoked::default()), Revoked::read)
             })?,
             allowed: config.allowed.clone(),
             asks_clients: config.client_cert_auth,
@@ -97,23 +95,6 @@ pub fn readable(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(reason))) => io::Error::other(reason.0.to_string()),
         _ => error,
-    }
-}
-
-/// The serial numbers in a file of revocation lists, DER or PEM.
-fn revoked(path: &str) -> Result<BTreeSet<Vec<u8>>, String> {
-    let (bytes, wrong) = (reload::read(path)?, || format!("{path} is no certificate revocation list, in DER or PEM"));
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
-    let lists = lists.map_err(|_| wrong())?;
-    let der = if lists.is_empty() { bytes } else { lists.iter().flat_map(|list| list.to_vec()).collect() };
-    let (mut serials, mut rest) = (BTreeSet::new(), &der[..]);
-    loop {
-        let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| wrong())?;
-        serials.extend(list.iter_revoked_certificates().map(|revoked| revoked.serial().to_bytes_be()));
-        if after.is_empty() {
-            return Ok(serials);
-        }
-        rest = after;
     }
 }
 

@@ -1,0 +1,84 @@
+//! Certificate revocation lists (CRLs).
+//!
+//! A serial number is unique only among the certificates of one issuer, so a revocation matches both (RFC 5280, 6.3.3). The
+//! operator supplies the file, so the signatures and dates of its lists are not checked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rustls::pki_types::CertificateRevocationListDer;
+use rustls::pki_types::pem::PemObject;
+use x509_parser::asn1_rs::{Any, Oid, oid};
+use x509_parser::prelude::{
+    CertificateRevocationList, FromDer, GeneralName, RevokedCertificate, X509Certificate, X509Name,
+};
+
+use super::reload;
+
+/// The extension by which an entry of an indirect CRL names its issuer.
+const CERTIFICATE_ISSUER: Oid<'static> = oid!(2.5.29.29);
+
+/// The type and the value of each attribute of a distinguished name.
+type Issuer = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// The serial numbers of revoked certificates, by issuer.
+#[derive(Debug, Default)]
+pub struct Revoked(BTreeMap<Issuer, BTreeSet<Vec<u8>>>);
+
+impl Revoked {
+    /// Reads a file with one or more lists, in DER or PEM.
+    pub fn read(path: &str) -> Result<Revoked, String> {
+        let (bytes, wrong) =
+            (reload::read(path)?, || format!("{path} is no certificate revocation list, in DER or PEM"));
+        let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
+        let lists = lists.map_err(|_| wrong())?;
+        let der = if lists.is_empty() { bytes } else { lists.iter().flat_map(|list| list.to_vec()).collect() };
+        let (mut revoked, mut rest) = (Revoked::default(), &der[..]);
+        loop {
+            let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| wrong())?;
+            let mut serials = revoked.0.entry(normalized(list.issuer())).or_default();
+            for entry in list.iter_revoked_certificates() {
+                // It applies to the following entries too.
+                if let Some(issuer) = named_issuer(entry) {
+                    serials = revoked.0.entry(issuer).or_default();
+                }
+                serials.insert(entry.serial().to_bytes_be());
+            }
+            if after.is_empty() {
+                return Ok(revoked);
+            }
+            rest = after;
+        }
+    }
+
+    /// Whether `certificate` is revoked.
+    pub fn contains(&self, certificate: &X509Certificate<'_>) -> bool {
+        let serials = self.0.get(&normalized(certificate.issuer()));
+        serials.is_some_and(|serials| serials.contains(&certificate.serial.to_bytes_be()))
+    }
+}
+
+fn named_issuer(entry: &RevokedCertificate<'_>) -> Option<Issuer> {
+    let extension = entry.extensions().iter().find(|extension| extension.oid == CERTIFICATE_ISSUER)?;
+    let mut names = Any::from_der(extension.value).ok()?.1.data;
+    loop {
+        match GeneralName::from_der(names).ok()? {
+            (_, GeneralName::DirectoryName(name)) => return Some(normalized(&name)),
+            (rest, _) => names = rest,
+        }
+    }
+}
+
+/// Tools encode one name in different ways, and a revocation must not be missed because of that. String types, case, spacing and
+/// the order of the attributes are ignored.
+fn normalized(name: &X509Name<'_>) -> Issuer {
+    let attributes = name.iter_attributes().map(|attribute| {
+        let value = match attribute.as_str() {
+            Ok(text) => Vec::from_iter(text.split_whitespace()).join(" ").to_lowercase().into_bytes(),
+            Err(_) => attribute.as_slice().to_vec(),
+        };
+        (attribute.attr_type().as_bytes().to_vec(), value)
+    });
+    let mut issuer: Issuer = attributes.collect();
+    issuer.sort_unstable();
+    issuer
+}
