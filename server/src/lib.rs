@@ -116,6 +116,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
         transfer,
         integrity,
     });
+    let users = services.watch_users(&raft);
     let peers = services.peers.clone();
     let answer = Box::new(move |from, question| peers.answer(from, question));
     let Pipeline { tasks, pulses, log } = Pipeline::new(
@@ -137,6 +138,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
     tasks.push(("time-outs", Box::pin(consensus.clone().time_out())));
     tasks.push(("memory", Box::pin(shared.clone().give_back_when_idle())));
+    tasks.push(("users", Box::pin(users)));
     tasks.push(("ports", Box::pin(serving)));
     if let Some(keep) = context.config.auto_compaction {
         let compacting = leader::compaction::run(context.clone(), shared.clone(), consensus.clone(), keep);

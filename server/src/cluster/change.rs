@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb;
 use evenkeel_proto::peer::MembershipChanged;
 use evenkeel_raft::{Index, NodeId, Standing, Term};
@@ -62,17 +63,26 @@ impl Membership {
         })
     }
 
-    /// Changes who belongs to the cluster: here, or at the leader. Gives the members after it.
+    /// [`Membership::change_for`] a change that a member requests itself, without a client.
     pub async fn change(self: &Arc<Self>, change: Change) -> Result<Vec<etcdserverpb::Member>, RequestError> {
+        self.change_for(&Caller::Member, change).await
+    }
+
+    /// Changes the membership, here or at the leader, which authorizes `caller`. Returns the members after the change.
+    pub async fn change_for(
+        self: &Arc<Self>,
+        caller: &Caller,
+        change: Change,
+    ) -> Result<Vec<etcdserverpb::Member>, RequestError> {
         let deadline = self.context.now() + self.context.request_timeout();
-        let done = self.route_to_leader(change, deadline).await?;
+        let done = self.route_to_leader(caller, change, deadline).await?;
         if done.members.iter().any(|member| member.id == self.context.ids.member) {
             self.shared.wait_applied(Index(done.index), deadline).await?;
         }
         Ok(done.members.into_iter().map(MemberInfo::from_proto).map(|(id, info)| info.to_client(id)).collect())
     }
 
-    async fn route_to_leader(self: &Arc<Self>, change: Change, deadline: Duration) -> Outcome {
+    async fn route_to_leader(self: &Arc<Self>, caller: &Caller, change: Change, deadline: Duration) -> Outcome {
         let mut led = self.context.now();
         loop {
             let Standing { leader, term, .. } = self.consensus.standing();
@@ -83,8 +93,10 @@ impl Membership {
             }
             let told = MembershipChange { request_id: self.consensus.next_request_id(), change: Some(change.clone()) };
             let outcome = match leader {
-                Some(leader) if leader.0 == self.context.ids.member => self.change_as_leader(told, term).await,
-                Some(leader) => self.forward(leader, term, told, deadline).await,
+                Some(leader) if leader.0 == self.context.ids.member => {
+                    self.change_as_leader_for(caller.clone(), told, term).await
+                }
+                Some(leader) => self.forward(leader, term, caller, told, deadline).await,
                 None => Err(RequestError::NoLeader),
             };
             match outcome {
@@ -111,7 +123,14 @@ impl Membership {
 
     /// Asks the leader of `term` until the outcome is known, from it or from the log. [`RequestError::NotLeader`] when
     /// nothing has happened and nothing will.
-    async fn forward(&self, leader: NodeId, term: Term, change: MembershipChange, deadline: Duration) -> Outcome {
+    async fn forward(
+        &self,
+        leader: NodeId,
+        term: Term,
+        caller: &Caller,
+        change: MembershipChange,
+        deadline: Duration,
+    ) -> Outcome {
         let mut applied = self.consensus.await_answer(change.request_id);
         self.consensus.waiters().proposed(change.request_id, term, None);
         let mut standing = self.consensus.follow_standing();
@@ -126,7 +145,7 @@ impl Membership {
                 if standing.wait_for(leads).await.is_err() {
                     return Err(RequestError::Stopped);
                 }
-                let said = self.asks.change_membership(&self.context, leader, term, change.clone()).await;
+                let said = self.asks.change_membership(&self.context, leader, term, caller, change.clone()).await;
                 match said {
                     // It may have been done, and the log will say so.
                     Err(

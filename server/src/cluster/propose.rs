@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::peer::MembershipChanged;
 use evenkeel_raft::{ChangeError, Index, MemberChange, Mutant, Term};
 use prost::Message;
@@ -18,6 +19,7 @@ use crate::consensus::input::{Input, Proposal};
 use crate::consensus::waiters::Answer;
 use crate::env::point;
 use crate::error::RequestError;
+use crate::state::auth::authorise_as_leader;
 
 /// Requests whose outcome a leader remembers, each for as long as it may be asked for again.
 const REMEMBERED_MAX: usize = 1_024;
@@ -62,8 +64,18 @@ impl Changes {
 }
 
 impl Membership {
-    /// As the leader of `term`. A request that was asked for before has one outcome.
+    /// [`Membership::change_as_leader_for`] a change that the leader requests itself, without a client.
     pub async fn change_as_leader(self: &Arc<Self>, change: MembershipChange, term: Term) -> Outcome {
+        self.change_as_leader_for(Caller::Member, change, term).await
+    }
+
+    /// Makes a change as the leader of `term`, if `caller` is allowed to. A repeated request gets the outcome of the first.
+    pub async fn change_as_leader_for(
+        self: &Arc<Self>,
+        caller: Caller,
+        change: MembershipChange,
+        term: Term,
+    ) -> Outcome {
         let now = self.context.now();
         // As long as the other asks, and once more for clocks that differ.
         let (mut outcome, first) =
@@ -73,7 +85,7 @@ impl Membership {
             // On its own: whoever asked may give up, or be gone with its connection.
             tokio::spawn(async move {
                 let promotes = matches!(change.change, Some(Change::Promote(_)));
-                let made = membership.propose_checked(change, term.0).await;
+                let made = membership.propose_checked(&caller, change, term.0).await;
                 let metrics = &membership.context.metrics;
                 match &made {
                     Ok(_) if promotes => metrics.learner_promotions.inc(),
@@ -89,11 +101,12 @@ impl Membership {
         }
     }
 
-    async fn propose_checked(&self, change: MembershipChange, term: u64) -> Outcome {
+    async fn propose_checked(&self, caller: &Caller, change: MembershipChange, term: u64) -> Outcome {
         let deadline = self.context.now() + self.context.request_timeout();
         let told = allowed_from_peer(&change).ok_or(RequestError::MemberNotFound)?;
         let applied = self.consensus.await_answer(change.request_id);
         let index = loop {
+            self.authorise(caller, &told, term, deadline).await?;
             let (configuration_index, changes) = self.checked(&told, term, deadline).await?;
             let (reply, index) = oneshot::channel();
             let proposal = Proposal {
@@ -137,6 +150,29 @@ impl Membership {
         };
         point!(self.context, "membership.applied");
         self.after_apply(Some(index), deadline).await
+    }
+
+    /// Checks `caller` against the newest users and roles. A configuration takes effect when it is appended, so the check cannot
+    /// be left until the entry is applied.
+    async fn authorise(
+        &self,
+        caller: &Caller,
+        change: &Change,
+        term: u64,
+        deadline: Duration,
+    ) -> Result<(), RequestError> {
+        if *caller == Caller::Member {
+            return Ok(());
+        }
+        if self.consensus.reign() != Some(term) {
+            return Err(RequestError::NotLeader);
+        }
+        self.shared.wait_applied(Index(self.consensus.raft_status().committed), deadline).await?;
+        // Without users no quorum is needed here: removing a voter that never started must remain possible.
+        if self.shared.published().may_have_users() {
+            self.consensus.read_barrier().await?;
+        }
+        authorise_as_leader(&self.context, &self.shared, caller, change)
     }
 
     /// Waits until the change can be judged, and judges it. Gives the configuration on which it was, and what Raft is told.

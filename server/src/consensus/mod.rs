@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use evenkeel_auth::Caller;
+use evenkeel_auth::{Caller, Proof};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Data, Mutant, NodeId, Standing};
 use prost::Message as _;
@@ -116,7 +116,9 @@ impl Consensus {
     /// Gives a request its id and its header, and encodes it.
     pub fn prepare(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Prepared {
         let (id, published) = (self.next_request_id(), self.shared.published());
-        let header = request.header.insert(auth::header(if published.has_users() { caller } else { &Caller::Nobody }));
+        // Authentication may be enabled before the entry is applied, and a client with a certificate has no login to retry.
+        let is_named = published.has_users() || matches!(caller, Caller::User(_, Proof::Certificate));
+        let header = request.header.insert(auth::header(if is_named { caller } else { &Caller::Nobody }));
         header.id = id;
         if level::PROPOSER <= Release::turned_on_by(published.cluster_version()) {
             header.requester_member_id = self.context.ids.member;

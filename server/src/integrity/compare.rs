@@ -114,7 +114,7 @@ impl Integrity {
 
     async fn poll_at(&self, at: Moment, hash: u64, enough: impl Fn(&Poll) -> bool) -> Poll {
         let (own, state, index) = (self.context.ids.member, self.shared.state(), at.index);
-        let question = peer::Versions { data_format: false, compare: Some(peer::DataHash { index, hash }) };
+        let question = peer::Versions { compare: Some(peer::DataHash { index, hash }), ..Default::default() };
         let others = state.cluster().members.keys().copied().filter(|id| *id != own);
         let ask =
             |id| async move { (id, self.asks.ask(&self.context, NodeId(id), Question::Versions(question)).await) };

@@ -1,12 +1,14 @@
 //! Questions between members outside the log: a member that does not lead asks the leader about leases, and the leader
 //! asks everybody what they are.
 //!
-//! A question is one message and its answer another; either may be lost, so the asker waits a bounded time.
+//! A question is one message and its answer another; either may be lost, so the asker waits a bounded time. A request that is
+//! forwarded for a client names that client, and the leader authorizes it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::peer as pb;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
@@ -18,6 +20,7 @@ use super::message;
 use crate::env::random::Drawn;
 use crate::env::{Context, MessageKind};
 use crate::error::RequestError;
+use crate::state::auth;
 
 /// What a member answers that does not lead.
 const NOT_LEADER: &str = "not leader";
@@ -78,8 +81,15 @@ impl Asks {
     }
 
     /// Asks the leader to renew a lease.
-    pub async fn lease_renew(&self, context: &Context, leader: NodeId, lease: i64) -> Result<i64, RequestError> {
-        match self.ask(context, leader, Question::LeaseRenew(pb::LeaseRenew { id: lease })).await? {
+    pub async fn lease_renew(
+        &self,
+        context: &Context,
+        leader: NodeId,
+        caller: &Caller,
+        lease: i64,
+    ) -> Result<i64, RequestError> {
+        let question = pb::LeaseRenew { id: lease, caller: Some(auth::header(caller)) };
+        match self.ask(context, leader, Question::LeaseRenew(question)).await? {
             Said::LeaseRenewed(renewed) => Ok(renewed.ttl),
             _ => Err(RequestError::LeaderChanged),
         }
@@ -92,9 +102,17 @@ impl Asks {
         of: NodeId,
         data_format: bool,
     ) -> Result<pb::VersionsTold, RequestError> {
-        match self.ask(context, of, Question::Versions(pb::Versions { data_format, compare: None })).await? {
+        match self.ask(context, of, Question::Versions(pb::Versions { data_format, ..Default::default() })).await? {
             Said::VersionsTold(told) => Ok(told),
             _ => Err(RequestError::LeaderChanged),
+        }
+    }
+
+    /// Asks a member for the version of its users and roles. `None` if it runs a build that does not report one.
+    pub async fn users_version(&self, context: &Context, of: NodeId) -> Result<Option<pb::UsersVersion>, RequestError> {
+        match self.ask(context, of, Question::Versions(pb::Versions { users: true, ..Default::default() })).await? {
+            Said::UsersVersion(version) => Ok(Some(version)),
+            _ => Ok(None),
         }
     }
 
@@ -105,9 +123,10 @@ impl Asks {
         context: &Context,
         leader: NodeId,
         term: Term,
+        caller: &Caller,
         change: MembershipChange,
     ) -> Result<pb::MembershipChanged, RequestError> {
-        let question = pb::ChangeMembership { change: Some(change), term: term.0 };
+        let question = pb::ChangeMembership { change: Some(change), term: term.0, caller: Some(auth::header(caller)) };
         match self.ask(context, leader, Question::ChangeMembership(question)).await? {
             Said::MembershipChanged(done) => Ok(done),
             _ => Err(RequestError::LeaderChanged),
@@ -119,10 +138,12 @@ impl Asks {
         &self,
         context: &Context,
         leader: NodeId,
+        caller: &Caller,
         lease: i64,
         keys: bool,
     ) -> Result<LeaseTtl, RequestError> {
-        let question = Question::LeaseTimeToLive(pb::LeaseTimeToLive { id: lease, keys });
+        let question =
+            Question::LeaseTimeToLive(pb::LeaseTimeToLive { id: lease, keys, caller: Some(auth::header(caller)) });
         match self.ask(context, leader, question).await? {
             Said::LeaseTtl(said) => Ok(LeaseTtl { ttl: said.ttl, granted_ttl: said.granted_ttl, keys: said.keys }),
             _ => Err(RequestError::LeaderChanged),

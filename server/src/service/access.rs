@@ -1,7 +1,8 @@
 //! Who calls, and whether it may: what a member can say before a call has cost anything.
 //!
 //! A member may lag. So it refuses nobody before it has caught up, or a token or grant would fail that was acknowledged a moment
-//! ago. And what it allows here is asked again where it counts: a write when it is applied, a read of the state that answers it.
+//! ago. And what it allows here is asked again where it counts: a write when it is applied, a read of the state that answers it,
+//! and a forwarded request by the leader. A member that knows its users to be outdated allows nothing (`auth/freshness.rs`).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use evenkeel_auth::{Caller, Operation, Proof};
 
+use super::auth::freshness::Freshness;
 use super::auth::jwt;
 use super::{Asker, Parts};
 use crate::config::auth::Tokens;
@@ -35,7 +37,7 @@ pub(super) enum Judged {
     Locally,
     /// Is refused only by a state that has all that was acknowledged.
     Usually,
-    /// Is also allowed only by such a state: it changes the cluster, and nobody asks a second time.
+    /// Is also allowed only by such a state: it changes the cluster, and a leader of an older build does not check again.
     Finally,
 }
 
@@ -53,11 +55,17 @@ pub(super) struct Access {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
+    pub(super) freshness: Arc<Freshness>,
 }
 
 impl Access {
     pub(super) fn new(parts: &Parts<'_>) -> Access {
-        Access { context: parts.context.clone(), shared: parts.shared.clone(), consensus: parts.consensus.clone() }
+        Access {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            freshness: Arc::new(Freshness::new(parts)),
+        }
     }
 
     /// Who has sent this.
@@ -102,7 +110,11 @@ impl Access {
         request: &impl Needs,
         judged: Judged,
     ) -> Result<(), RequestError> {
-        if self.concerns(client) { Box::pin(self.allow(client, &request.needs(), judged)).await } else { Ok(()) }
+        if self.concerns(client) || self.freshness.is_in_doubt() {
+            Box::pin(self.allow(client, &request.needs(), judged)).await
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether `client` may do `operation`.
@@ -113,6 +125,12 @@ impl Access {
         judged: Judged,
     ) -> Result<(), RequestError> {
         if *operation == Operation::Open {
+            return Ok(());
+        }
+        if self.freshness.is_in_doubt() {
+            Box::pin(self.freshness.confirm()).await?;
+        }
+        if !self.concerns(client) {
             return Ok(());
         }
         let ask = |client: &mut Client| {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
@@ -48,7 +49,7 @@ impl ClusterService {
         Ok(pb::MemberListResponse { header: self.header(), members: self.shared.members() })
     }
 
-    async fn add(&self, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse, Status> {
+    async fn add(&self, request: pb::MemberAddRequest, caller: Caller) -> Result<pb::MemberAddResponse, Status> {
         if !urls_are_valid(&request.peer_urls) {
             return Err(RequestError::MemberBadUrls.into());
         }
@@ -57,26 +58,38 @@ impl ClusterService {
         let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
         let new = Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() };
         let member = MemberInfo::added(&new).to_client(id);
-        let members = self.membership.change(Change::Add(new)).await?;
+        let members = self.membership.change_for(&caller, Change::Add(new)).await?;
         Ok(pb::MemberAddResponse { header: self.header(), member: Some(member), members })
     }
 
-    async fn remove(&self, request: pb::MemberRemoveRequest) -> Result<pb::MemberRemoveResponse, Status> {
-        let members = self.membership.change(Change::Remove(request.id)).await?;
+    async fn remove(
+        &self,
+        request: pb::MemberRemoveRequest,
+        caller: Caller,
+    ) -> Result<pb::MemberRemoveResponse, Status> {
+        let members = self.membership.change_for(&caller, Change::Remove(request.id)).await?;
         Ok(pb::MemberRemoveResponse { header: self.header(), members })
     }
 
-    async fn update(&self, request: pb::MemberUpdateRequest) -> Result<pb::MemberUpdateResponse, Status> {
+    async fn update(
+        &self,
+        request: pb::MemberUpdateRequest,
+        caller: Caller,
+    ) -> Result<pb::MemberUpdateResponse, Status> {
         if !urls_are_valid(&request.peer_urls) {
             return Err(RequestError::MemberBadUrls.into());
         }
         let new = Record { id: request.id, peer_urls: sorted(&request.peer_urls), ..Record::default() };
-        let members = self.membership.change(Change::Update(new)).await?;
+        let members = self.membership.change_for(&caller, Change::Update(new)).await?;
         Ok(pb::MemberUpdateResponse { header: self.header(), members })
     }
 
-    async fn promote(&self, request: pb::MemberPromoteRequest) -> Result<pb::MemberPromoteResponse, Status> {
-        let members = self.membership.change(Change::Promote(request.id)).await?;
+    async fn promote(
+        &self,
+        request: pb::MemberPromoteRequest,
+        caller: Caller,
+    ) -> Result<pb::MemberPromoteResponse, Status> {
+        let members = self.membership.change_for(&caller, Change::Promote(request.id)).await?;
         Ok(pb::MemberPromoteResponse { header: self.header(), members })
     }
 
@@ -101,7 +114,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberAdd").judged(Judged::Finally);
-        rpc::unary(&self.gate, method, request, |request| self.add(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.add(request, caller)).await
     }
 
     async fn member_remove(
@@ -109,7 +122,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberRemove").judged(Judged::Finally);
-        rpc::unary(&self.gate, method, request, |request| self.remove(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.remove(request, caller)).await
     }
 
     async fn member_update(
@@ -117,7 +130,7 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberUpdate").judged(Judged::Finally);
-        rpc::unary(&self.gate, method, request, |request| self.update(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.update(request, caller)).await
     }
 
     async fn member_promote(
@@ -125,6 +138,6 @@ impl Cluster for ClusterService {
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
         let method = Method::unary(SERVICE, "MemberPromote").judged(Judged::Finally);
-        rpc::unary(&self.gate, method, request, |request| self.promote(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.promote(request, caller)).await
     }
 }

@@ -140,7 +140,7 @@ impl LeaseService {
         self.gate.access.admit(&mut client, &pb::LeaseKeepAliveRequest { id }, Judged::Usually).await?;
         // Filled before renewing: a lease revoked at revision 3 must not seem alive at revision 4.
         let header = self.header();
-        let ttl = self.renew_at_leader(id).await?;
+        let ttl = self.renew_at_leader(&client.caller, id).await?;
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 
@@ -149,9 +149,9 @@ impl LeaseService {
         request: pb::LeaseTimeToLiveRequest,
         caller: Caller,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        let lease = self.time_to_live_at_leader(request.id, request.keys).await?;
+        let lease = self.time_to_live_at_leader(&caller, request.id, request.keys).await?;
         if self.shared.published().has_users() && !lease.keys.is_empty() {
-            // The leader may know of keys, and of revocations, that had not come here.
+            // A leader of an older build does not check the keys, and more may have been attached since the check.
             patience::read_barrier(&self.context, &self.consensus).await?;
             let shown = Operation::All(lease.keys.iter().map(|key| Operation::Read(Keys::one(key))).collect());
             let users = self.shared.published().auth().unwrap_or_default();
@@ -184,22 +184,22 @@ impl LeaseService {
     }
 
     /// Renews a lease, here or on the leader. Gives its time to live, or 0 when there is no such lease.
-    async fn renew_at_leader(&self, lease: i64) -> Result<i64, RequestError> {
+    async fn renew_at_leader(&self, caller: &Caller, lease: i64) -> Result<i64, RequestError> {
         self.of_the_leader(|leader| async move {
             match leader {
-                None => self.leases.renew(lease).await,
-                Some(leader) => self.asks.lease_renew(&self.context, leader, lease).await,
+                None => self.leases.renew(caller, lease).await,
+                Some(leader) => self.asks.lease_renew(&self.context, leader, caller, lease).await,
             }
         })
         .await
     }
 
     /// Time left of a lease, from the leader. A `ttl` of -1 means that there is no such lease.
-    async fn time_to_live_at_leader(&self, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
+    async fn time_to_live_at_leader(&self, caller: &Caller, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
         self.of_the_leader(|leader| async move {
             match leader {
-                None => self.leases.time_to_live(lease, keys).await,
-                Some(leader) => self.asks.lease_time_to_live(&self.context, leader, lease, keys).await,
+                None => self.leases.time_to_live(caller, lease, keys).await,
+                Some(leader) => self.asks.lease_time_to_live(&self.context, leader, caller, lease, keys).await,
             }
         })
         .await

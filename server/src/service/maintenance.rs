@@ -154,12 +154,16 @@ impl MaintenanceService {
         })
     }
 
-    async fn answer_downgrade(&self, request: pb::DowngradeRequest) -> Result<pb::DowngradeResponse, Status> {
+    async fn answer_downgrade(
+        &self,
+        request: pb::DowngradeRequest,
+        caller: Caller,
+    ) -> Result<pb::DowngradeResponse, Status> {
         let target = downgrade_target(&request.version).ok_or(RequestError::WrongDowngradeVersionFormat);
         let version = match DowngradeAction::try_from(request.action) {
-            Ok(DowngradeAction::Validate) => self.versions.downgrade_validate(&target?).await,
-            Ok(DowngradeAction::Enable) => self.versions.downgrade_enable(&target?).await,
-            Ok(DowngradeAction::Cancel) => self.versions.downgrade_cancel().await,
+            Ok(DowngradeAction::Validate) => self.versions.downgrade_validate(&caller, &target?).await,
+            Ok(DowngradeAction::Enable) => self.versions.downgrade_enable(&caller, &target?).await,
+            Ok(DowngradeAction::Cancel) => self.versions.downgrade_cancel(&caller).await,
             Err(_) => return Err(Status::unknown("etcdserver: unknown method")),
         };
         let version = version.inspect_err(|error| tracing::warn!(%error, "reject downgrade request"))?;
@@ -265,7 +269,7 @@ impl Maintenance for MaintenanceService {
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
         let method = Method::unary(SERVICE, "Downgrade").judged(Judged::Finally);
-        rpc::unary(&self.gate, method, request, |request| self.answer_downgrade(request)).await
+        rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_downgrade(request, caller)).await
     }
 }
 

@@ -39,6 +39,8 @@ mod tests;
 
 use std::sync::Arc;
 
+use evenkeel_raft::Raft;
+
 use crate::cluster::change::Membership;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::version::Versions;
@@ -131,11 +133,18 @@ impl Services {
             maintenance: MaintenanceService::new(parts, &gate),
             auth: AuthService::new(parts, &gate, &relay),
             health: HealthService::new(&gate),
-            peers: Arc::new(PeerService::new(parts)),
+            peers: Arc::new(PeerService::new(parts, &gate.access.freshness)),
             inspector: Arc::new(Inspector::new(parts)),
             gate,
             relay,
         }
+    }
+
+    /// The task that finds out when this member's users and roles are outdated. `raft` holds the log as of startup.
+    pub fn watch_users(&self, raft: &Raft) -> impl Future<Output = ()> + use<> {
+        let freshness = self.gate.access.freshness.clone();
+        freshness.scan_log(raft);
+        freshness.run()
     }
 
     /// Of their member.

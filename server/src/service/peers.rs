@@ -2,23 +2,32 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Caller;
+use evenkeel_proto::etcdserverpb::RequestHeader;
 use evenkeel_proto::peer as pb;
 use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::{NodeId, Term};
 
 use super::Parts;
+use super::auth::freshness::{Freshness, OUTDATED};
 use crate::cluster::change::Membership;
 use crate::cluster::version::Versions;
+use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::error::RequestError;
 use crate::integrity::Integrity;
 use crate::leader::lease::Leases;
 use crate::peers::ask::{self, LeaseTtl};
+use crate::state::auth;
+use crate::state::shared::Shared;
 
 /// Answers other members.
 pub struct PeerService {
     context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    freshness: Arc<Freshness>,
     leases: Arc<Leases>,
     membership: Arc<Membership>,
     versions: Arc<Versions>,
@@ -26,9 +35,12 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    pub(super) fn new(parts: &Parts<'_>) -> PeerService {
+    pub(super) fn new(parts: &Parts<'_>, freshness: &Arc<Freshness>) -> PeerService {
         PeerService {
             context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            freshness: freshness.clone(),
             leases: parts.leases.clone(),
             membership: parts.membership.clone(),
             versions: parts.versions.clone(),
@@ -46,6 +58,25 @@ impl PeerService {
         });
     }
 
+    /// The client for which `from` has forwarded a request.
+    ///
+    /// An older build does not name the client, and has authorized it by its own users and roles. The leader accepts that only
+    /// from a member that has stored their latest change.
+    async fn caller(&self, from: NodeId, named: Option<RequestHeader>) -> Result<Caller, RequestError> {
+        if let Some(header) = named {
+            return Ok(auth::named_in(&header));
+        }
+        let published = self.shared.published();
+        if published.auth().is_some_and(|auth| auth.is_enabled()) {
+            // Only a leader tracks its followers.
+            let stored = *self.consensus.health().await?.matched.get(&from).ok_or(RequestError::NotLeader)?;
+            if stored < published.auth_index() {
+                return Err(OUTDATED);
+            }
+        }
+        Ok(Caller::Member)
+    }
+
     async fn say(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
         Ok(match question {
             // It hands leadership over, and who asks tries again.
@@ -53,12 +84,16 @@ impl PeerService {
                 return Err(RequestError::NotLeader);
             }
             Question::LeaseRenew(lease) => {
-                Said::LeaseRenewed(pb::LeaseRenewed { ttl: self.leases.renew(lease.id).await? })
+                let caller = self.caller(from, lease.caller).await?;
+                Said::LeaseRenewed(pb::LeaseRenewed { ttl: self.leases.renew(&caller, lease.id).await? })
             }
             Question::LeaseTimeToLive(lease) => {
-                let LeaseTtl { ttl, granted_ttl, keys } = self.leases.time_to_live(lease.id, lease.keys).await?;
+                let caller = self.caller(from, lease.caller).await?;
+                let LeaseTtl { ttl, granted_ttl, keys } =
+                    self.leases.time_to_live(&caller, lease.id, lease.keys).await?;
                 Said::LeaseTtl(pb::LeaseTtl { ttl, granted_ttl, keys })
             }
+            Question::Versions(asked) if asked.users => Said::UsersVersion(self.freshness.report().await),
             Question::Versions(asked) => {
                 let mut told = self.versions.own(asked.data_format);
                 if let Some(theirs) = asked.compare {
@@ -68,9 +103,13 @@ impl PeerService {
             }
             Question::ValuesWanted(wanted) => Said::ValuesGiven(self.integrity.give_values(wanted).await),
             Question::StateWanted(wanted) => Said::StateComes(self.integrity.give_state(from, wanted).await?),
-            Question::ChangeMembership(pb::ChangeMembership { change, term }) => {
-                Said::MembershipChanged(self.membership.change_as_leader(change.unwrap_or_default(), Term(term)).await?)
+            Question::ChangeMembership(pb::ChangeMembership { change, term, caller }) => {
+                let (caller, change) = (self.caller(from, caller).await?, change.unwrap_or_default());
+                Said::MembershipChanged(self.membership.change_as_leader_for(caller, change, Term(term)).await?)
             }
         })
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -15,6 +15,7 @@ use futures_util::{StreamExt, stream};
 use tonic::{Code, Request, Response, Status};
 
 use super::access::{Access, Client, Judged};
+use super::auth::freshness::OUTDATED;
 use super::stats::Stats;
 use super::{Asker, Parts};
 use crate::consensus::Consensus;
@@ -337,12 +338,13 @@ pub(super) struct Ending(Seldom<RequestError>);
 impl Ending {
     pub(super) fn new(gate: &Gate, wants_leader: bool) -> Ending {
         let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
-        let damages = context.damage.times();
+        let (damages, mut outdated) = (context.damage.times(), gate.access.freshness.stream_endings());
         Ending(Seldom::new(async move {
             tokio::select! {
                 biased;
                 () = context.life.draining() => RequestError::Stopped,
                 () = context.damage.found_since(damages) => RequestError::MemberDamaged,
+                Ok(()) = outdated.changed() => OUTDATED,
                 // On the heap, where it is wanted: there may be a million streams.
                 () = async { Box::pin(consensus.leader_lost()).await }, if wants_leader => RequestError::NoLeader,
             }

@@ -36,6 +36,7 @@ pub struct Published {
     auth: RwLock<Option<Arc<Auth>>>,
     /// Twice their revision, and 1 while authentication is on: another number after each change. 0 without them.
     auth_mark: AtomicU64,
+    auth_index: AtomicU64,
     auth_changes: AtomicU64,
     expects_users: AtomicBool,
 }
@@ -61,6 +62,7 @@ impl Published {
         let mark = state.auth().map_or(0, |auth| auth.revision() << 1 | u64::from(auth.is_enabled()));
         if mark != self.auth_mark.load(Ordering::Relaxed) {
             self.set_auth(state.auth().cloned());
+            self.auth_index.store(state.store.applied().0, Ordering::Release);
             self.auth_mark.store(mark, Ordering::Release);
             // Once more: until now a reader may have seen no users at all.
             self.auth_changes.fetch_add(1, Ordering::Release);
@@ -70,6 +72,16 @@ impl Published {
     pub(super) fn set_auth(&self, auth: Option<Arc<Auth>>) {
         *self.auth.write().expect("not poisoned") = auth;
         self.auth_changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Twice the revision of users and roles, plus 1 while authentication is enabled. It grows with every change.
+    pub fn auth_mark(&self) -> u64 {
+        self.auth_mark.load(Ordering::Acquire)
+    }
+
+    /// Users and roles have not changed after this entry.
+    pub fn auth_index(&self) -> Index {
+        Index(self.auth_index.load(Ordering::Acquire))
     }
 
     /// Another number whenever [`Published::auth`] may say something else.

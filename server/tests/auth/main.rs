@@ -4,6 +4,7 @@
 
 mod beside_etcd;
 mod every_call;
+mod full_disk;
 mod jwt;
 mod members;
 mod passwords;

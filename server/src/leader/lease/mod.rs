@@ -20,7 +20,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_auth::Caller;
 use evenkeel_mvcc::{LeaseCheckpoint, LeaseId};
+use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant};
 use tokio::sync::watch;
 
@@ -29,6 +31,7 @@ use crate::consensus::Consensus;
 use crate::env::{Context, Event, point};
 use crate::error::RequestError;
 use crate::peers::ask::LeaseTtl;
+use crate::state::auth::authorise_as_leader;
 use crate::state::shared::Shared;
 
 pub mod deadlines;
@@ -82,18 +85,25 @@ impl Leases {
         self.deadlines.reign_began(reign.term(), terms);
     }
 
-    /// Renews a lease as the leader.
-    pub async fn renew(&self, lease: i64) -> Result<i64, RequestError> {
+    /// Renews a lease as the leader, if `caller` is allowed to.
+    pub async fn renew(&self, caller: &Caller, lease: i64) -> Result<i64, RequestError> {
         let Some(reign) = Reign::current(&self.consensus) else { return Err(RequestError::NotLeader) };
         let id = LeaseId(lease);
         let renewing = self.deadlines.asked(id, reign.term(), self.now());
         let _told = Told::begin(&self.context, lease);
-        self.confirm_renewal(id, &reign, &renewing).await
+        self.confirm_renewal(caller, id, &reign, &renewing).await
     }
 
-    async fn confirm_renewal(&self, id: LeaseId, reign: &Reign, renewing: &Renewing<'_>) -> Result<i64, RequestError> {
+    async fn confirm_renewal(
+        &self,
+        caller: &Caller,
+        id: LeaseId,
+        reign: &Reign,
+        renewing: &Renewing<'_>,
+    ) -> Result<i64, RequestError> {
         // Shared by everybody who waits for one: many renewals cost one round.
         self.consensus.lease_barrier().await?;
+        authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseKeepAliveRequest { id: id.0 })?;
         point!(self.context, "lease.renewal_confirmed");
         let give_up = self.context.now() + self.context.request_timeout();
         let mut applied = self.shared.applied();
@@ -150,10 +160,11 @@ impl Leases {
         Ok(())
     }
 
-    /// Time left of a lease, as the leader.
-    pub async fn time_to_live(&self, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
+    /// Time left of a lease, as the leader, if `caller` is allowed to see it.
+    pub async fn time_to_live(&self, caller: &Caller, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
         let Some(reign) = Reign::current(&self.consensus) else { return Err(RequestError::NotLeader) };
         reign.confirm().await?;
+        authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseTimeToLiveRequest { id: lease, keys })?;
         let id = LeaseId(lease);
         let view = self.shared.view();
         let Some(found) = view.lease(id) else {

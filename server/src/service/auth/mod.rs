@@ -3,6 +3,7 @@
 //! A password goes no further than this folder: `login` turns it into a hash, or into a token.
 
 mod attempts;
+pub(super) mod freshness;
 pub(super) mod jwt;
 mod login;
 

@@ -111,8 +111,8 @@ async fn a_checkpointed_lease_is_renewed_for_its_whole_time() {
     while remaining() == 0 {
         applied.changed().await.expect("the member runs");
     }
-    assert_eq!(rig.services.lease.renew_at_leader(7).await.unwrap(), 60);
-    assert_eq!(rig.services.lease.time_to_live_at_leader(7, false).await.unwrap().granted_ttl, 60);
+    assert_eq!(rig.services.lease.renew_at_leader(&Caller::Nobody, 7).await.unwrap(), 60);
+    assert_eq!(rig.services.lease.time_to_live_at_leader(&Caller::Nobody, 7, false).await.unwrap().granted_ttl, 60);
     rig.stop();
 }
 

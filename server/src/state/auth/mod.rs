@@ -13,10 +13,13 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use evenkeel_auth::{Auth, Caller, Change, Keys, Leases, Proof};
 use evenkeel_mvcc::LeaseId;
 use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::Mutant;
 
 use super::State;
 use super::shared::Shared;
+use crate::env::Context;
 use crate::error::RequestError;
+use needs::Needs;
 
 /// In the place of a login's revision: there was no login.
 const BY_CERTIFICATE: u64 = u64::MAX;
@@ -38,18 +41,30 @@ pub fn header(caller: &Caller) -> pb::RequestHeader {
 
 /// Who asked for an entry.
 pub fn caller(request: &pb::InternalRaftRequest) -> Caller {
-    match &request.header {
-        Some(header) if header.by_member => Caller::Member,
-        Some(header) if !header.username.is_empty() => {
-            let proof = if header.auth_revision == BY_CERTIFICATE {
-                Proof::Certificate
-            } else {
-                Proof::Login(header.auth_revision)
-            };
-            Caller::User(header.username.as_str().into(), proof)
-        }
-        _ => Caller::Nobody,
+    request.header.as_ref().map_or(Caller::Nobody, named_in)
+}
+
+/// The caller that a [`header`] names.
+pub fn named_in(header: &pb::RequestHeader) -> Caller {
+    match (header.username.as_str(), header.auth_revision) {
+        _ if header.by_member => Caller::Member,
+        ("", _) => Caller::Nobody,
+        (name, BY_CERTIFICATE) => Caller::User(name.into(), Proof::Certificate),
+        (name, revision) => Caller::User(name.into(), Proof::Login(revision)),
     }
+}
+
+/// The leader's own check of a request that is not authorized when an entry is applied: a lease renewal, a lease's time to
+/// live, or a membership change. The member that received it may have had outdated users.
+pub fn authorise_as_leader(
+    context: &Context,
+    shared: &Shared,
+    caller: &Caller,
+    request: &impl Needs,
+) -> Result<(), RequestError> {
+    let Some(auth) = shared.published().auth() else { return Ok(()) };
+    let verdict = auth.authorise(caller, &request.needs(), shared);
+    if context.config.mutants.on(Mutant::StaleAuthServes) { Ok(()) } else { Ok(verdict?) }
 }
 
 /// The users and roles after an entry; none when it is not about them.

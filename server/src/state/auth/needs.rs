@@ -4,6 +4,7 @@
 //! Ranges are taken from the wire as they are.
 
 use evenkeel_auth::{Keys, Operation};
+use evenkeel_proto::store::membership_change::Change;
 use evenkeel_proto::{etcdserverpb as pb, health};
 use pb::request_op::Request as Op;
 
@@ -29,7 +30,7 @@ always!(ShowLeases: pb::LeaseLeasesRequest);
 always!(Admin:
     pb::CompactionRequest, pb::DefragmentRequest, pb::HashRequest, pb::HashKvRequest, pb::SnapshotRequest,
     pb::MoveLeaderRequest, pb::DowngradeRequest,
-    pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest, pb::MemberPromoteRequest,
+    pb::MemberAddRequest, pb::MemberRemoveRequest, pb::MemberUpdateRequest, pb::MemberPromoteRequest, Change,
     pb::AuthEnableRequest, pb::AuthDisableRequest,
     pb::AuthUserAddRequest, pb::AuthUserListRequest, pb::AuthUserDeleteRequest, pb::AuthUserChangePasswordRequest,
     pb::AuthUserGrantRoleRequest, pb::AuthUserRevokeRoleRequest,
