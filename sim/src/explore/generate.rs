@@ -7,7 +7,7 @@ use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
 use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
-use super::{corruption, faults, load, operations};
+use super::{corruption, faults, load, operations, users};
 
 /// The expectation that a run was worth its time; its name is the kind of failure.
 pub const IDLE: &str = "idle";
@@ -98,6 +98,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
         clients,
         steps,
     };
+    users::add(&mut draft, &frame, choices);
     reconcile(&mut draft);
     draft
 }

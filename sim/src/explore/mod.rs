@@ -17,7 +17,7 @@
 //! - [`result`]: what a campaign keeps of its runs, and how campaigns merge.
 //! - [`repeats`]: whether a seed that was run twice was the same run.
 //! - `around`: faults around a script, as its `[swarm]` asks for them.
-//! - `knobs`, `load`, `faults`, `operations`: the parts of a scenario.
+//! - `knobs`, `load`, `faults`, `operations`, `users`: the parts of a scenario.
 
 mod around;
 pub mod choice;
@@ -33,6 +33,7 @@ mod operations;
 pub mod profile;
 pub mod repeats;
 pub mod result;
+mod users;
 
 pub use around::resolve;
 pub use corpus::Corpus;

@@ -2,7 +2,7 @@
 //!
 //! Changes of users and roles divide a run into *eras*. A change is told when it is first applied, with the revision of that
 //! moment: nobody outside could place one whose answer was lost. An operation is judged by the eras between its call and its
-//! return; what a member may answer by itself, by earlier ones too.
+//! return; what a member may answer by itself, by earlier ones too. Lease renewals are not among those: the leader authorizes them.
 //!
 //! | Outcome | Needs |
 //! |---|---|
@@ -150,8 +150,7 @@ impl Access {
         let is_known = !matches!(outcome, Outcome::Unknown(_));
         let Some(call) = is_known.then(|| self.calls.remove(&op)).flatten() else { return Ok(()) };
         let is_local = call.request.is_serializable() || call.request == Request::LeaseLeases;
-        let (all, during) = (0..self.eras.len(), call.era..self.eras.len());
-        let mut eras = if is_local { all.clone() } else { during };
+        let mut eras = if is_local { 0 } else { call.era }..self.eras.len();
         let (holds, what) = match outcome {
             Outcome::Ok(header, body) => {
                 let before = |wrote: bool| Some(Revision(header.revision.0 - i64::from(wrote)));
@@ -160,8 +159,7 @@ impl Access {
                     Body::Range(_) => (eras, before(false), &[][..]),
                     Body::DeleteRange(reply) => (eras, before(0 < reply.deleted), &[][..]),
                     Body::Txn(reply) => (eras, before(reply.wrote()), &[][..]),
-                    Body::LeaseTimeToLive { keys, .. } if !keys.is_empty() => (eras, None, &keys[..]),
-                    Body::LeaseTimeToLive { .. } | Body::LeaseKeepAlive { .. } => (all, None, &[][..]),
+                    Body::LeaseTimeToLive { keys, .. } => (eras, None, &keys[..]),
                     _ => (eras, None, &[][..]),
                 };
                 let shows = |rights: &Rights| {
