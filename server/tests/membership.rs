@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, Member, MemberAddOptions};
-use support::{Cluster, PATIENCE, READY};
+use support::{Cluster, Node, PATIENCE, READY};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -429,12 +429,7 @@ const PROPOSED: &str = "proposed a change of membership";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_is_lost_with_its_leader_is_made_by_the_next() {
-    let mut cluster = Cluster::new(3);
-    for node in &mut cluster.nodes {
-        node.add("--heartbeat-interval=50");
-        node.add("--election-timeout=500");
-    }
-    cluster.start();
+    let mut cluster = quick(3);
     let old = leader(&cluster, 0).await;
     let others = [(old + 1) % 3, (old + 2) % 3];
     let moved = listed(&cluster.nodes[old].endpoint, &cluster.nodes[others[0]].name, |_| true).await;
@@ -466,4 +461,168 @@ async fn a_change_that_is_lost_with_its_leader_is_made_by_the_next() {
     timeout(PATIENCE, asked).await.unwrap().unwrap().expect("it is known what became of it");
     let name = &cluster.nodes[others[0]].name;
     listed(&cluster.nodes[(leads + 2) % 3].endpoint, name, |member| member.peer_urls() == urls("127.0.0.1")).await;
+}
+
+/// A cluster whose members notice failures quickly.
+fn quick(size: usize) -> Cluster {
+    let mut cluster = Cluster::new(size);
+    cluster.nodes.iter_mut().for_each(hurry);
+    cluster.start();
+    cluster
+}
+
+fn hurry(node: &mut Node) {
+    node.add("--heartbeat-interval=50");
+    node.add("--election-timeout=500");
+}
+
+fn as_learner() -> Option<MemberAddOptions> {
+    Some(MemberAddOptions::new().with_is_learner())
+}
+
+/// This is the rule of etcd 3.7.3.
+#[tokio::test]
+async fn members_are_added_right_after_an_election_and_while_enough_voters_are_connected() {
+    let mut cluster = quick(5);
+    let old = leader(&cluster, 0).await;
+    let nowhere = || [format!("http://127.0.0.1:{}", support::free_port())];
+    // Every member has been connected to the others for five seconds when each can add a learner.
+    for node in &cluster.nodes {
+        let mut ctl = client(&node.endpoint).await;
+        let added = when_ready!(ctl.member_add(nowhere(), as_learner())).unwrap();
+        ctl.member_remove(added.member().unwrap().id()).await.unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    cluster.nodes[old].kill();
+    let mut ctl = client(&cluster.nodes[(old + 1) % 5].endpoint).await;
+    support::until("there is a new leader", async || ctl.put("key", "value", None).await.is_ok()).await;
+    let added = ctl.member_add(nowhere(), as_learner()).await.expect("four of five are a quorum of six");
+    ctl.member_remove(added.member().unwrap().id()).await.unwrap();
+    let added = ctl.member_add(nowhere(), None).await.expect("the same holds for a voter, right after another change");
+    ctl.member_remove(added.member().unwrap().id()).await.unwrap();
+    // Three of five are a quorum, but not of six.
+    let leads = leader(&cluster, (old + 1) % 5).await;
+    let follower = (2..5).map(|n| (old + n) % 5).find(|at| *at != leads).unwrap();
+    cluster.nodes[follower].kill();
+    sleep(Duration::from_secs(1)).await;
+    refused(ctl.member_add(nowhere(), as_learner()).await, "etcdserver: unhealthy cluster");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_machine_whose_addition_was_dropped_stops_and_can_be_added_again() {
+    let mut cluster = Cluster::new(3);
+    for node in &mut cluster.nodes {
+        hurry(node);
+        node.add("--strict-reconfig-check=false");
+    }
+    cluster.start();
+    let old = leader(&cluster, 0).await;
+    let (first, second, new) = ((old + 1) % 3, (old + 2) % 3, cluster.join());
+    let peer = cluster.nodes[new].peer.clone();
+    hurry(&mut cluster.nodes[new]);
+
+    // Only the leader gets the entry.
+    let mut ctl = client(&cluster.nodes[old].endpoint).await;
+    [first, second].iter().for_each(|other| cluster.nodes[*other].kill());
+    let urls = [peer.clone()];
+    let adding = tokio::spawn(async move { ctl.member_add(urls, as_learner()).await.map(|_| ()) });
+    cluster.nodes[old].logged(PROPOSED);
+    cluster.nodes[old].kill();
+    adding.await.unwrap().expect_err("it is not committed");
+    // Neither of these two campaigns, so the entry stays where it is while the new machine takes its ID from it.
+    for at in [old, first] {
+        cluster.nodes[at].add("--election-timeout=50000");
+        cluster.nodes[at].add("--initial-election-tick-advance=false");
+        cluster.nodes[at].start();
+    }
+    cluster.nodes[new].start();
+    let has_record = |node: &Node| {
+        let mut files = std::fs::read_dir(node.data().join("member")).unwrap();
+        files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("started-"))
+            && cluster.nodes[new]
+                .data()
+                .join("member/checkpoint")
+                .read_dir()
+                .is_ok_and(|mut files| files.next().is_some())
+    };
+    support::until("the new machine runs", async || has_record(&cluster.nodes[first])).await;
+    cluster.nodes[old].kill();
+    cluster.nodes[second].start();
+    cluster.nodes[second].logged(READY);
+
+    for _ in 0..2 {
+        let (status, log) = cluster.nodes[new].ends();
+        assert!(status.code() == Some(1) && log.contains("not a member") && log.contains("member add"), "{log}");
+        cluster.nodes[new].start();
+    }
+    cluster.nodes[new].ends();
+    cluster.nodes[new].wipe();
+    client(&cluster.nodes[second].endpoint).await.member_add([peer], as_learner()).await.unwrap();
+    cluster.nodes[new].start();
+    cluster.nodes[new].logged(READY);
+}
+
+#[tokio::test]
+async fn an_id_is_refused_to_an_empty_disk_although_its_name_was_never_committed() {
+    let mut cluster = Cluster::new(3);
+    // Without a leader no name is committed.
+    for node in &mut cluster.nodes[..2] {
+        node.add("--election-timeout=50000");
+        node.add("--initial-election-tick-advance=false");
+        node.start();
+    }
+    let id = evenkeel::boot::member_id(&[cluster.nodes[1].peer.clone()], "etcd-cluster");
+    let record = cluster.nodes[0].data().join(format!("member/started-{id:x}"));
+    support::until("the start is recorded", async || record.exists()).await;
+    cluster.nodes[1].kill();
+    cluster.nodes[1].wipe();
+    cluster.nodes[0].kill();
+    cluster.nodes[0].add("--election-timeout=1000");
+    cluster.nodes[0].start();
+    cluster.nodes[2].start();
+    cluster.nodes[0].logged(READY);
+    cluster.nodes[1].start();
+    let (status, log) = cluster.nodes[1].ends();
+    assert!(!status.success() && log.contains(&format!("member {id:x} has already been bootstrapped")), "{log}");
+
+    cluster.nodes[1].add("--election-timeout=1000");
+    cluster.nodes[1].add("--initial-cluster-state=existing");
+    cluster.nodes[1].add("--replace");
+    cluster.nodes[1].start();
+    cluster.nodes[1].logged(READY);
+    listed(&cluster.nodes[0].endpoint, "n2", |member| member.id() != id && !member.is_learner()).await;
+    support::until("the record is removed", async || !record.exists()).await;
+
+    // The machine is a member under a new ID, whatever became of the ID that its first flags give.
+    cluster.nodes[1].kill();
+    cluster.nodes[1].wipe();
+    cluster.nodes[1].add("--initial-cluster-state=new");
+    cluster.nodes[1].add("--replace=false");
+    cluster.nodes[1].start();
+    let (status, log) = cluster.nodes[1].ends();
+    assert!(!status.success() && log.contains("has already been bootstrapped") && !log.contains(REMOVED), "{log}");
+}
+
+#[tokio::test]
+async fn a_learner_stays_a_learner_however_often_it_is_replaced() {
+    let mut cluster = quick(1);
+    let (endpoint, place) = (cluster.nodes[0].endpoint.clone(), cluster.join());
+    let node = &mut cluster.nodes[place];
+    let mut ctl = client(&endpoint).await;
+    let mut ids = vec![ctl.member_add([node.peer.clone()], as_learner()).await.unwrap().member().unwrap().id()];
+    node.add("--replace");
+    node.start();
+    node.logged(READY);
+    assert_eq!(listed(&endpoint, "n2", |_| true).await.id(), ids[0], "an unused ID is not replaced");
+    for _ in 0..2 {
+        node.kill();
+        node.wipe();
+        node.start();
+        node.logged(READY);
+        ids.push(listed(&endpoint, "n2", |member| !ids.contains(&member.id())).await.id());
+    }
+    // The leader looks for learners to promote several times meanwhile.
+    sleep(3 * evenkeel::config::limits::Limits::USUAL.promote_look).await;
+    let roles: Vec<(u64, bool)> = members(&endpoint).await.iter().map(|m| (m.id(), m.is_learner())).collect();
+    assert!(roles.len() == 2 && roles.contains(&(ids[2], true)), "{roles:?}");
 }

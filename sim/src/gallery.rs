@@ -357,6 +357,23 @@ pub const GALLERY: &[Plant] = &[
         Mutant::LostEntriesIgnored,
         "a leader ignores that a follower has lost entries which it had acknowledged",
     ),
+    own(
+        "stays-after-dropped-add",
+        Mutant::StaysAfterDroppedAdd,
+        "a member that joined through an entry that was dropped keeps running under the ID from that entry",
+    ),
+    own("replaced-learner-votes", Mutant::ReplacedLearnerVotes, "the successor of a learner is promoted"),
+    own(
+        "start-not-recorded",
+        Mutant::StartNotRecorded,
+        "an empty disk can take the ID of a member whose name is not committed yet",
+    ),
+    own("add-needs-all-voters", Mutant::AddNeedsAllVoters, "a member is added only while every voter is connected"),
+    own(
+        "election-resets-contact",
+        Mutant::ElectionResetsContact,
+        "a new leader counts its followers as connected only from their first responses",
+    ),
     benign(
         "benign-small-batches",
         Mutant::BenignSmallBatches,

@@ -165,6 +165,16 @@ pub enum Mutant {
     VotesAfterLoss,
     /// A leader ignores that a follower has lost entries which it had acknowledged.
     LostEntriesIgnored,
+    /// A member that joined through an entry that was dropped keeps running under the ID from that entry.
+    StaysAfterDroppedAdd,
+    /// The successor of a learner is promoted.
+    ReplacedLearnerVotes,
+    /// The start of a member is not recorded, so an empty disk can take its ID until its name is committed.
+    StartNotRecorded,
+    /// A member is added only while every voter is connected.
+    AddNeedsAllVoters,
+    /// A new leader counts its followers as connected only from their first responses.
+    ElectionResetsContact,
 }
 
 /// The bugs switched on in one member. Without the feature there is nothing to switch: it has no size.

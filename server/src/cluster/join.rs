@@ -1,24 +1,26 @@
-//! A member with an empty disk: may it found a cluster under its flags, or who is it in the one that runs?
+//! A member with an empty disk: may it bootstrap a cluster under its flags, or which member is it in the one that runs?
 //!
-//! The one thing that must never happen is that a member comes back under an id whose promises (votes, accepted
-//! entries) went with its disk. So nobody with an empty disk takes an id that the cluster knows to have started.
+//! A member must never come back under an ID whose votes and acknowledged entries were lost with its disk. So an empty disk
+//! takes an ID only when the other members show that no process has taken part in Raft under it.
 //!
-//! Who asks may meet only members that lag, and have not heard of the start. An answer counts by itself when its giver
-//! has confirmed it with the leader. Other answers list the members as the giver's log makes them, committed or not, and
-//! count together. The newest log, in the order of Raft's votes, is the *judge*: the others lag behind it, or hold what a
-//! leader has dropped. Its list alone is compared with the flags, and says who votes. The others, and itself, are
-//! *witnesses*, as far as they vote there and have no name for this member. A voter that has not even heard that this one
-//! was added is one of these.
+//! Before a member takes part, voters that form a quorum together with it have recorded its start
+//! ([`super::introduction`]), and each keeps that record until it has applied the member's name. A voter that responds with
+//! neither the record nor the name is a *witness*. An ID is unused when the witnesses overlap every quorum.
 //!
-//! What is proven: a committed name is in the logs of a majority of the voters of the configuration that committed it, and
-//! stays there. When more than all but a majority of these voters are witnesses, there was no such majority. The judge's
-//! voters are these voters when no change lies between the entry that added this member and its name, which is why a
-//! leader makes none ([`rules::unpublished_voter`](super::rules::unpublished_voter)), and what comes after the name carries it.
+//! One response, the *judge*, says which members exist and vote, and only its list is compared with the flags. It is a
+//! response that the leader has confirmed. Without one it is the response with the newest log, in the order of Raft's votes,
+//! and its list includes entries that are not committed: the cluster may need this member's vote to commit them.
 //!
-//! What stays open: a start whose name was not committed (it may have voted, and accepted entries); and a change of the
-//! voters that was appended in between after all, by a leader that had heard nothing of this member in its reign, and is
-//! unknown to the judge, or known to it alone. And where nobody answers who has ever received anything, a disk that was
-//! emptied looks like a first start, as with etcd: the member founds.
+//! The overlap holds as long as the voters are the same when the start is recorded and when it is looked for. So a leader
+//! changes no voters while a voter that runs has no name ([`rules::unpublished_voter`](super::rules::unpublished_voter)).
+//! A committed name reaches every later voter with the log.
+//!
+//! Three cases remain in which a used ID is taken again:
+//!
+//! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty logs.
+//!   This cannot be told from the first start of a cluster whose other members come later.
+//! - The voters changed before the name was committed, and no member that has the record responds.
+//! - The lost disk, or the voters that were told, ran a build that does not record starts, and the name was not committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +29,9 @@ use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace, WhoIsThere};
 use evenkeel_proto::store as pb;
 use evenkeel_raft::Mutant;
+use futures_util::StreamExt;
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
 
 use super::{founding, query};
 use crate::config::Config;
@@ -37,9 +41,14 @@ use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
 
 /// All peers are asked so often before a joining member gives up: they may be just starting too.
-const ROUNDS: usize = 5;
+const ROUNDS: u32 = 5;
+/// A replacement is tried for more rounds, because it needs a leader and the lost member may have been the leader.
+const REPLACE_ROUNDS: u32 = 15;
 /// Who founds a cluster waits so long for the others: they may not be there yet.
 const FOUNDING_PATIENCE: Duration = Duration::from_secs(2);
+/// The first round of a joining member ends after this time, because a query may be lost. Each later round waits this much
+/// longer, because a member may be slow.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
@@ -58,21 +67,28 @@ fn already_bootstrapped(id: u64) -> ServeError {
 
 fn in_doubt(id: u64) -> ServeError {
     ServeError::Refused(format!(
-        "member {id:x} may have been bootstrapped before: its data directory is empty, and those who answer have no \
-         leader, may lag, and are too few to know. Start the other members first, so that they have a leader. If this \
-         member has had data, start it with --initial-cluster-state existing --replace to put a new member in its place"
+        "member {id:x} may have been bootstrapped before: its data directory is empty, and too few voters respond to rule \
+         that out. Start the other members first, and check that this one can reach them. If this member has had data, \
+         start it with --initial-cluster-state existing --replace to put a new member in its place"
     ))
 }
 
-/// Of those who have not confirmed what they say, the one with the newest log, in the order of Raft's votes. Equal logs say
-/// the same; of members that do not tell where theirs end (an older version's), who knows most members.
-fn newest(answers: &[QueryAnswer]) -> Option<&QueryAnswer> {
-    answers.iter().max_by_key(|answer| (answer.last_term, answer.last_index, answer.members.len()))
+fn not_replaced(id: u64, reason: &str) -> ServeError {
+    ServeError::Refused(format!(
+        "--replace cannot replace member {id:x}: {reason}. The other voters must be a quorum without it: start them, or, if \
+         they are lost too, start one that has data with --force-new-cluster"
+    ))
+}
+
+/// The response with the newest log, in the order of Raft's votes. Equal logs list the same members. Among responses that do
+/// not say where their log ends, it is the one with the most members.
+pub(super) fn newest<'a>(answers: impl IntoIterator<Item = &'a QueryAnswer>) -> Option<&'a QueryAnswer> {
+    answers.into_iter().max_by_key(|answer| (answer.last_term, answer.last_index, answer.members.len()))
 }
 
 /// The voters of the configuration that makes this list: two sets while it is joint, when who is replaced and who takes its
 /// vote both have one.
-fn deciding(members: &[pb::Member]) -> Vec<BTreeSet<u64>> {
+pub(super) fn deciding(members: &[pb::Member]) -> Vec<BTreeSet<u64>> {
     let voters: BTreeSet<u64> = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
     let but = |left: u64| voters.iter().copied().filter(|id| *id != left).collect();
     match members.iter().find(|member| !member.is_learner && voters.contains(&member.replaces)) {
@@ -81,18 +97,31 @@ fn deciding(members: &[pb::Member]) -> Vec<BTreeSet<u64>> {
     }
 }
 
-/// Whether so many voters of the judge's list have no name for `own` in their logs that no majority can have one.
-fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
-    let witnesses: BTreeSet<u64> =
-        answers.iter().filter(|answer| !names(answer, own)).map(|answer| answer.from).filter(|id| *id != own).collect();
+/// Whether every quorum of the judge's voters includes one of these members.
+pub(super) fn overlap_every_quorum(judge: &QueryAnswer, members: BTreeSet<u64>) -> bool {
     deciding(&judge.members).iter().all(|voters| {
         let majority = voters.len() / 2 + 1;
-        voters.len().saturating_sub(majority) < voters.intersection(&witnesses).count()
+        voters.len().saturating_sub(majority) < voters.intersection(&members).count()
     })
 }
 
-fn names(answer: &QueryAnswer, id: u64) -> bool {
-    answer.members.iter().any(|member| member.id == id && !member.name.is_empty())
+/// Whether so many voters know of no start of `own` that no quorum can have recorded one.
+fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
+    let witnesses = answers.iter().filter(|answer| answer.cluster_id == judge.cluster_id && !knows_start(answer, own));
+    overlap_every_quorum(judge, witnesses.map(|answer| answer.from).filter(|id| *id != own).collect())
+}
+
+fn knows_start(answer: &QueryAnswer, id: u64) -> bool {
+    answer.started.contains(&id) || answer.members.iter().any(|member| member.id == id && !member.name.is_empty())
+}
+
+pub(super) fn lists(answer: &QueryAnswer, id: u64) -> bool {
+    answer.members.iter().any(|member| member.id == id)
+}
+
+/// The listed members without those that are being replaced: one for each machine.
+pub fn current(answer: &QueryAnswer) -> impl Iterator<Item = &pb::Member> {
+    answer.members.iter().filter(|member| answer.members.iter().all(|other| other.replaces != member.id))
 }
 
 /// What a founding member finds.
@@ -123,23 +152,35 @@ pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, S
             env.clock.sleep(ROUND_PAUSE).await;
         }
         let answers: Vec<QueryAnswer> = join_all(others(config).map(ask)).await.into_iter().flatten().collect();
+        let judge = answers.iter().find(|answer| answer.confirmed).or_else(|| newest(&answers));
         if answers.iter().any(|answer| answer.removed) {
-            return Err(ServeError::Refused(super::REMOVED.into()));
+            return Err(founder_was_removed(config, judge.expect("there is a response"), &answers));
         }
-        if answers.iter().any(|answer| names(answer, ids.member)) {
+        if answers.iter().any(|answer| knows_start(answer, ids.member)) {
             return Err(already_bootstrapped(ids.member));
         }
-        let confirmed = answers.iter().any(|answer| answer.confirmed);
-        let runs_already = answers.iter().any(|answer| !answer.log_is_empty);
+        let runs_already = answers.iter().any(|answer| answer.confirmed || !answer.log_is_empty);
         // Whom the newest log has removed may have started before that.
-        let is_listed = |judge: &&QueryAnswer| judge.members.iter().any(|member| member.id == ids.member);
-        let judge = newest(&answers).filter(is_listed);
-        if confirmed || !runs_already || judge.is_some_and(|judge| never_started(judge, &answers, ids.member)) {
+        let judge = judge.filter(|judge| lists(judge, ids.member));
+        if !runs_already || judge.is_some_and(|judge| never_started(judge, &answers, ids.member)) {
             return Ok(if answers.is_empty() { Others::Silent } else { Others::There });
         }
-        tracing::warn!("the other members run without a leader; waiting until one of them can tell who this one is");
+        tracing::warn!("the cluster is running already; waiting until enough voters confirm that this member is new");
     }
     Err(in_doubt(ids.member))
+}
+
+/// The ID that the flags give was removed. The machine may still belong to the cluster, under a later ID.
+fn founder_was_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
+    let own = founding::own_urls(config).unwrap_or_default();
+    match current(judge).find(|member| address::overlap(&member.peer_urls, own)).map(|member| member.id) {
+        None => ServeError::Refused(super::REMOVED.into()),
+        Some(id) if answers.iter().any(|answer| knows_start(answer, id)) => already_bootstrapped(id),
+        Some(id) => ServeError::Refused(format!(
+            "the cluster is running already and expects member {id:x} at this member's peer URLs; start it with \
+             --initial-cluster-state existing"
+        )),
+    }
 }
 
 fn who_is_there() -> Question {
@@ -149,53 +190,141 @@ fn who_is_there() -> Question {
 /// Finds out from the others who this member is. Its configuration stays empty until a snapshot has told it everything:
 /// it does not campaign, but it votes when asked (a lone voter that added it may need that).
 pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
-    let question = if config.replace {
-        Question::Replace(Replace { peer_urls: founding::own_urls(config)?.to_vec() })
-    } else {
-        who_is_there()
-    };
-    let question = Query { cluster_id: 0, from: 0, question: Some(question) };
-    let mut reason = "--initial-cluster names no other member".to_owned();
-    let mut verdict = None;
-    for round in 0..ROUNDS {
-        if 0 < round {
-            env.clock.sleep(ROUND_PAUSE).await;
-        }
-        let (mut refusal, mut answers) = (None, Vec::new());
-        for url in others(config) {
-            point!(env, "membership.before_ask");
-            let answer = query::ask(&*env.network, url, &question).await;
-            point!(env, "membership.told");
-            let answer = match answer {
-                Ok(answer) => in_our_words(config, env, answer).await,
-                Err(error) => {
-                    tracing::warn!(url, %error, "failed to get cluster information");
-                    reason = format!("{url}: {error}");
-                    continue;
+    let (mut wants_replacement, mut round) = (config.replace, 0);
+    loop {
+        let survey = survey(config, env, SURVEY_TIMEOUT * (round + 1)).await;
+        let has_leader = !survey.confirmed_by.is_empty();
+        let error = match survey.found {
+            Err(error) => error,
+            Ok(found) if wants_replacement && has_leader && found.needs_replacement() => {
+                match replace(config, env, found.ids, &survey.confirmed_by).await {
+                    // The next survey finds the successor, and checks it like any other new member.
+                    Ok(()) => {
+                        wants_replacement = false;
+                        continue;
+                    }
+                    Err(reason) => not_replaced(found.ids.member, &reason),
                 }
-            };
-            if !answer.confirmed {
-                answers.push(answer);
-                continue;
             }
-            match matched(config, &answer) {
-                Ok(matched) => return Ok(matched),
-                Err(error) => refusal = Some(error),
+            Ok(found) if wants_replacement && found.start != Start::Never => {
+                // The others may be unable to elect a leader until each of them knows that this member's log is gone.
+                let requests = others(config).map(|url| replace(config, env, found.ids, std::slice::from_ref(url)));
+                tokio::select! {
+                    biased;
+                    _ = join_all(requests) => {}
+                    () = env.clock.sleep(ROUND_PAUSE) => {}
+                }
+                not_replaced(found.ids.member, "the cluster has no leader")
+            }
+            Ok(Found { ids, cluster, start: Start::Never }) => return Ok((ids, cluster)),
+            Ok(Found { ids, start: Start::InDoubt, .. }) => in_doubt(ids.member),
+            Ok(Found { ids, start: Start::Known, .. }) if config.replace => {
+                not_replaced(ids.member, "it has already been bootstrapped, and the cluster made no successor")
+            }
+            Ok(Found { ids, start: Start::Known, .. }) => already_bootstrapped(ids.member),
+        };
+        round += 1;
+        let waits_for_leader = config.replace && matches!(error, ServeError::Refused(_));
+        if round >= if waits_for_leader { REPLACE_ROUNDS } else { ROUNDS } {
+            return Err(error);
+        }
+        env.clock.sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// The member that the cluster has at this machine's URLs.
+#[derive(Debug)]
+struct Found {
+    ids: Ids,
+    cluster: Cluster,
+    start: Start,
+}
+
+/// Whether a process has run under an ID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Start {
+    Never,
+    InDoubt,
+    Known,
+}
+
+impl Found {
+    /// An unused learner is not replaced: it may be the successor that an earlier start asked for.
+    fn needs_replacement(&self) -> bool {
+        self.start != Start::Never || !self.cluster.is_learner(self.ids.member)
+    }
+}
+
+/// The result of querying the other members once.
+struct Survey {
+    found: Result<Found, ServeError>,
+    /// The URLs of the members whose responses a leader has confirmed.
+    confirmed_by: Vec<String>,
+}
+
+/// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members and
+/// the start of this one is no longer in doubt.
+async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
+    let question = &Query { cluster_id: 0, from: 0, question: Some(who_is_there()) };
+    point!(env, "membership.before_ask");
+    let mut queries = FuturesUnordered::new();
+    for url in others(config).cloned() {
+        queries.push(async move {
+            let answer = tokio::select! {
+                biased;
+                answer = query::ask(&*env.network, &url, question) => answer,
+                () = env.clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
+            };
+            (answer, url)
+        });
+    }
+    let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
+    let mut reason = "--initial-cluster names no other member".to_owned();
+    while let Some((answer, url)) = queries.next().await {
+        point!(env, "membership.told");
+        match answer {
+            Ok(answer) => {
+                confirmed_by.extend(answer.confirmed.then_some(url));
+                answers.push(in_our_words(config, env, answer).await);
+            }
+            Err(error) => {
+                tracing::warn!(url, %error, "failed to get cluster information");
+                reason = format!("{url}: {error}");
             }
         }
-        verdict = match (refusal, newest(&answers).map(|judge| by_logs(config, judge, &answers))) {
-            (Some(refusal), _) | (None, Some(Err(refusal))) => Some(refusal),
-            (None, Some(Ok(found))) => return Ok(found),
-            (None, None) => None,
-        };
+        if !confirmed_by.is_empty()
+            && let Some(Ok(found)) = identify(config, &answers)
+            && found.start != Start::InDoubt
+        {
+            break;
+        }
     }
-    if let Some(verdict) = verdict {
-        return Err(verdict);
+    let found = identify(config, &answers).unwrap_or_else(|| {
+        Err(ServeError::Config(format!(
+            "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs \
+             ({reason}); check that the members in --initial-cluster run and can be reached"
+        )))
+    });
+    Survey { found, confirmed_by }
+}
+
+/// Asks the members at `urls`, one after the other, to add a successor for `old`. The request names the ID, so that a copy
+/// of it that arrives late cannot replace the successor.
+async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Result<(), String> {
+    let peer_urls = founding::own_urls(config).map_err(|error| error.to_string())?.to_vec();
+    let question = Some(Question::Replace(Replace { peer_urls }));
+    let question = Query { cluster_id: old.cluster, from: old.member, question };
+    let mut reason = String::new();
+    for url in urls {
+        match query::ask(&*env.network, url, &question).await {
+            Ok(_) => return Ok(()),
+            Err(error) => {
+                tracing::warn!(url, %error, "failed to replace the member");
+                reason = format!("{url}: {error}");
+            }
+        }
     }
-    Err(ServeError::Config(format!(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs ({reason}); \
-         check that the members in --initial-cluster run and can be reached"
-    )))
+    Err(reason)
 }
 
 /// Where the flags name a member's addresses differently, such as by name and not by number, as the flags do.
@@ -215,20 +344,27 @@ async fn in_our_words(config: &Config, env: &Env, mut answer: QueryAnswer) -> Qu
     answer
 }
 
-/// What those say together who have not confirmed it.
-fn by_logs(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> Result<(Ids, Cluster), ServeError> {
-    if let Some(other) = answers.iter().find(|answer| answer.cluster_id != judge.cluster_id) {
-        return Err(ServeError::Config(format!(
+/// What the responses say together about this member. None without a response.
+fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, ServeError>> {
+    let confirmed = answers.iter().filter(|answer| answer.confirmed);
+    let judge = confirmed.max_by_key(|answer| matched(config, answer).is_ok()).or_else(|| newest(answers))?;
+    if let Some(other) = answers.iter().find(|answer| !judge.confirmed && answer.cluster_id != judge.cluster_id) {
+        return Some(Err(ServeError::Config(format!(
             "the members in --initial-cluster belong to different clusters, {:x} and {:x}",
             judge.cluster_id, other.cluster_id
-        )));
+        ))));
     }
-    let found = matched(config, judge)?;
-    let own = found.0.member;
-    if answers.iter().any(|answer| names(answer, own)) {
-        return Err(already_bootstrapped(own));
-    }
-    if never_started(judge, answers, own) { Ok(found) } else { Err(in_doubt(own)) }
+    Some(matched(config, judge).map(|(ids, cluster)| {
+        let start = if answers.iter().any(|answer| answer.cluster_id == ids.cluster && knows_start(answer, ids.member))
+        {
+            Start::Known
+        } else if never_started(judge, answers, ids.member) {
+            Start::Never
+        } else {
+            Start::InDoubt
+        };
+        Found { ids, cluster, start }
+    }))
 }
 
 /// Matches the cluster with the flags by peer URLs, as etcd does.
@@ -242,14 +378,11 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
             told.join(" ")
         )))
     };
-    // Of two with the same URLs the one that takes the other's vote.
-    let replaced: BTreeSet<u64> = answer.members.iter().map(|member| member.replaces).collect();
-    let newest = || answer.members.iter().filter(|member| !replaced.contains(&member.id));
-    if newest().count() != config.initial_cluster.len() {
+    if current(answer).count() != config.initial_cluster.len() {
         return wrong("member count is unequal");
     }
     let mut own = None;
-    for member in newest() {
+    for member in current(answer) {
         let Some((name, _)) = config.initial_cluster.iter().find(|(_, told)| address::same(told, &member.peer_urls))
         else {
             return wrong(&format!(
@@ -263,9 +396,6 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
         }
     }
     let Some(own) = own else { return wrong("unmatched member while checking PeerURLs: this one is not a member") };
-    if !own.name.is_empty() {
-        return Err(already_bootstrapped(own.id));
-    }
     format::known(answer.data_format).map_err(ServeError::Config)?;
     let ours = config.release.version();
     if answer.cluster_version.parse::<Version>().is_ok_and(|theirs| ours < theirs) {

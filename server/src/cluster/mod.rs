@@ -10,13 +10,15 @@
 //! - [`query`]: questions of somebody who may not be a member yet, over [`crate::env::Network::query`].
 //! - [`founding`]: who founds a cluster, and what the flags still say when there are data.
 //! - [`join`]: a member with an empty disk that joins a cluster; [`force_new`]: `--force-new-cluster`.
+//! - [`introduction`]: a new member reports its start and checks its ID; [`started`]: the others record that start.
 //! - [`removal`]: how a member learns that it is none any more.
 //! - What else all agree on: [`attributes`], the [`version`] and its [`downgrade`], the [`space_alarm`].
 //!
 //! A member that is replaced keeps its vote until its successor, a learner first, has caught up. Then both move in one
 //! joint change, so that at no time fewer members vote; it is removed when that is left, because its half of the joint
 //! configuration counts until then. Meanwhile both are listed with the same URLs: nobody takes messages for another id. A
-//! successor that loses its disk can be replaced in turn, and the next one inherits the place.
+//! successor that loses its disk can be replaced in turn, and the next one inherits the place. The successor of
+//! a learner stays a learner.
 //!
 //! Ids are never used twice: applying remembers who was removed.
 //!
@@ -28,6 +30,7 @@ pub mod change;
 pub mod downgrade;
 pub mod force_new;
 pub mod founding;
+pub mod introduction;
 pub mod join;
 mod propose;
 pub mod query;
@@ -35,6 +38,7 @@ pub mod removal;
 pub mod roster;
 pub mod rules;
 pub mod space_alarm;
+pub mod started;
 pub mod version;
 
 use std::time::Duration;
@@ -52,6 +56,11 @@ pub use evenkeel_proto::store::membership_change::Change;
 pub const REMOVED: &str = "the member has been permanently removed from the cluster; to bring this machine back, \
                            remove its data directory, add it with `etcdctl member add`, and start it with \
                            --initial-cluster-state existing";
+
+/// What a member says when it stops because the entry that added it was never committed.
+pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost before \
+                                it was committed. Remove its data directory, run `etcdctl member add` again unless \
+                                `etcdctl member list` shows its peer URLs, and start it with --initial-cluster-state existing";
 
 /// The first eight bytes of SHA-1 over the sorted peer URLs, the cluster's token, and for a member that is added later
 /// the second in which it was, as etcd's.

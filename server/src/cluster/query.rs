@@ -1,5 +1,5 @@
 //! Questions to a member whose address is all one knows: by who wants to join, and by who wonders whether it was
-//! removed.
+//! removed. A query that names its sender and has no question also reports that the sender runs ([`super::started`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,13 @@ use bytes::Bytes;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
 use evenkeel_proto::{membershippb, store as pb};
-use evenkeel_raft::{Index, Payload, Raft, Term};
+use evenkeel_raft::ready::Role;
+use evenkeel_raft::{Index, Mutant, Payload, Raft, Term};
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::change::Membership;
-use super::{Change, apply, member_id, rules, sorted, urls_are_valid};
+use super::{Change, apply, member_id, rules, sorted, started, urls_are_valid};
 use crate::env::{Ids, Network, address};
 use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
@@ -43,6 +44,8 @@ struct Log {
     names: BTreeMap<u64, String>,
     /// A snapshot took the place of entries, and the state is not there yet: it does not say what the log says.
     has_gap: bool,
+    /// The term in which this member led when the log was read.
+    leads_in: Option<u64>,
 }
 
 impl Log {
@@ -57,6 +60,7 @@ impl Log {
             cluster: apply::logged((known_upto, &*known), entries()).last().expect("the known one at least"),
             names: names(entries().map(|entry| &entry.payload)),
             has_gap: applied.next() < raft.first_index(),
+            leads_in: (raft.standing().role == Role::Leader).then_some(raft.standing().term.0),
         }
     }
 }
@@ -93,10 +97,22 @@ pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: on
 async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result<QueryAnswer, String> {
     let Ids { cluster, member: own } = membership.context.ids;
     if query.cluster_id != 0 && query.cluster_id != cluster {
-        return Err(format!("this is a member of cluster {cluster:x}, not of {:x}", query.cluster_id));
+        return Err(format!(
+            "cluster ID mismatch: the peer is a member of cluster {cluster:x}, not of {:x}",
+            query.cluster_id
+        ));
     }
-    // The newest list when there is a leader, otherwise the one that is here.
-    let mut confirmed = membership.consensus.standing().leader.is_some()
+    let is_running = query.question.is_none() && query.from != 0 && query.from != own;
+    let is_listed = log.cluster.members.contains_key(&query.from);
+    // A member that has proposed its name has had its start recorded by a quorum already.
+    if is_running && !log.names.contains_key(&query.from) {
+        let recorded = started::record(&membership.context, &membership.shared, query.from, is_listed).await;
+        recorded.map_err(|error| format!("cannot record the start of member {:x}: {error}", query.from))?;
+    }
+    // The newest list when there is a leader, otherwise the one that is here. A running member that is listed needs no
+    // confirmation, and the leader may be unable to get one until that member takes part.
+    let mut confirmed = !(is_running && is_listed)
+        && membership.consensus.standing().leader.is_some()
         && tokio::select! {
             biased;
             read = membership.consensus.read_barrier() => read.is_ok(),
@@ -104,8 +120,11 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         };
     if let Some(Question::Replace(Replace { peer_urls })) = query.question {
         // What was applied for this question is in the answer, and nobody has started as the new one before it.
-        confirmed |= replace(membership, &peer_urls).await?;
+        confirmed |= replace(membership, &peer_urls, query.from).await?;
     }
+    // Read before the state, because a record is removed when the state has the name.
+    let started = started::recorded(&membership.context).await;
+    let started = started.map_err(|error| format!("cannot list the data directory: {error}"))?;
     let state = membership.shared.state();
     let known = state.cluster();
     let mut names = log.names;
@@ -113,6 +132,9 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
     let (last_term, last_index) = if log.has_gap { Default::default() } else { log.end };
+    // Every entry that can still be committed is in the log of a confirmed leader.
+    let still_leads = confirmed && log.leads_in.is_some() && log.leads_in == membership.consensus.reign();
+    let was_added = is_listed || known.members.contains_key(&query.from) || known.removed.contains(&query.from);
     let version = known.version.map(|version| version.to_string()).unwrap_or_default();
     let (data_format, cluster_version, true_cluster_version) = match state.format() {
         format::FIRST => (0, version, String::new()),
@@ -126,12 +148,13 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         true_cluster_version,
         members: listed(if confirmed { known } else { &log.cluster }, &names),
         removed: known.removed.contains(&query.from),
-        from: if knows_nothing { 0 } else { own },
+        unknown: is_running && still_leads && !was_added,
+        started: started.into_iter().collect(),
+        from: if log.has_gap || knows_nothing && !is_running { 0 } else { own },
         confirmed,
         log_is_empty: log.end.1 == Index(0),
         last_term: last_term.0,
         last_index: last_index.0,
-        ..QueryAnswer::default()
     })
 }
 
@@ -146,11 +169,13 @@ fn listed(cluster: &Cluster, names: &BTreeMap<u64, String>) -> Vec<pb::Member> {
     cluster.records().into_iter().map(named).collect()
 }
 
-/// Adds a learner that will take the place of the newest member with these URLs, unless that one is a learner that has
-/// never started: then this was asked before. Whether it did. (A voter without a name may have started: it votes, and
-/// holds entries, before its name is known. What its disk has lost must not be promised again under its id. The second of
-/// two voters cannot be replaced, the first alone decides nothing: it starts as who it is.)
-async fn replace(membership: &Arc<Membership>, urls: &[String]) -> Result<bool, String> {
+/// Adds a successor for the newest member with these URLs, and returns whether it did. The successor starts as a learner and
+/// ends in the role of the member that it replaces.
+///
+/// Nothing is done when that member is not `expected`: the request is a repetition. Older builds send 0, and their
+/// repetitions are recognized by a learner that has not started. Nothing is done either for an unnamed voter without which
+/// there is no quorum, such as the second of two. The caller then checks whether it may start under that ID.
+async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -> Result<bool, String> {
     if !urls_are_valid(urls) {
         return Err("these are no peer URLs".into());
     }
@@ -168,7 +193,14 @@ async fn replace(membership: &Arc<Membership>, urls: &[String]) -> Result<bool, 
     let Some((old, info)) = found else {
         return Err(format!("no member has the peer URLs {}; add it with `etcdctl member add`", urls.join(",")));
     };
-    if !info.has_started() && (info.is_learner || !rules::can_be_missed(state.cluster(), *old)) {
+    let is_repeated = match expected {
+        0 => {
+            let started = started::recorded(&membership.context).await.map_err(|error| error.to_string())?;
+            info.is_learner && !info.has_started() && !started.contains(old)
+        }
+        expected => expected != *old,
+    };
+    if is_repeated || !info.has_started() && !rules::can_be_missed(state.cluster(), *old) {
         return Ok(false);
     }
     let id = member_id(&urls, "", Some(membership.context.env.clock.wall()));
@@ -176,7 +208,8 @@ async fn replace(membership: &Arc<Membership>, urls: &[String]) -> Result<bool, 
         id,
         peer_urls: urls,
         is_learner: true,
-        promote_when_ready: true,
+        promote_when_ready: info.is_meant_to_vote()
+            || membership.context.config.mutants.on(Mutant::ReplacedLearnerVotes),
         // Only for who asks before it is applied: applying looks itself.
         replaces: if info.is_learner { info.replaces.unwrap_or(0) } else { *old },
         ..pb::Member::default()

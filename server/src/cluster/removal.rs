@@ -46,7 +46,8 @@ pub fn ask_if_removed(context: &Arc<Context>, url: String) {
     });
 }
 
-fn removed(context: &Context) {
+/// Stops this member, which was removed.
+pub(super) fn removed(context: &Context) {
     tracing::warn!(member = format!("{:x}", context.ids.member), "{REMOVED}");
     context.life.stop(Err(REMOVED.to_owned()));
 }

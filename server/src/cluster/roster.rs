@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel_proto::store as pb;
-use evenkeel_raft::{Index, NodeId, Payload, Raft};
+use evenkeel_raft::ready::Role;
+use evenkeel_raft::{Index, Mutant, NodeId, Payload, Raft};
 use prost::Message;
 
 use super::{Change, MembershipChange};
@@ -97,6 +98,11 @@ pub struct Roster {
     known: BTreeMap<NodeId, Vec<String>>,
     guests: Guests,
     contacts: Contacts,
+    /// Since when a connection to each peer has been up. Followers send nothing to each other, so this is all that a new
+    /// leader knows about their past.
+    connected: BTreeMap<NodeId, Duration>,
+    /// The last tick at which this member did not lead.
+    followed: Duration,
     /// Where members say they are, if the cluster does not know that (all of it): their machines have moved, or their flags
     /// are out of date.
     elsewhere: BTreeMap<NodeId, Vec<String>>,
@@ -234,17 +240,42 @@ impl Roster {
         due
     }
 
+    /// Notes which connections are up. Called with every tick.
+    pub fn tick(&mut self, raft: &Raft, context: &Context) {
+        let now = context.now();
+        let up = self.peers.iter().map(|peer| peer.id).filter(|id| context.env.network.is_connected(*id));
+        self.connected = up.map(|id| (id, self.connected.get(&id).copied().unwrap_or(now))).collect();
+        if raft.standing().role != Role::Leader {
+            self.followed = now;
+        }
+    }
+
+    /// The process of `peer` is gone.
+    pub fn lost(&mut self, peer: NodeId) {
+        self.contacts.lost(peer);
+        self.connected.remove(&peer);
+    }
+
     /// What the rules of changes want to know.
     pub fn health(&self, raft: &Raft, context: &Context) -> Health {
-        let now = context.now();
-        let heard = self.peers.iter().filter_map(|peer| Some((peer.id, self.contacts.since(peer.id, now)?)));
+        let (now, config) = (context.now(), &context.config);
+        let heard_for = |id: NodeId| {
+            let heard = self.contacts.since(id, now)?;
+            let connected = self.connected.get(&id).filter(|_| !config.mutants.on(Mutant::ElectionResetsContact));
+            Some((id, now.saturating_sub(connected.map_or(heard, |connected| heard.min(*connected)))))
+        };
+        let heard_for: BTreeMap<_, _> = self.peers.iter().filter_map(|peer| heard_for(peer.id)).collect();
+        let is_new_leader = raft.standing().role == Role::Leader && now < self.followed + config.election_timeout;
+        let is_awaited = |id: &NodeId| raft.configuration().is_voter(*id) && !heard_for.contains_key(id);
         Health {
             term: raft.standing().term.0,
             own: context.ids.member,
             configuration_index: raft.configuration_index(),
             persisted: raft.persisted(),
             matched: raft.progress().map(|(id, progress)| (id, progress.matched)).collect(),
-            heard_for: heard.map(|(id, since)| (id, now.saturating_sub(since))).collect(),
+            awaits_responses: is_new_leader && self.connected.keys().any(is_awaited),
+            heard_for,
+            mutants: config.mutants,
         }
     }
 

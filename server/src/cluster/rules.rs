@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel_proto::store as pb;
-use evenkeel_raft::{Index, MemberChange, NodeId};
+use evenkeel_raft::{Index, MemberChange, Mutant, NodeId};
 
 use super::Change;
 use crate::consensus::input::Health;
@@ -26,7 +26,7 @@ pub struct Limits {
     pub strict: bool,
     /// `--max-learners`
     pub max_learners: usize,
-    /// A member counts as connected when it was heard without a break for this long.
+    /// A member counts as connected when the leader hears it and has been in contact with it for this long.
     pub healthy_for: Duration,
 }
 
@@ -50,6 +50,13 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
     addresses_are_free(cluster, change)?;
     if matches!(change, Change::Replace(replacement) if !can_be_missed(cluster, replacement.old)) {
         return Err(RequestError::NotEnoughStartedMembers);
+    }
+    // The request was made from an outdated view of the member, or by an older build that promotes every successor.
+    if let Change::Replace(pb::Replacement { old, new: Some(new) }) = change
+        && new.promote_when_ready != cluster.members[old].is_meant_to_vote()
+        && !health.mutants.on(Mutant::ReplacedLearnerVotes)
+    {
+        return Err(RequestError::MemberNotLearner);
     }
     // A successor is one per member: a learner that waits for its promotion must not stop the repair of a lost voter.
     let one_more = matches!(change, Change::Add(member) if member.is_learner);
@@ -131,7 +138,10 @@ fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> R
     if !member.is_learner && (all, started) != (1, 1) {
         enough_started(all + 1, started)?;
     }
-    if connected(cluster, seen) < all { Err(RequestError::Unhealthy) } else { Ok(()) }
+    // The connected voters must be a quorum even if the new member votes and is down. etcd asks the same for a learner.
+    let voters_after = all + 1;
+    let needed = if seen.0.mutants.on(Mutant::AddNeedsAllVoters) { all } else { voters_after / 2 + 1 };
+    if all == 1 || needed <= connected(cluster, seen) { Ok(()) } else { Err(RequestError::Unhealthy) }
 }
 
 /// A voter that runs, as far as the leader can tell, and whose name is not committed yet. A change of the voters waits for

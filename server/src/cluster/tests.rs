@@ -45,6 +45,7 @@ fn health(heard: &[(u64, u64, u64)]) -> Health {
         persisted: Index(100),
         matched: heard.iter().map(|&(id, _, matched)| (NodeId(id), Index(matched))).collect(),
         heard_for: heard.iter().map(|&(id, seconds, _)| (NodeId(id), Duration::from_secs(seconds))).collect(),
+        ..Health::default()
     }
 }
 
@@ -65,8 +66,19 @@ fn learner(id: u64) -> Change {
 }
 
 #[test]
-fn a_member_is_added_when_enough_have_started_and_all_voters_are_connected() {
+fn a_member_is_added_when_enough_have_started_and_the_connected_voters_are_a_quorum_afterwards() {
+    const FOUR: [(u64, char); 4] = [(1, 'V'), (2, 'V'), (3, 'V'), (4, 'V')];
+    const FIVE: [(u64, char); 5] = [(1, 'V'), (2, 'V'), (3, 'V'), (4, 'V'), (5, 'V')];
+    const THREE_HEARD: [(u64, u64, u64); 3] = [(2, 5, 100), (3, 5, 100), (4, 5, 100)];
     let rows: &[Row<Change>] = &[
+        (&FOUR, &ALL_HEARD, add(6), Ok(())),
+        (&FOUR, &ALL_HEARD, learner(6), Ok(())),
+        (&FOUR, &[(2, 5, 100), (3, 5, 100), (4, 0, 100)], add(6), Ok(())), // The fourth has just joined.
+        (&FOUR, &[(2, 5, 100)], learner(6), Err(Unhealthy)),
+        (&FIVE, &THREE_HEARD, add(6), Ok(())),
+        (&FIVE, &ALL_HEARD, add(6), Err(Unhealthy)),
+        (&FIVE, &ALL_HEARD, learner(6), Err(Unhealthy)),
+        (&[(1, 'V'), (2, 'V')], &[(2, 4, 100)], learner(3), Err(Unhealthy)),
         (&THREE, &ALL_HEARD, add(4), Ok(())),
         (&THREE, &ALL_HEARD, learner(4), Ok(())),
         (&THREE, &[(2, 5, 100), (3, 4, 100)], add(4), Err(Unhealthy)),
@@ -142,7 +154,7 @@ fn without_strict_checks_only_the_state_decides() {
 #[test]
 fn a_replacement_needs_what_a_removal_and_an_addition_need() {
     let replace = |old, new| {
-        let new = pb::Member { peer_urls: url(old), ..record(new, true) };
+        let new = pb::Member { peer_urls: url(old), promote_when_ready: old != 5, ..record(new, true) };
         Change::Replace(pb::Replacement { old, new: Some(new) })
     };
     let heard = health(&[(2, 5, 100)]);
@@ -155,6 +167,21 @@ fn a_replacement_needs_what_a_removal_and_an_addition_need() {
     let with_learner = [(1, 'V'), (2, 'V'), (3, 'V'), (5, 'l')];
     assert_eq!(check(&cluster(&with_learner), &heard, STRICT, &replace(3, 4)), Ok(()));
     assert_eq!(check(&cluster(&with_learner), &heard, STRICT, &replace(5, 4)), Ok(()));
+}
+
+#[test]
+fn a_successor_must_have_the_role_of_the_member_that_it_replaces() {
+    let mut cluster = cluster(&[(1, 'V'), (2, 'V'), (3, 'V'), (5, 'L')]);
+    assert_eq!(applied(&mut cluster, replace(3, 4)), Ok(()));
+    let allows = |old: u64, promote_when_ready| {
+        let new =
+            pb::Member { peer_urls: cluster.members[&old].peer_urls.clone(), promote_when_ready, ..record(9, true) };
+        let change = Change::Replace(pb::Replacement { old, new: Some(new) });
+        check(&cluster, &health(&ALL_HEARD), STRICT, &change).is_ok()
+    };
+    // A voter, the successor of a voter, and a learner.
+    assert_eq!([2, 4, 5].map(|old| allows(old, true)), [true, true, false]);
+    assert_eq!([2, 4, 5].map(|old| allows(old, false)), [false, false, true]);
 }
 
 #[test]

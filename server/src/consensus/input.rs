@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_raft::{ChangeError, Data, Index, MemberChange, NodeId};
+use evenkeel_raft::{ChangeError, Data, Index, MemberChange, Mutants, NodeId};
 use tokio::sync::oneshot;
 
 use super::readers::Readers;
@@ -100,8 +100,12 @@ pub struct Health {
     pub persisted: Index,
     /// How far the others' durable logs agree with it.
     pub matched: BTreeMap<NodeId, Index>,
-    /// For how long the others have been heard; absent when they are not.
+    /// For how long the others have been heard or connected without a break; absent when they are not heard now.
     pub heard_for: BTreeMap<NodeId, Duration>,
+    /// This member has just become the leader, and a connected voter has not responded to it yet.
+    pub awaits_responses: bool,
+    /// The bugs that are planted in this member.
+    pub mutants: Mutants,
 }
 
 /// How far all have come: what is committed, and what the other voters have stored, added up.

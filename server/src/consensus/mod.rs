@@ -216,9 +216,16 @@ impl Consensus {
 
     /// What the driver sees of the others.
     pub async fn health(&self) -> Result<Health, RequestError> {
-        let (reply, health) = oneshot::channel();
-        self.hand_in(Input::Health { reply })?;
-        health.await.map_err(|_| RequestError::Stopped)
+        loop {
+            let (reply, health) = oneshot::channel();
+            self.hand_in(Input::Health { reply })?;
+            let health = health.await.map_err(|_| RequestError::Stopped)?;
+            // This lasts for at most one election timeout.
+            if !health.awaits_responses {
+                return Ok(health);
+            }
+            self.context.sleep(self.context.config.heartbeat_interval).await?;
+        }
     }
 
     /// Gives the driver something to do, unless too much waits for it.

@@ -110,6 +110,10 @@ pub trait Network: Send + Sync {
     fn set_peers(&self, peers: Vec<Peer>);
     /// How many other members a connection is up to at present.
     fn active_peers(&self) -> usize;
+    /// Whether a connection to this member is up at present. A network that cannot tell says no.
+    fn is_connected(&self, _peer: NodeId) -> bool {
+        false
+    }
     /// Queues one encoded message. Never blocks; drops it when the queue to `to` is full.
     fn send(&self, to: NodeId, kind: MessageKind, bytes: Bytes);
     /// Asks whoever listens at `url`, member or not. Works before [`Network::start`]. Ends within [`QUERY_TIMEOUT`];

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
+use evenkeel_proto::store as pb;
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
 use evenkeel_storage::wal::WAL_DIR;
 use evenkeel_storage::{Disk, OpenMode, ReadFor};
@@ -48,29 +49,19 @@ impl Plan {
         urls.retain(|url| !own.contains(url));
         urls.sort_unstable();
         urls.dedup();
-        let question =
-            Query { cluster_id: ids.cluster, from: ids.member, question: Some(Question::WhoIsThere(WhoIsThere {})) };
-        let mut pause = Duration::ZERO;
-        for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
-            env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
-            for url in &urls {
-                if let Ok(answer) = query::ask(&*env.network, url, &question).await
-                    && answer.confirmed
-                {
-                    // A copy that was started somewhere else replaces nobody.
-                    let is_here = answer
-                        .members
-                        .iter()
-                        .any(|member| member.id == ids.member && address::same(own, &member.peer_urls));
-                    if !is_here {
-                        tracing::error!(urls = ?own, "{STAYS}: the others do not list it at its --initial-advertise-peer-urls");
-                    }
-                    return is_here.then_some(Plan(QueryAnswer { from: ids.member, ..answer }));
-                }
-            }
+        let Some(answer) = confirmed_members(config, env, ids, &urls).await else {
+            tracing::error!(asked = ?urls, "{STAYS}: nobody whom its data or --initial-cluster name has a leader");
+            return None;
+        };
+        // A copy that was started somewhere else replaces nobody. A learner is removed as soon as its successor is added,
+        // so an earlier start that ended before it wrote the note has left an unnamed learner at these URLs.
+        let is_successor = |member: &pb::Member| answer.removed && member.is_learner && member.name.is_empty();
+        let mut here = answer.members.iter().filter(|member| address::same(own, &member.peer_urls));
+        if !here.any(|member| member.id == ids.member || is_successor(member)) {
+            tracing::error!(urls = ?own, "{STAYS}: the others do not list it at its --initial-advertise-peer-urls");
+            return None;
         }
-        tracing::error!(asked = ?urls, "{STAYS}: nobody whom its data or --initial-cluster name has a leader");
-        None
+        Some(Plan(QueryAnswer { from: ids.member, ..answer }))
     }
 
     /// The one that an earlier start has not brought to its end.
@@ -91,10 +82,16 @@ impl Plan {
 
     /// Has the cluster add the successor, and says who that is.
     pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
-        let name = |id| if id == self.predecessor() { config.name.clone() } else { format!("{id:x}") };
-        let members =
-            self.0.members.iter().filter(|member| self.0.members.iter().all(|other| other.id != member.replaces));
-        let initial_cluster = members.map(|member| (name(member.id), member.peer_urls.clone())).collect();
+        let is_own = |member: &pb::Member| address::same(&config.initial_advertise_peer_urls, &member.peer_urls);
+        let is_here = |member: &pb::Member| member.id == self.predecessor() || is_own(member);
+        // The members may have changed since the note was written.
+        let others = self.0.members.iter().filter(|member| !is_here(member));
+        let urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
+        let ids = Ids { cluster: self.0.cluster_id, member: self.predecessor() };
+        let newest = confirmed_members(config, env, ids, &urls).await;
+        let name = |member: &pb::Member| if is_here(member) { config.name.clone() } else { format!("{:x}", member.id) };
+        let members = join::current(newest.as_ref().unwrap_or(&self.0));
+        let initial_cluster = members.map(|member| (name(member), member.peer_urls.clone())).collect();
         join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env).await
     }
 
@@ -120,4 +117,22 @@ impl Plan {
         disk.remove(NOTE).await?;
         disk.sync_dir("").await
     }
+}
+
+/// The first response from one of `urls` that a leader has confirmed.
+async fn confirmed_members(config: &Config, env: &Env, ids: Ids, urls: &[String]) -> Option<QueryAnswer> {
+    let question =
+        Query { cluster_id: ids.cluster, from: ids.member, question: Some(Question::WhoIsThere(WhoIsThere {})) };
+    let mut pause = Duration::ZERO;
+    for _ in (0..ROUNDS).filter(|_| !urls.is_empty()) {
+        env.clock.sleep(std::mem::replace(&mut pause, config.election_timeout)).await;
+        for url in urls {
+            if let Ok(answer) = query::ask(&*env.network, url, &question).await
+                && answer.confirmed
+            {
+                return Some(answer);
+            }
+        }
+    }
+    None
 }

@@ -23,6 +23,7 @@ use super::reads::Reads;
 use super::retention::{self, Retention};
 use super::{AnswerPeer, Parts};
 use crate::cluster::change::Membership;
+use crate::cluster::introduction::Introduction;
 use crate::cluster::removal;
 use crate::cluster::roster::Roster;
 use crate::consensus::Consensus;
@@ -90,6 +91,7 @@ pub struct Driver {
     last_term: u64,
     ticked: Duration,
     roster: Roster,
+    introduction: Introduction,
     /// The newest entry handed to the log task.
     handed: Index,
     /// What the log task has made durable, and how much of it the core knows.
@@ -140,6 +142,7 @@ impl Driver {
             loss: loss::Loss::at_start(raft.missing_entries()),
             places: places.clone(),
             reported: None,
+            introduction: Introduction::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -190,7 +193,7 @@ impl Driver {
                 ticks = first_ticks.due(|| network.active_peers()), if !first_ticks.are_over() => {
                     for _ in 0..ticks {
                         if self.raft.standing().role == Role::Follower {
-                            self.raft.step(RaftInput::Tick);
+                            self.tick_core();
                         }
                     }
                 }
@@ -264,8 +267,18 @@ impl Driver {
         }
     }
 
+    /// Until its start is recorded, a new member's clock stops just before the earliest election timeout.
+    fn tick_core(&mut self) {
+        let may_time_out =
+            self.context.config.election_ticks() <= self.raft.elapsed_since_leader_ticks().saturating_add(1);
+        if self.introduction.is_done() || !may_time_out {
+            self.raft.step(RaftInput::Tick);
+        }
+    }
+
     fn tick(&mut self) {
-        self.raft.step(RaftInput::Tick);
+        self.tick_core();
+        self.roster.tick(&self.raft, &self.context);
         let now = self.context.now();
         let metrics = &self.context.metrics;
         // As etcd: a leader was late with its heartbeats by more than their interval.

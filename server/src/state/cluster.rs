@@ -31,6 +31,11 @@ impl MemberInfo {
         !self.name.is_empty()
     }
 
+    /// It votes, or it is a learner that the leader promotes automatically. A replacement keeps this role.
+    pub fn is_meant_to_vote(&self) -> bool {
+        !self.is_learner || self.promote_when_ready
+    }
+
     /// As stored and sent.
     pub fn to_proto(&self, id: u64) -> storepb::Member {
         storepb::Member {

@@ -94,3 +94,25 @@ async fn a_log_on_another_disk_stays_there() {
     restart(&mut cluster.nodes[2]);
     assert_eq!(has(&cluster.nodes[2], "a").await, Ok(true));
 }
+
+#[tokio::test]
+async fn a_learner_with_a_corrupt_checkpoint_comes_back_as_a_learner() {
+    let mut cluster = filled(1, "").await;
+    cluster.join();
+    let [voter, learner] = &mut cluster.nodes[..] else { unreachable!("there are two") };
+    rpc(voter).ok("Cluster/MemberAdd", &format!("peer_urls: '{}' isLearner: true", learner.peer)).await;
+    start(learner);
+    let before = rpc(voter).ok("Cluster/MemberList", "").await;
+    for key in ["d", "e"] {
+        rpc(voter).ok("KV/Put", &format!("key: '{key}' value: '{}'", value(key))).await;
+        until("the learner has the value", async || has(learner, key).await == Ok(true)).await;
+    }
+    learner.terminate();
+    spoil_checkpoint(learner);
+    start(learner);
+    // The leader looks for learners to promote several times meanwhile.
+    tokio::time::sleep(3 * evenkeel::config::limits::Limits::USUAL.promote_look).await;
+    let after = rpc(voter).ok("Cluster/MemberList", "").await;
+    assert!(after != before && after.matches("isLearner").count() == 1, "{after}");
+    assert_eq!(has(learner, "e").await, Ok(true));
+}

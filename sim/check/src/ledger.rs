@@ -150,6 +150,11 @@ impl Ledger {
         self.book(member).may_lose_tail = true;
     }
 
+    /// What the machine has stored so far belonged to an ID that never became a member.
+    pub fn discarded(&mut self, member: MemberId) {
+        self.books.remove(&member);
+    }
+
     /// The member takes its log for committed up to here: were those asked who decide about a change of who takes part?
     pub fn committed(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
         let from = self.committed.0 + 1;

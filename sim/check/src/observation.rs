@@ -282,6 +282,12 @@ pub enum Observation {
         /// The member.
         member: MemberId,
     },
+    /// White box: the machine's data directory was removed because it belonged to an ID that never became a member. The
+    /// machine has already been added again, which [`Observation::Replaced`] has reported.
+    Discarded {
+        /// The member.
+        member: MemberId,
+    },
     /// White box: a snapshot replaced the member's log; its state follows ([`Observation::StateReplaced`]).
     SnapshotInstalled {
         /// The member.
@@ -383,6 +389,7 @@ impl Observation {
                 | Configured { .. }
                 | Replaced { .. }
                 | TailLost { .. }
+                | Discarded { .. }
                 | SnapshotInstalled { .. }
                 | StateReplaced { .. }
                 | StateFound { .. }

@@ -124,6 +124,11 @@ impl Raft {
     /// The member's disk is empty and it comes back as somebody else; the old one is `gone`.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
         self.configurations.replaced(member, gone);
+        self.discarded(member);
+    }
+
+    /// What the machine has stored so far belonged to another ID.
+    pub fn discarded(&mut self, member: MemberId) {
         self.members.remove(&member);
         self.votes.retain(|(voter, _), _| *voter != member);
     }

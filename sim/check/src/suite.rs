@@ -309,6 +309,10 @@ impl Oracles {
                 self.availability.replaced(member, gone);
             }
             TailLost { member } => self.ledger.tail_lost(member),
+            Discarded { member } => {
+                self.raft.discarded(member);
+                self.ledger.discarded(member);
+            }
             SnapshotInstalled { member, index, term } => {
                 self.ledger.snapshot_installed(member, index);
                 self.ask(raft::NAME, |all| all.raft.snapshot_installed(at, member, index, term));

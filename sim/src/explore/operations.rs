@@ -1,5 +1,5 @@
-//! Steps that are an operator's work. Their limits keep a run recoverable: at most one member in a run loses its disk
-//! (by being replaced), only where the others are a majority without it, and not where members also leave.
+//! Steps that are an operator's work. Their limits keep a run recoverable: at most one voter in a run loses its disk
+//! (by being replaced, perhaps twice), only where the others are a majority without it, and not where members also leave.
 
 use super::choice::{Choices, ms, ms_range};
 use super::draft::Table;
@@ -72,6 +72,9 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
             let step = Table::new().text("after", "learns").with("delay", ms_range(delay / 2.0, delay));
             let step = step.text("do", "member").text("change", "promote");
             steps.push(step.text("node", format!("n{}", frame.nodes + 1)));
+        } else if choices.chance("member/learner/replace", 0.6) {
+            // Often before its name is committed.
+            replace_after("learns", "member/learner/replace", &format!("n{}", frame.nodes + 1), choices, steps);
         }
     }
     if grows && choices.chance("member/add", 0.4) {
@@ -95,10 +98,29 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
         }
     } else if frame.nodes >= 3 && !moves && choices.chance("member/replace", 0.6) {
         let who = choices.pick("member/replace/node", &["random(1)", "leader", "random(follower)"]);
-        steps.push(member(frame, "member/replace", "replace", choices).text("node", who));
+        let step = member(frame, "member/replace", "replace", choices);
+        if choices.chance("member/replace/again", 0.3) {
+            let node = format!("n{}", choices.range("member/replace/which", 1, frame.nodes));
+            steps.push(step.text("id", "replaced").text("node", &node));
+            replace_after("replaced", "member/replace/again", &node, choices, steps);
+        } else {
+            steps.push(step.text("node", who));
+        }
     }
     if steps.len() == first {
         steps.push(moment(frame, "member/transfer", choices).text("do", "transfer"));
+    }
+}
+
+/// The machine `node` loses its disk soon after the step `after`, and sometimes once more after that.
+fn replace_after(after: &str, label: &str, node: &str, choices: &mut Choices, steps: &mut Vec<Table>) {
+    let mut after = after.to_owned();
+    for number in 0..choices.range(&format!("{label}/count"), 1, 2) {
+        let id = format!("{after}_again");
+        let delay = choices.log(&format!("{label}/{number}/delay"), 10.0, 2_000.0);
+        let step = Table::new().text("id", &id).text("after", &after).with("delay", ms(delay));
+        steps.push(step.text("do", "member").text("change", "replace").text("node", node));
+        after = id;
     }
 }
 

@@ -188,6 +188,11 @@ impl SimNet {
         waker.into_iter().for_each(Waker::wake);
     }
 
+    /// See [`Switchboard::member`].
+    pub fn member(&self, station: NodeId) -> NodeId {
+        self.0.with(|state, _| state.board.member(station))
+    }
+
     /// See [`Switchboard::break_connection`].
     pub fn break_connection(&self, from: NodeId, to: NodeId) {
         self.0.with(|state, _| state.board.break_connection(from, to));
@@ -259,6 +264,13 @@ impl Network for Socket {
     fn active_peers(&self) -> usize {
         let peers = self.peers.lock().expect("no panic while the peers are locked").clone();
         self.net.with(|state, now| peers.iter().filter(|peer| state.board.connected(now, self.id, **peer)).count())
+    }
+
+    fn is_connected(&self, peer: NodeId) -> bool {
+        self.net.with(|state, now| {
+            let runs_there = state.board.member(state.board.station(peer)) == peer;
+            runs_there && state.board.station(peer) != self.id && state.board.connected(now, self.id, peer)
+        })
     }
 
     fn send(&self, to: NodeId, kind: MessageKind, bytes: Bytes) {

@@ -145,6 +145,8 @@ pub struct Switchboard {
     stations: BTreeMap<NodeId, Station>,
     /// Members by the stations they run on, when those were added under other ids.
     moved: BTreeMap<NodeId, NodeId>,
+    /// The member that started last on each station.
+    newest: BTreeMap<NodeId, NodeId>,
     links: BTreeMap<(NodeId, NodeId), Link>,
     under_way: BinaryHeap<Reverse<UnderWay>>,
     counters: Counters,
@@ -162,6 +164,7 @@ impl Switchboard {
             quality,
             stations: BTreeMap::new(),
             moved: BTreeMap::new(),
+            newest: BTreeMap::new(),
             links: BTreeMap::new(),
             under_way: BinaryHeap::new(),
             counters: Counters::default(),
@@ -194,6 +197,7 @@ impl Switchboard {
         if id != station {
             self.moved.insert(id, station);
         }
+        self.newest.insert(station, id);
     }
 
     /// The station on which member `id` runs.
@@ -202,8 +206,8 @@ impl Switchboard {
     }
 
     /// The member that runs there.
-    fn member(&self, station: NodeId) -> NodeId {
-        self.moved.iter().find(|(_, at)| **at == station).map_or(station, |(member, _)| *member)
+    pub fn member(&self, station: NodeId) -> NodeId {
+        self.newest.get(&station).copied().unwrap_or(station)
     }
 
     /// A member's process begins to receive. What was sent to an earlier life never arrives.

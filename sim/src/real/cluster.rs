@@ -176,6 +176,11 @@ impl Cluster {
         self.agreement.broken()
     }
 
+    /// Sends a `MemberAdd` request. From outside it is not known whether a refusal is justified.
+    pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
+        call.await
+    }
+
     /// The machine with this number.
     pub fn machine(&self, number: u64) -> &Machine {
         &self.machines[number as usize - 1]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel::boot::member_id;
-use evenkeel::cluster::REMOVED;
+use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::auth::{AuthConfig, Tokens};
 use evenkeel::config::care::Checks;
 use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
@@ -15,11 +15,14 @@ use evenkeel::env::Env;
 use evenkeel::error::ServeError;
 use evenkeel::release::Release;
 use evenkeel::serve;
+use evenkeel_check::MemberId;
+use evenkeel_check::observation::Observation;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::{Crash, Faults, Pace};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
+use evenkeel_raft::quorum::majority;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::{Nanos, Spread};
@@ -28,6 +31,7 @@ use serde_json::json;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+use super::contacts::Contacts;
 use super::names::{Names, release};
 use super::observer::{MemberObserver, is_out_of_space};
 use super::run_log::RunLog;
@@ -70,6 +74,8 @@ pub struct Machine {
     /// The releases of the roll under way, old and new.
     roll: Mutex<Option<(Release, Release)>>,
     life: Mutex<Option<Life>>,
+    /// When its last pause ended; none while it is paused.
+    resumed: Mutex<Option<Duration>>,
 }
 
 /// One process life.
@@ -93,6 +99,9 @@ pub struct Cluster {
     clients: NodeHandle,
     /// When [`Cluster::converged`] last took a mark, and what was committed then.
     caught_up: Mutex<(Duration, u64)>,
+    contacts: Contacts,
+    /// A refusal of a new member for which there was no reason.
+    wrong_refusal: Mutex<Option<String>>,
 }
 
 /// What a cluster needs of the world outside: a simulated one needs nothing.
@@ -140,7 +149,16 @@ impl Cluster {
             bandwidth: None,
         };
         let (record, who) = (run_log.clone(), names.clone());
-        let net = SimNet::start(draws, quality, Box::new(move |event| traffic::report(&record, &who, event)));
+        let contacts = Contacts::default();
+        let tapped = contacts.clone();
+        let net = SimNet::start(
+            draws,
+            quality,
+            Box::new(move |event| {
+                tapped.note(event, || record.now());
+                traffic::report(&record, &who, event);
+            }),
+        );
         let machine = |number| Machine::new(config(number, settings), settings, number, run_log, draws, &names);
         let machines = (1..=settings.nodes + joiners).map(machine).collect();
         for number in 1..=settings.nodes + joiners {
@@ -148,8 +166,19 @@ impl Cluster {
             net.listens(station(number), &peer_url(number));
         }
         let clients = create_node("clients", CLIENT_MACHINE);
-        let (caught_up, restored) = Default::default();
-        Cluster { machines, net, names, restored, run_log: run_log.clone(), draws: draws.clone(), clients, caught_up }
+        let (caught_up, restored, wrong_refusal) = Default::default();
+        Cluster {
+            machines,
+            net,
+            names,
+            restored,
+            run_log: run_log.clone(),
+            draws: draws.clone(),
+            clients,
+            caught_up,
+            contacts,
+            wrong_refusal,
+        }
     }
 
     /// Runs something on the clients' machine.
@@ -165,9 +194,51 @@ impl Cluster {
 
     /// What members showed that cannot be, and that no oracle is told.
     pub fn broken(&self) -> Option<(&'static str, String)> {
+        if let Some(number) = self.names.unwanted_voter() {
+            return Some(("roles", format!("n{number} was added as a learner and votes, but no step promoted it")));
+        }
+        if let Some(message) = self.wrong_refusal.lock().expect("one thread").clone() {
+            return Some(("admission", message));
+        }
         let doubt = |machine: &Machine| machine.look.with(|seen| seen.doubt.clone()).map(|why| (machine.number, why));
         let (number, why) = self.machines.iter().find_map(doubt)?;
         Some(("trust", format!("n{number} {why}")))
+    }
+
+    /// The leader, if by etcd's rule it has no reason to refuse a new member as "unhealthy cluster" at this moment.
+    fn healthy_leader(&self) -> Option<u64> {
+        let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
+        let config = self.machine(leader).config();
+        // The margin covers the drift of clocks, and the tick at which a member notices a connection.
+        let steady_since = now.checked_sub(config.limits.healthy_for * 5 / 4 + config.heartbeat_interval * 3)?;
+        let heard_since = now.saturating_sub(config.election_timeout / 2);
+        let has_run = |number| {
+            let machine = self.machine(number);
+            let is_steady = machine.resumed.lock().expect("one thread").is_some_and(|until| until <= steady_since);
+            is_steady && machine.is_up() && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
+        };
+        let own = NodeId(self.names.id(leader));
+        let counts = |id: &&NodeId| {
+            let is_heard = || self.contacts.is_steady(**id, own, steady_since, heard_since);
+            has_run(self.names.number(id.0)) && (**id == own || is_heard())
+        };
+        let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
+        (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
+    }
+
+    /// Sends a `MemberAdd` request, and notes a refusal as "unhealthy cluster" that nothing justifies.
+    pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
+        let (sent, before) = (self.run_log.now(), self.healthy_leader());
+        let outcome = call.await;
+        if let Some(leader) = before
+            && outcome.as_ref().is_err_and(|status| status.message().contains("unhealthy cluster"))
+            && self.run_log.now() < sent + self.machine(leader).config().election_timeout / 4
+            && self.healthy_leader() == before
+        {
+            let message = format!("n{leader} refuses a new member although it is connected to enough voters");
+            self.wrong_refusal.lock().expect("one thread").get_or_insert(message);
+        }
+        outcome
     }
 
     /// Where members find a member.
@@ -225,6 +296,7 @@ impl Cluster {
     pub fn start(&self, number: u64) {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} runs already");
+        self.discard_dropped(machine);
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         let env = Env {
             disk: machine.disk.mount(),
@@ -252,8 +324,10 @@ impl Cluster {
                             false
                         }
                         outcome = server.wait() => {
-                            if outcome.is_err_and(|reason| reason == REMOVED) {
-                                look.says_farewell();
+                            match outcome.err().as_deref() {
+                                Some(REMOVED) => look.says_farewell(),
+                                Some(NOT_A_MEMBER) => look.says_it_is_no_member(net.member(station(number))),
+                                _ => {}
                             }
                             true
                         }
@@ -278,6 +352,17 @@ impl Cluster {
             let _ = has_ended.send(true);
         });
         *machine.life.lock().expect("one thread") = Some(Life { stop: Some(stop), ended });
+    }
+
+    /// Removes the data directory if the last process told the operator to do so.
+    fn discard_dropped(&self, machine: &Machine) {
+        let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
+        machine.look.change(|seen| seen.dropped = None);
+        machine.disk.wipe();
+        // As long as the machine has no newer ID, the checkers still hold it to what it stored under this one.
+        if self.names.id(machine.number) != id {
+            self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
+        }
     }
 
     /// Ends a member's process at once.
@@ -325,12 +410,14 @@ impl Cluster {
     /// Stops a member's tasks where they are.
     pub fn pause(&self, number: u64) {
         self.run_log.aside("paused", || json!({"node": number}));
+        *self.machine(number).resumed.lock().expect("one thread") = None;
         Handle::current().pause(self.machine(number).node.id());
     }
 
     /// Lets them go on.
     pub fn resume(&self, number: u64) {
         self.run_log.aside("resumed", || json!({"node": number}));
+        self.machine(number).resumed.lock().expect("one thread").get_or_insert(self.run_log.now());
         Handle::current().resume(self.machine(number).node.id());
     }
 
@@ -360,6 +447,7 @@ impl Cluster {
 
     /// The machine gets a new disk, and its next process takes the place of the member that was there.
     pub fn will_replace(&self, number: u64) {
+        self.discard_dropped(self.machine(number));
         self.machine(number).disk.wipe();
         self.will_join(number);
         self.configure(number, |config| config.replace = true);
@@ -452,6 +540,7 @@ impl Machine {
             config: Mutex::new(config),
             roll: Mutex::default(),
             life: Mutex::default(),
+            resumed: Mutex::new(Some(Duration::ZERO)),
         };
         machine.reset_drift();
         machine.reset_disk();

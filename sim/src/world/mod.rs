@@ -9,6 +9,7 @@
 //! - [`steps`]: the script; [`operate`]: its steps that are an operator's; `bundles`: those that are many in one;
 //!   `faults`: those that need a simulated world; `backup`; [`users`], with the clients that log in.
 //! - [`run_log`], [`observer`], [`status`], `traffic`: what happens, told to the event log and the oracles.
+//! - `contacts`: whether a leader has a reason to refuse a new member.
 //! - [`trace_text`]: requests, answers and messages in words, for traces.
 //! - [`happenings`]: what expressions may ask for; [`figures`]: what a run showed in a few numbers.
 //! - [`probes`]: the run as expressions see it.
@@ -23,6 +24,8 @@ pub mod client;
 #[cfg(madsim)]
 pub mod cluster;
 pub mod connection;
+#[cfg(madsim)]
+mod contacts;
 pub mod course;
 pub mod coverage;
 #[cfg(madsim)]

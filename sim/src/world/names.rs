@@ -13,6 +13,7 @@ use evenkeel_check::model::Write;
 use evenkeel_check::observation::Cause;
 use evenkeel_check::{MemberId, OpId};
 use evenkeel_proto::etcdserverpb::ResponseHeader;
+use evenkeel_raft::{Configuration, NodeId};
 
 /// The ids, machines and operations of one run.
 #[derive(Clone, Default)]
@@ -59,8 +60,12 @@ struct People {
     learners: BTreeSet<u64>,
     /// The index of that configuration.
     settled: u64,
+    /// That configuration. At first it is the one that the cluster is bootstrapped with.
+    configuration: Configuration,
     /// Configurations in logs, by index and term, with their learners: they may be cut away again.
-    appended: BTreeMap<(u64, u64), BTreeSet<u64>>,
+    appended: BTreeMap<(u64, u64), (BTreeSet<u64>, Configuration)>,
+    /// Machines that were added as learners, and whose promotion no step has requested.
+    stay_learners: BTreeSet<u64>,
     /// The id of the cluster, as the first answer had it.
     cluster: Option<u64>,
     /// Another one, of a later answer.
@@ -71,6 +76,7 @@ impl Names {
     /// Names for members with these ids, n1 first.
     pub fn new(ids: Vec<u64>) -> Names {
         let names = Names::default();
+        names.people().configuration.voters = ids.iter().copied().map(NodeId).collect();
         for (number, id) in (1..).zip(ids) {
             names.learn(number, id);
             names.joined(number);
@@ -147,17 +153,45 @@ impl Names {
     }
 
     /// Who does not vote, by the configuration in some member's log.
-    pub fn configured(&self, index: u64, term: u64, learners: BTreeSet<u64>) {
-        self.people().appended.insert((index, term), learners);
+    pub fn configured(&self, index: u64, term: u64, learners: BTreeSet<u64>, configuration: Configuration) {
+        self.people().appended.insert((index, term), (learners, configuration));
+    }
+
+    /// The newest configuration that a member has applied.
+    pub fn configuration(&self) -> Configuration {
+        self.people().configuration.clone()
+    }
+
+    /// Whether a log has, or had, a configuration that is newer than the applied one.
+    pub fn may_change(&self) -> bool {
+        let people = self.people();
+        people.appended.keys().any(|(index, _)| people.settled < *index)
+    }
+
+    /// Says whether the operator wants the machine to stay a learner.
+    pub fn set_stays_learner(&self, number: u64, stays: bool) {
+        let learners = &mut self.people().stay_learners;
+        if stays {
+            learners.insert(number);
+        } else {
+            learners.remove(&number);
+        }
+    }
+
+    /// A machine that is to stay a learner and votes in the applied configuration.
+    pub fn unwanted_voter(&self) -> Option<u64> {
+        let people = self.people();
+        let mut voters = people.configuration.voters.iter().filter_map(|id| people.numbers.get(&id.0));
+        voters.find(|number| people.stay_learners.contains(number)).copied()
     }
 
     /// A member has applied this entry. If it is a configuration, that is how it is.
     pub fn applied(&self, index: u64, term: u64) {
         let mut people = self.people();
         if people.settled < index
-            && let Some(learners) = people.appended.remove(&(index, term))
+            && let Some((learners, configuration)) = people.appended.remove(&(index, term))
         {
-            (people.settled, people.learners) = (index, learners);
+            (people.settled, people.learners, people.configuration) = (index, learners, configuration);
         }
     }
 

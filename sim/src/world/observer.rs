@@ -82,6 +82,18 @@ impl MemberObserver {
         self.exited(0);
     }
 
+    /// The member ends because the entry that added `id` was dropped.
+    pub fn says_it_is_no_member(&self, id: evenkeel_raft::NodeId) {
+        let is_member = self.names.configuration().members().contains(&id);
+        self.change(|seen| {
+            seen.dropped = Some(id.0);
+            if is_member {
+                seen.doubt.get_or_insert("ends as if it had never been added, and it is a member".into());
+            }
+        });
+        self.refused(evenkeel::cluster::NOT_A_MEMBER);
+    }
+
     /// A value that the member has just written, or kept; nothing when its disk has lost it.
     fn value(&self, at: &ValueRef) -> Bytes {
         let found = self.disk.peek(&segment_file(at.segment), at.offset.into(), at.len as usize);
@@ -140,7 +152,7 @@ impl MemberObserver {
             learners: told(&configuration.learners),
         };
         let learners = told.learners.iter().map(|member| member.0).collect();
-        self.names.configured(entry.index.0, entry.term.0, learners);
+        self.names.configured(entry.index.0, entry.term.0, learners, configuration.clone());
         let text = format!("{told:?}");
         self.run_log.log(
             "configured",

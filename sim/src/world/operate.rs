@@ -241,6 +241,7 @@ impl Stage {
 
     async fn added(&self, number: u64, learner: bool, insist: bool, start: bool) -> Result<(), String> {
         let request = pb::MemberAddRequest { peer_urls: vec![self.cluster.peer_url(number)], is_learner: learner };
+        self.cluster.names.set_stays_learner(number, learner);
         let unanswered = &AtomicBool::new(false);
         let ask = |connection: Connection| {
             // It may be in the log, and needed for a quorum before anybody can say so.
@@ -249,7 +250,7 @@ impl Stage {
             }
             let request = request.clone();
             async move {
-                let outcome = connection.member_add(request).await;
+                let outcome = self.cluster.watch_add(connection.member_add(request)).await;
                 unanswered.store(!outcome.as_ref().is_err_and(is_refusal), Ordering::Relaxed);
                 outcome
             }
@@ -303,6 +304,7 @@ impl Stage {
     }
 
     async fn promote(&self, number: u64, insist: bool) -> Result<(), String> {
+        self.cluster.names.set_stays_learner(number, false);
         let id = self.cluster.names.id(number);
         let ask =
             |connection: Connection| async move { connection.member_promote(pb::MemberPromoteRequest { id }).await };

@@ -30,6 +30,10 @@ pub struct Status {
     pub state_hash: u128,
     /// It serves clients.
     pub ready: bool,
+    /// Since when it does.
+    pub ready_since: Duration,
+    /// The ID in its data directory, once its server has said that the cluster does not have that ID.
+    pub dropped: Option<u64>,
     /// Why its server gave up.
     pub fatal: Option<String>,
     /// What it does not trust, without a reason that the run gave it.

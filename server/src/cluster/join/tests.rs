@@ -12,6 +12,7 @@ use evenkeel_storage::real::RealDisk;
 use prost::Message;
 
 use super::*;
+use crate::cluster::introduction::{is_recorded, is_superseded};
 use crate::env::queue::Sender;
 use crate::env::secrets::RealSecrets;
 use crate::env::{Clock, Inbound, MessageKind, Network, Nobody, Peer};
@@ -48,13 +49,11 @@ fn it_takes_the_id_of_the_member_with_its_urls_and_votes_for_nobody() {
 #[test]
 fn what_does_not_fit_is_refused() {
     type Change = fn(&mut Config, &mut QueryAnswer);
-    let rows: [(Change, &str); 6] = [
+    let rows: [(Change, &str); 4] = [
         (|_, answer| drop(answer.members.pop()), "member count is unequal"),
         (|_, answer| answer.members[0].peer_urls = url(9), "unmatched member while checking PeerURLs"),
         (|config, _| config.name = "n9".into(), "this one is not a member"),
-        (|_, answer| answer.members[2].name = "c".into(), "member 67 has already been bootstrapped"),
         (|config, _| config.release = Release::V3_6, "incompatible with current running cluster"),
-        (|_, answer| answer.members[2].name = "c".into(), "--replace"),
     ];
     for (change, reason) in rows {
         let (mut config, mut answer) = (config(), answer());
@@ -113,6 +112,10 @@ enum Says {
     /// As this, from one that has just joined.
     Joined,
     Started,
+    /// It has recorded the start, and has no name for the member.
+    Recorded,
+    /// As this, and its log does not have the member at all.
+    RecordedUnlisted,
     Nothing,
 }
 
@@ -133,17 +136,18 @@ fn world(says: &[Says]) -> (tempfile::TempDir, Config, Env) {
         let answer = QueryAnswer {
             cluster_id: 7,
             members: (1..=size)
-                .filter(|m| *m != 3 || !(learns(says) || matches!(says, Unlisted)))
+                .filter(|m| *m != 3 || !(learns(says) || matches!(says, Unlisted | RecordedUnlisted)))
                 .map(member)
                 .collect(),
             from: if matches!(says, Joined | UnlistedJoined) { 0 } else { 100 + n },
             confirmed: matches!(says, Unstarted),
             log_is_empty: matches!(says, KnowsNothing),
+            started: if matches!(says, Recorded | RecordedUnlisted) { vec![103] } else { Vec::new() },
             last_term: 1,
             last_index: match says {
                 KnowsNothing | Joined | UnlistedJoined => 0,
-                Unlisted | UnlistedLearner => 1,
-                Unstarted | LagsPerhaps | Started | Nothing => 2,
+                Unlisted | UnlistedLearner | RecordedUnlisted => 1,
+                Unstarted | LagsPerhaps | Started | Recorded | Nothing => 2,
             },
             ..QueryAnswer::default()
         };
@@ -179,9 +183,12 @@ const IN_DOUBT: Option<&str> = Some("may have been bootstrapped before");
 #[tokio::test]
 async fn an_id_is_taken_only_when_nobody_can_have_seen_it_start() {
     let rows: &[(&[Says], Option<&str>)] = &[
-        (&[Unstarted, Nothing], None),
+        (&[Unstarted, Nothing], IN_DOUBT), // The silent one may have the record.
         (&[LagsPerhaps, Unstarted], None),
-        (&[Started, Unstarted], None), // That was an earlier one with these URLs.
+        (&[Started, Unstarted], KNOWN),
+        (&[Unstarted, Recorded], KNOWN),
+        (&[Unstarted, RecordedUnlisted], KNOWN),
+        (&[Unstarted, Unstarted, Unstarted, Nothing], None),
         (&[LagsPerhaps, Nothing], IN_DOUBT),
         (&[Nothing, LagsPerhaps], IN_DOUBT),
         (&[LagsPerhaps, LagsPerhaps], None),
@@ -237,7 +244,10 @@ async fn a_cluster_is_founded_only_when_it_cannot_have_run_with_this_member() {
         (&[Nothing, Nothing], None),
         (&[KnowsNothing, Nothing], None),
         (&[KnowsNothing, KnowsNothing], None),
-        (&[Unstarted, Nothing], None),
+        (&[Unstarted, Nothing], IN_DOUBT),
+        (&[Unstarted, LagsPerhaps], None),
+        (&[Recorded, Nothing], KNOWN),
+        (&[Unstarted, Recorded], KNOWN),
         (&[LagsPerhaps, Nothing], IN_DOUBT),
         (&[LagsPerhaps, KnowsNothing], None),
         (&[LagsPerhaps, LagsPerhaps], None),
@@ -265,8 +275,12 @@ fn says(from: u64, end: (u64, u64), members: &[pb::Member]) -> QueryAnswer {
 fn judged(answers: &[QueryAnswer]) -> Result<u64, String> {
     let cluster = (1..=4).map(|n| (format!("n{n}"), url(n))).collect();
     let config = Config { name: "n4".into(), initial_cluster: cluster, ..Config::default() };
-    let judge = newest(answers).expect("somebody answers");
-    by_logs(&config, judge, answers).map(|(ids, _)| ids.member).map_err(|error| error.to_string())
+    let Found { ids, start, .. } = identify(&config, answers).expect("somebody answers").map_err(|e| e.to_string())?;
+    match start {
+        Start::Never => Ok(ids.member),
+        Start::InDoubt => Err(in_doubt(ids.member).to_string()),
+        Start::Known => Err(already_bootstrapped(ids.member).to_string()),
+    }
 }
 
 fn three() -> Vec<pb::Member> {
@@ -355,4 +369,48 @@ fn of_members_that_do_not_say_where_their_logs_end_who_knows_most_is_the_judge()
     {
         assert_eq!(judged(&answers), Ok(104));
     }
+}
+
+/// This is why an empty disk cannot take an ID that has voted or acknowledged entries.
+#[test]
+fn the_voters_that_recorded_a_start_overlap_the_witnesses_that_would_deny_it() {
+    for (voters, is_learner) in (1..=6).flat_map(|voters| [(voters, false), (voters, true)]) {
+        let others: Vec<pb::Member> = (1..=voters).map(|id| listed(id, "started")).collect();
+        let members = with(others, pb::Member { is_learner, ..listed(9, "") });
+        let answers = |ids: &BTreeSet<u64>| ids.iter().map(|id| says(*id, (1, 1), &members)).collect::<Vec<_>>();
+        let judge = says(1, (1, 1), &members);
+        for chosen in 0..1_u64 << voters {
+            let (recorders, rest): (BTreeSet<u64>, _) = (1..=voters).partition(|id| chosen >> (id - 1) & 1 == 1);
+            let takes_part = is_recorded(9, &answers(&recorders), &recorders);
+            assert_eq!(takes_part, !never_started(&judge, &answers(&rest), 9), "{recorders:?} of {voters}");
+        }
+    }
+}
+
+#[test]
+fn without_a_leader_an_id_is_given_up_only_when_the_logs_have_another_one_for_its_urls() {
+    let (ours, other) = (with(three(), listed(104, "")), with(three(), listed(204, "")));
+    let rows: [(&[&[pb::Member]], bool); 5] = [
+        (&[&other, &other], true),
+        (&[&three(), &other], true),
+        (&[&other], false),
+        (&[&ours, &other, &other], false),
+        (&[&three(), &three(), &three()], false),
+    ];
+    for (row, (logs, expected)) in rows.into_iter().enumerate() {
+        let answers: Vec<_> = (101..).zip(logs).map(|(id, members)| says(id, (2, id), members)).collect();
+        assert_eq!(is_superseded(104, &url(4), &answers), expected, "row {row}");
+    }
+}
+
+#[test]
+fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed() {
+    let told = |third: Option<pb::Member>| {
+        let members: Vec<pb::Member> = [listed(101, "a"), listed(102, "b")].into_iter().chain(third).collect();
+        let answers = [says(101, (2, 9), &members)];
+        founder_was_removed(&config(), &answers[0], &answers).to_string()
+    };
+    assert!(told(None).contains("permanently removed"));
+    assert!(told(Some(listed(203, "n3"))).contains("member cb has already been bootstrapped"));
+    assert!(told(Some(listed(203, ""))).contains("expects member cb"));
 }

@@ -44,6 +44,8 @@ impl Driver {
         };
         self.roster.contacts().heard(from, now);
         match content {
+            // A new member neither votes nor accepts entries before a quorum has recorded its start.
+            message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.introduction.is_done() => {}
             // Applying has fallen too far behind. The others go on without this member, or at its pace.
             message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
             // Its proposer sees by itself that nothing is committed.

@@ -98,7 +98,7 @@ impl Driver {
     /// The process of `peer` is gone.
     pub(super) fn gone(&mut self, peer: NodeId) {
         self.raft.step(RaftInput::Unreachable { peer });
-        self.roster.contacts().lost(peer);
+        self.roster.lost(peer);
         if !self.context.config.mutants.on(Mutant::NoSuspicion) {
             self.raft.step(RaftInput::Suspect { peer });
             self.asks.lost(peer);

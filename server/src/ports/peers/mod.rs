@@ -123,6 +123,10 @@ impl Network for RealNetwork {
         self.state().links.values().filter(|link| link.is_up()).count()
     }
 
+    fn is_connected(&self, peer: NodeId) -> bool {
+        self.state().links.get(&peer).is_some_and(Link::is_up)
+    }
+
     fn send(&self, to: NodeId, kind: MessageKind, bytes: Bytes) {
         if let Some(link) = self.state().links.get(&to) {
             link.send(kind, bytes);

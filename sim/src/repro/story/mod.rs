@@ -40,6 +40,8 @@ const PROMISES: &[(&str, &str)] = &[
     ("state-hash", "members that have applied the same entries have the same state"),
     ("hash_agree", "members that have applied the same entries have the same state"),
     ("overstays", "who was removed ends by itself"),
+    ("roles", "a learner votes only when it is promoted"),
+    ("admission", "a new member is accepted while enough voters are connected"),
     ("trust", "who has a sound disk trusts its data, and who was not removed stays"),
     ("availability", "a cluster that nothing troubles answers"),
     ("converged", "once all faults are over, all members come to the same state"),

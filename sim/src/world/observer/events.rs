@@ -256,7 +256,8 @@ impl Observer for MemberObserver {
                 });
             }
             Event::Ready => {
-                self.change(|seen| seen.ready = true);
+                let now = self.run_log.now();
+                self.change(|seen| (seen.ready, seen.ready_since) = (true, now));
                 self.run_log.log("ready", &[node]);
             }
             Event::Distrusted { reason } => {

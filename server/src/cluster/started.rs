@@ -1,0 +1,75 @@
+//! The record of members that have started but whose names are not applied here yet.
+//!
+//! A member's name in the log is the lasting proof that its ID has been used. But a member votes and acknowledges entries
+//! before its name is committed, and often the name cannot be committed without that. So a new member first reports its
+//! start ([`super::introduction`]), and each recipient creates the empty file `started-ID` before it responds. The file is
+//! outside the Raft log: it needs no leader, and no leader can truncate it. It is removed once the name or the removal of
+//! the member is applied.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use evenkeel_raft::Mutant;
+use evenkeel_storage::OpenMode;
+
+use crate::env::Context;
+use crate::state::Cluster;
+use crate::state::shared::Shared;
+
+const PREFIX: &str = "started-";
+/// With this many files, no more are created for IDs that the log does not list. Each dropped `MemberAdd` can leave one.
+const FILES_MAX: usize = 64;
+
+fn file(id: u64) -> String {
+    format!("{PREFIX}{id:x}")
+}
+
+/// The members whose start is recorded in the data directory.
+pub async fn recorded(context: &Context) -> io::Result<BTreeSet<u64>> {
+    let names = context.env.disk.list("").await?;
+    Ok(names.iter().filter_map(|name| u64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()).collect())
+}
+
+/// Whether the applied state has the member's name or its removal, so that no file is needed.
+pub fn is_applied(cluster: &Cluster, id: u64) -> bool {
+    // Until its first snapshot a joining member has no configuration, and its list of members is only hearsay.
+    let is_named = cluster.members.get(&id).is_some_and(|info| info.has_started());
+    cluster.removed.contains(&id) || is_named && !cluster.configuration.voters.is_empty()
+}
+
+/// Durably records that a member runs under `id`. `is_listed` says whether this member's log has that ID.
+pub async fn record(context: &Arc<Context>, shared: &Arc<Shared>, id: u64, is_listed: bool) -> io::Result<()> {
+    if is_applied(shared.state().cluster(), id) || context.config.mutants.on(Mutant::StartNotRecorded) {
+        return Ok(());
+    }
+    let (disk, known) = (&context.env.disk, recorded(context).await?);
+    if !known.contains(&id) {
+        if !is_listed && FILES_MAX <= known.len() {
+            return Err(io::Error::other(format!("there are already {FILES_MAX} files named {PREFIX}*")));
+        }
+        disk.open(&file(id), OpenMode::Create).await?;
+        tokio::spawn(remove_once_applied(context.clone(), shared.clone(), id));
+    }
+    // An existing file may come from a request that is still waiting for its own sync.
+    disk.sync_dir("").await.inspect_err(|error| {
+        if error.kind() != io::ErrorKind::StorageFull {
+            context.fail(format!("syncing the data directory failed: {error}"));
+        }
+    })
+}
+
+/// Takes over the files that an earlier process left, and removes each when it is no longer needed.
+pub async fn clean_up(context: Arc<Context>, shared: Arc<Shared>) {
+    for id in recorded(&context).await.unwrap_or_default() {
+        tokio::spawn(remove_once_applied(context.clone(), shared.clone(), id));
+    }
+}
+
+async fn remove_once_applied(context: Arc<Context>, shared: Arc<Shared>, id: u64) {
+    while !is_applied(shared.state().cluster(), id) {
+        let Ok(()) = context.sleep(context.config.election_timeout).await else { return };
+    }
+    // A file that stays does no harm, and the next process tries again.
+    let _ = context.env.disk.remove(&file(id)).await;
+}
