@@ -2,11 +2,12 @@
 //!
 //! mimalloc looks for free pages while it allocates, so a member that falls idle after a burst would keep them all. And only the
 //! thread that has a page can learn that others have freed what lay in it. So each thread of the runtime looks now and then before it
-//! goes to sleep, and one of them has all that is free by then given back.
+//! goes to sleep, and one of them has all that is free by then given back. Threads that sleep through a round are woken for it.
 #![allow(unsafe_code, reason = "the allocator's library has no safe call for this")]
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ffi::{c_int, c_void};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 #[global_allocator]
@@ -14,8 +15,11 @@ static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
 /// Seldom enough that a busy member hardly ever has a page cleared again that it has just given back.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Tasks that are to wake each thread.
-const WAKERS_PER_THREAD: usize = 4;
+/// Between two attempts to wake the threads that have not looked yet, and how many attempts a round has.
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
+const WAKE_ATTEMPTS: usize = 4;
+/// A task that wakes a thread keeps it for so long, so that the next such task has to wake another one.
+const WAKE_HOLD: Duration = Duration::from_millis(1);
 
 /// Free pages that nobody has taken again for so many milliseconds go back. With mimalloc's own second, the buffers of a
 /// burst of writes add a third to a small member's memory; with 0 the kernel would clear pages all day.
@@ -24,6 +28,8 @@ const PURGE_DELAY_MILLIS: std::ffi::c_long = 100;
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 static ROUND: AtomicU64 = AtomicU64::new(0);
+/// How many threads have looked in this round.
+static HAVE_LOOKED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// The last round in which this thread has looked.
@@ -40,6 +46,7 @@ pub fn give_back_soon() {
 pub fn collect_if_due() {
     let round = ROUND.load(Ordering::Relaxed);
     if LOOKED.replace(round) != round {
+        HAVE_LOOKED.fetch_add(1, Ordering::Relaxed);
         evenkeel_allocator::give_back();
         // SAFETY: it takes no pointer, and may be called by any thread at any time.
         unsafe { libmimalloc_sys::mi_collect(true) }
@@ -50,8 +57,44 @@ pub fn collect_if_due() {
 pub async fn keep_collecting(threads: usize) {
     loop {
         tokio::time::sleep(INTERVAL).await;
+        HAVE_LOOKED.store(0, Ordering::Relaxed);
         ROUND.fetch_add(1, Ordering::Relaxed);
-        (0..WAKERS_PER_THREAD * threads).for_each(|_| drop(tokio::spawn(async {})));
+        let some_sleep = move || HAVE_LOOKED.load(Ordering::Relaxed) < threads;
+        // The threads of a busy member look by themselves, and are not held.
+        for _ in 0..WAKE_ATTEMPTS {
+            tokio::time::sleep(WAKE_INTERVAL).await;
+            for _ in (0..threads).take_while(|_| some_sleep()) {
+                tokio::spawn(async move {
+                    collect_if_due();
+                    if some_sleep() {
+                        std::thread::sleep(WAKE_HOLD);
+                    }
+                });
+            }
+        }
+    }
+}
+
+/// Takes the place of the C library's `madvise`, with which mimalloc gives pages back. The kernel rejects that for locked pages, so
+/// with `--memory-mlock` memory would never return. Such pages are unlocked for the call, which discards their content anyway.
+///
+/// # Safety
+///
+/// The same as for the function that it replaces.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn madvise(address: *mut c_void, len: usize, advice: c_int) -> c_int {
+    // SAFETY: the caller vouches for the range and the advice. Locking changes no content.
+    unsafe {
+        let advise = || libc::syscall(libc::SYS_madvise, address, len, advice) as c_int;
+        let result = advise();
+        if result == 0 || advice != libc::MADV_DONTNEED || libc::munlock(address, len) != 0 {
+            return result;
+        }
+        let result = advise();
+        if result == 0 {
+            libc::syscall(libc::SYS_mlock2, address, len, libc::MLOCK_ONFAULT);
+        }
+        result
     }
 }
 

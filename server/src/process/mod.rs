@@ -30,6 +30,7 @@ use flags::{Command, LogSettings, Settings};
 use watchdog::Watchdog;
 
 mod allocator;
+mod cgroup;
 mod discovery;
 mod flags;
 mod judge;
@@ -46,6 +47,10 @@ mod watchdog;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// While one thread applies an entry that takes long, another sends heartbeats.
 const THREADS_MIN: usize = 2;
+/// One task orders all writes and one applies them, so more threads add little but heaps of their own.
+const THREADS_MAX: usize = 16;
+/// A thread that stood in for a blocked worker ends after this, and frees its heap.
+const SPARE_THREAD_IDLE: Duration = Duration::from_secs(2);
 
 /// How a server ends that nothing is wrong with.
 enum End {
@@ -72,7 +77,8 @@ pub fn main() -> ExitCode {
             let _ = std::io::stdout().write_all(text.as_bytes());
             ExitCode::SUCCESS
         }
-        Ok(Command::Serve(settings)) => {
+        Ok(Command::Serve(mut settings)) => {
+            cgroup::memory_limit().into_iter().for_each(|limit| settings.fit_into_memory(limit));
             let end = run(&settings);
             if let Err(reason) = &end {
                 log_lines::fatal(&settings.log, reason);
@@ -124,11 +130,20 @@ fn run(settings: &Settings) -> Result<End, String> {
         machine::lock_memory();
     }
     files::of_this_process().allow_clients(settings.config.capacity.client_connections);
+    // The standard library takes the cgroup's CPU quota into account, in both versions.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = cores.max(THREADS_MIN);
+    let threads = cores.clamp(THREADS_MIN, THREADS_MAX);
+    let (memory_limit, max_bytes_in_flight) = (settings.memory_limit, settings.config.capacity.bytes_in_flight);
+    tracing::info!(
+        cores,
+        worker_threads = threads,
+        memory_limit,
+        max_bytes_in_flight,
+        "sized for the available resources"
+    );
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.on_thread_start(evenkeel_allocator::recycle).on_thread_park(allocator::collect_if_due);
-    let runtime = runtime.worker_threads(threads).enable_all().build();
+    let runtime = runtime.worker_threads(threads).thread_keep_alive(SPARE_THREAD_IDLE).enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     runtime.spawn(allocator::keep_collecting(threads));
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);

@@ -1,4 +1,4 @@
-//! The address that is advertised, and locked memory.
+//! The address that is advertised, locked memory, and the resources that a member sizes itself for.
 
 use crate::support::rpc::Rpc;
 use crate::support::{READY, reference};
@@ -33,4 +33,22 @@ fn memory_is_locked_or_the_log_says_what_is_needed() {
     node.logged(READY);
     let locked = shell(&format!("grep VmLck /proc/{}/status", node.pid()));
     assert_eq!(locked.contains(" 0 kB"), line.contains("CAP_IPC_LOCK"), "{locked} {line}");
+}
+
+#[test]
+fn the_budget_follows_the_memory_limit_of_the_cgroup() {
+    if !is_apart() {
+        return;
+    }
+    // The files of both versions, in this test's own mount namespace.
+    shell(
+        "cd /sys/fs; mount -t tmpfs none cgroup; mkdir cgroup/memory
+        echo 536870912 | tee cgroup/memory.max cgroup/memory/memory.limit_in_bytes",
+    );
+    for (flags, budget) in [("", 128 << 20), ("--max-bytes-in-flight=300000000", 300_000_000)] {
+        let mut cluster = cluster(1, flags);
+        cluster.start();
+        let metrics = crate::support::page(&cluster.nodes[0].endpoint, "/metrics");
+        assert!(metrics.contains(&format!("evenkeel_limit{{limit=\"bytes_in_flight\"}} {budget}\n")), "{metrics}");
+    }
 }

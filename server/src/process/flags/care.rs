@@ -3,12 +3,49 @@
 use evenkeel::config::care::{Capacity, Checks};
 use evenkeel::config::limits::Limits;
 
-use super::Refusal;
 use super::gates::Gates;
 use super::values::Values;
+use super::{Refusal, Settings};
 
 /// A larger limit is never reached either, and could not be counted by a semaphore.
 const LIMIT_MAX: u64 = u32::MAX as u64;
+
+/// A limit whose default follows the cgroup's memory limit: its flag, the bytes of that limit for each unit, and its place.
+type Following = (&'static str, u64, fn(&mut Capacity) -> &mut usize);
+
+/// The budget gets a quarter of the memory. Watchers (500 bytes each) and their streams (3,500) get a sixteenth and an eighth.
+const FOLLOWING: [Following; 4] = [
+    ("max-bytes-in-flight", 4, |capacity| &mut capacity.bytes_in_flight),
+    ("max-watchers", 8 << 10, |capacity| &mut capacity.watchers),
+    ("max-watch-streams", 32 << 10, |capacity| &mut capacity.watch_streams),
+    ("max-client-connections", 128 << 10, |capacity| &mut capacity.client_connections),
+];
+/// Entries stay in their queues when their clients have given up. Each queue gets half of the budget, but at least this.
+const QUEUE_BYTES_MIN: usize = 32 << 20;
+
+/// The flags that follow the memory limit and were set explicitly.
+pub(super) fn fixed_limits(values: &Values) -> Vec<&'static str> {
+    FOLLOWING.iter().map(|(flag, ..)| *flag).filter(|flag| values.source(flag).is_some()).collect()
+}
+
+impl Settings {
+    /// Derives the limits that no flag has set from the memory limit of the cgroup. Only the budget may grow by that.
+    pub fn fit_into_memory(&mut self, memory_limit: u64) {
+        self.memory_limit = Some(memory_limit);
+        for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !self.fixed_limits.contains(flag)) {
+            let (limit, fitting) =
+                (place(&mut self.config.capacity), (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize);
+            *limit = if flag == "max-bytes-in-flight" { fitting } else { fitting.min(*limit) };
+        }
+        fit_queues(&mut self.config.limits, &self.config.capacity);
+    }
+}
+
+fn fit_queues(limits: &mut Limits, capacity: &Capacity) {
+    let most = QUEUE_BYTES_MIN.max(capacity.bytes_in_flight / 2);
+    limits.input_bytes = most.min(Limits::USUAL.input_bytes);
+    limits.uncommitted_bytes = most.min(Limits::USUAL.uncommitted_bytes);
+}
 
 pub(super) fn checks(values: &Values, gates: &Gates) -> Result<Checks, Refusal> {
     let look = values.interval("compact-hash-check-time");
@@ -44,6 +81,7 @@ pub(super) fn limits(values: &Values) -> Result<Limits, Refusal> {
         let least = all.iter().find(|limit| limit.name == name).expect("a limit").least;
         limits.set(name, limit(values, flag, least)?);
     }
+    fit_queues(&mut limits, &capacity(values)?);
     Ok(limits)
 }
 

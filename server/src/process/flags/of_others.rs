@@ -156,6 +156,19 @@ fn an_old_spelling_is_todays_flag_unless_that_is_set() {
 }
 
 #[test]
+fn limits_follow_the_memory_limit_unless_a_flag_sets_them() {
+    let fitted = |arguments, memory_limit| {
+        let mut settings = serve(arguments);
+        settings.fit_into_memory(memory_limit);
+        (settings.config.capacity.bytes_in_flight, settings.config.capacity.watchers)
+    };
+    assert_eq!(fitted("", 512 << 20), (128 << 20, 65_536));
+    assert_eq!(fitted("", 12 << 30), (3 << 30, Capacity::USUAL.watchers));
+    assert_eq!(fitted("--max-bytes-in-flight=1073741824", 512 << 20), (1 << 30, 65_536));
+    assert_eq!(fitted("--max-watchers=900000", 512 << 20), (128 << 20, 900_000));
+}
+
+#[test]
 fn checks_and_limits_reach_the_member() {
     let config = serve(
         "--feature-gates=CompactHashCheck=true,AllAlpha=false --corrupt-check-time=2s --compact-hash-check-time=3s

@@ -36,6 +36,10 @@ pub struct Settings {
     pub is_from_file: bool,
     /// Keep the process in memory.
     pub memory_mlock: bool,
+    /// The memory limit of the cgroup, once the configuration was fitted into it.
+    pub memory_limit: Option<u64>,
+    /// Flags that do not follow that limit, because they were set.
+    pub fixed_limits: Vec<&'static str>,
     /// Do not wait for the disk.
     pub unsafe_no_fsync: bool,
     /// To be logged first: what was accepted without effect, and other doubts.
@@ -72,6 +76,8 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
         wal_dir: values.set("wal-dir").map(str::to_owned),
         is_from_file,
         memory_mlock: values.is_true("memory-mlock"),
+        memory_limit: None,
+        fixed_limits: care::fixed_limits(&values),
         arguments: without_secrets(arguments),
         unsafe_no_fsync,
         warnings,

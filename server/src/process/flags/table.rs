@@ -277,7 +277,7 @@ const LIMITS: &[Flag] = &[
     flag("max-leases", Uint, "33554432", Own, "Leases of the cluster, beyond which this member grants none."),
     flag("max-calls-in-flight", Uint, "65536", Own, "Unary calls that are worked on, beyond which each connection has a sixteenth of its share."),
     flag("max-calls-per-connection", Uint, "4096", Own, "Unary calls of one connection that are worked on; the others wait."),
-    flag("max-bytes-in-flight", Uint, "1073741824", Own, "Bytes of requests and unsent answers, beyond which each connection has a sixteenth of its share."),
+    flag("max-bytes-in-flight", Uint, "1073741824", Own, "Memory in bytes that clients can make a member hold. In a cgroup with a memory limit, the default is a quarter of that limit."),
     flag("max-bytes-per-connection", Uint, "268435456", Own, "Bytes of requests that one connection may have under way."),
     flag("max-long-reads", Uint, "4", Own, "Reads of many keys that are worked on at a time; the others wait."),
     flag("max-client-connections", Uint, "1048576", Own, "Connections of clients; fewer if the limit of open files says so."),
