@@ -192,6 +192,12 @@ errors! {
     MemberDamaged = Unavailable, "evenkeel: the data of this member are damaged; ask another member";
     /// Users and roles have reached their limit.
     AuthTooLarge = ResourceExhausted, "evenkeel: users and roles would take more than 16 MiB; delete some";
+    /// The request can never fit into the member's memory budget. Nothing was done.
+    ExceedsMemoryBudget = ResourceExhausted,
+        "evenkeel: the request needs more memory than --max-bytes-in-flight allows; ask for fewer keys, or raise the limit";
+    /// No memory became free for the response, or it was taken from a client that did not read.
+    NoMemoryForResponse = Unavailable,
+        "evenkeel: no memory for the response; a write may have been applied; read responses sooner, or raise --max-bytes-in-flight";
     /// The client gave up.
     Canceled = Cancelled, "etcdserver: request canceled";
     /// The client's deadline passed.

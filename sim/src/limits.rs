@@ -15,6 +15,9 @@ const ELSEWHERE: &[Elsewhere] = &[
     ("calls_per_connection", "calls of one connection that are worked on at a time", 1 << 12, 8, |config, value| {
         config.capacity.calls_per_connection = value as usize;
     }),
+    ("bytes_in_flight", "bytes that clients can make a member hold", 1 << 30, 8 << 20, |config, value| {
+        config.capacity.bytes_in_flight = value as usize;
+    }),
     ("value_cache", "bytes of values kept in memory", 256 << 10, 0, |config, value| {
         config.value_cache_bytes = value as usize;
     }),

@@ -86,6 +86,10 @@ impl Headers {
         self.kinds = 0;
     }
 
+    pub(crate) fn capacity(&self) -> usize {
+        self.text.capacity() + self.ends.capacity() * size_of::<(usize, usize)>()
+    }
+
     pub(crate) fn is_big(&self) -> bool {
         IDLE_BUFFER_BYTES < self.text.capacity().max(self.ends.capacity() * size_of::<(usize, usize)>())
     }

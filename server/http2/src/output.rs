@@ -44,6 +44,15 @@ impl Output {
         }
     }
 
+    pub fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Gives back all that is not in use.
+    pub fn shrink(&mut self) {
+        self.bytes.shrink_to(IDLE_BUFFER_BYTES);
+    }
+
     pub fn is_big(&self) -> bool {
         IDLE_BUFFER_BYTES < self.bytes.capacity()
     }

@@ -50,7 +50,7 @@ pub struct Capacity {
     pub calls_in_flight: usize,
     /// Unary calls of one connection that are worked on; the others wait (`--max-calls-per-connection`).
     pub calls_per_connection: usize,
-    /// Bytes of requests and unsent answers, beyond which each connection has a sixteenth of its share (`--max-bytes-in-flight`).
+    /// The memory that clients can make the member hold, for requests, responses and buffers (`--max-bytes-in-flight`).
     pub bytes_in_flight: usize,
     /// Bytes of requests that one connection may have under way (`--max-bytes-per-connection`).
     pub bytes_per_connection: usize,

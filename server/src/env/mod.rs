@@ -8,6 +8,7 @@
 //! Imports no other folder but `config`.
 
 pub mod address;
+pub mod budget;
 pub mod bulky;
 #[cfg(not(madsim))]
 pub mod clock;

@@ -17,12 +17,16 @@ use super::socket::Port;
 use super::tls::Tls;
 use crate::config::Config;
 use crate::env::Env;
+use crate::env::budget::Budget;
 use crate::env::clock::RealClock;
 use crate::env::files::Guests;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
 
 pub use super::socket::BindError;
+
+/// The metrics ports have a budget of their own, so that probes are answered however busy the client ports are.
+const METRICS_BUDGET_BYTES: usize = 16 << 20;
 
 /// Ports taken, not yet served.
 pub struct Listeners {
@@ -54,7 +58,9 @@ impl Listeners {
     /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().show_process();
-        let site = Arc::new(Site::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect)))));
+        let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
+        site.budget = Budget::new(METRICS_BUDGET_BYTES, None);
+        let site = Arc::new(site);
         for port in std::mem::take(&mut self.metrics) {
             self.serving.spawn(listen::serve(port, site.clone(), Guests::Operators, None, self.stop.subscribe()));
         }
@@ -69,7 +75,7 @@ impl Listeners {
         let web: Arc<dyn Pages> = Arc::new(Web { inspect: Arc::clone(&inspect), browsers: self.browsers });
         let (mut calls, mut pages) = (Site::for_clients(services.clone()), Site::for_clients(services));
         calls.pages = self.http.is_empty().then(|| web.clone());
-        (pages.router, pages.pages) = (None, Some(web));
+        (pages.router, pages.pages, pages.budget) = (None, Some(web), calls.budget.clone());
         for (ports, site, traffic) in
             [(self.clients, Arc::new(calls), Some(traffic)), (self.http, Arc::new(pages), None)]
         {

@@ -17,8 +17,13 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 
 use super::connection::{Visitor, request_of};
+use crate::env::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
+use crate::error::RequestError;
 use crate::service::Outlet;
 use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
+
+/// What the task of a snapshot holds beside the piece that is on its way.
+const SNAPSHOT_BYTES: usize = 4 << 20;
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
@@ -32,24 +37,52 @@ pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -
     let Some(head) = request_of(headers, visitor) else { return malformed() };
     // A watch of health lasts for ever, and gives next to nothing.
     let outlet = (head.uri().path() != "/grpc.health.v1.Health/Watch").then(|| visitor.asker.outlet.clone());
+    let is_snapshot = head.uri().path() == "/etcdserverpb.Maintenance/Snapshot";
     Route::Unary(Box::new(move |message| {
         let work = call(&mut |request| server.call(request), head, Box::pin(stream::iter([Ok(message)])));
         match outlet {
-            Some(outlet) => in_turn(outlet, work),
+            Some(outlet) => in_turn(outlet, work, is_snapshot),
             None => work,
         }
     }))
 }
 
 /// Its turn lasts until its client has taken the last answer.
-fn in_turn(outlet: Arc<Outlet>, work: Work) -> Work {
+fn in_turn(outlet: Arc<Outlet>, work: Work, is_snapshot: bool) -> Work {
     let begun = async move {
-        let turn = outlet.rare_turn().await;
-        apart(work).inspect(move |_| {
-            let _kept = &turn;
-        })
+        let turn = match outlet.rare_turn().await {
+            Ok(turn) => turn,
+            Err(error) => return stream::iter([Piece::Failed(error.into())]).boxed(),
+        };
+        let mut snapshot = None;
+        let work = work.map(move |piece| match piece {
+            Piece::Message(message) if is_snapshot => {
+                snapshot.get_or_insert_with(|| outlet.account.charge(SNAPSHOT_BYTES));
+                Piece::Message(message)
+            }
+            Piece::Message(message) => charged(message, &outlet.account),
+            other => other,
+        });
+        apart(work.boxed())
+            .inspect(move |_| {
+                let _kept = &turn;
+            })
+            .boxed()
     };
     Box::pin(begun.flatten_stream())
+}
+
+/// The size of such a response is known only once it is built. A large one is dropped if its connection has no room for it.
+fn charged(message: Encoded, account: &Arc<Account>) -> Piece {
+    let memory = match message.shared.len() {
+        ..=UNRESERVED_BYTES => Some(Reservation::default()),
+        len if len <= SMALL_BYTES => Some(account.charge(len)),
+        len => account.try_charge(len),
+    };
+    memory.map_or_else(
+        || Piece::Failed(RequestError::NoMemoryForResponse.into()),
+        |memory| Piece::Message(Encoded { memory, ..message }),
+    )
 }
 
 fn malformed() -> Route {
@@ -89,7 +122,7 @@ fn answers(body: Body) -> impl stream::Stream<Item = Piece> {
     stream::unfold((body, Deframer::new(u32::MAX as usize, false)), |(mut body, mut frames)| async move {
         let piece = loop {
             if let Some(shared) = frames.next_message().expect("our own messages") {
-                break Piece::Message(Encoded { own: Vec::new(), shared });
+                break Piece::Message(Encoded::reserved(shared, Reservation::default()));
             }
             match body.frame().await?.map(Frame::into_data) {
                 Ok(Ok(data)) => frames.push(data),

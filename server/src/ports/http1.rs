@@ -1,9 +1,11 @@
 //! HTTP/1.0 and 1.1, for probes, scrapes and load balancers; and how they are told from HTTP/2 on the same port.
 
 use std::convert::Infallible;
-use std::pin::pin;
+use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,12 +16,13 @@ use hyper::body::Incoming;
 use hyper::http::Extensions;
 use hyper::server::conn::http1::Builder;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::connection::{GRACE, Site};
 use super::socket::Stream;
+use crate::env::budget::{Account, Reservation};
 
 /// A client has so long for its first line, and as long again for the rest of that request's head.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,6 +30,8 @@ pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// A first line that is longer is none of HTTP/2.
 const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
+/// The least that is charged for the buffer of a connection.
+const BUFFER_BYTES_MIN: usize = 16 << 10;
 
 /// Reads the first line, and perhaps more. None when it does not come.
 pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
@@ -48,6 +53,29 @@ pub(super) fn is_spoken(input: &[u8]) -> bool {
     names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
 }
 
+/// Charges the budget for the buffer in which hyper collects the head of a request. Fails when the budget has no room for it.
+struct Charged<R> {
+    reader: R,
+    /// Bytes that were read since the last request was handed on.
+    head_bytes: Arc<AtomicUsize>,
+    account: Arc<Account>,
+    buffer: Reservation,
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for Charged<R> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.reader).poll_read(cx, buffer))?;
+        let read = buffer.filled().len() - before;
+        let capacity = (self.head_bytes.fetch_add(read, Ordering::Relaxed) + read).next_power_of_two();
+        if self.buffer.bytes() < capacity {
+            self.buffer = Reservation::default();
+            self.buffer = self.account.try_charge(capacity).ok_or(io::ErrorKind::OutOfMemory)?;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
 /// Serves a connection of which `input` was read already.
 pub(super) async fn serve(
     io: Stream,
@@ -56,13 +84,16 @@ pub(super) async fn serve(
     site: Arc<Site>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let has_asked = AtomicBool::new(false);
+    let (has_asked, head_bytes) = (AtomicBool::new(false), Arc::new(AtomicUsize::new(0)));
     let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
+        head_bytes.store(0, Ordering::Relaxed);
         request.extensions_mut().extend(known.clone());
         site.page(Some(request.map(drop))).map(Ok::<_, Infallible>)
     });
     let (reader, writer) = tokio::io::split(io);
+    let account = site.budget.account();
+    let reader = Charged { reader, head_bytes: head_bytes.clone(), buffer: account.charge(BUFFER_BYTES_MIN), account };
     let io = TokioIo::new(tokio::io::join(std::io::Cursor::new(input).chain(reader), writer));
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true);

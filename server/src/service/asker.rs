@@ -1,26 +1,19 @@
 //! Who makes a call: what it says of itself in its metadata, and what the port knows of its connection.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::{Extensions, Request};
 
-use super::Origin;
-use crate::watch::hub::feed::Feed;
-
-/// Answers that may be large, and are made for one connection at a time.
-const LARGE_ANSWERS_MAX: usize = 16;
-/// Its calls to generated services.
-const RARE_CALLS_MAX: usize = 128;
+use super::{Origin, Outlet};
 
 /// The values of [`Asker::METADATA`].
 type Said<'a> = [Option<&'a [u8]>; 5];
 
 /// Of one call.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Asker {
     /// Shared by the calls of a connection, as long as they say the same.
     said: Arc<[Option<Bytes>; 5]>,
@@ -28,8 +21,10 @@ pub struct Asker {
     pub(super) remote: Option<SocketAddr>,
     /// When its connection will end the call.
     pub(super) deadline: Option<Duration>,
-    /// What its connection calls it, if bytes go to its client as they are: then an answer may come in parts, and events by the feed.
+    /// What its connection calls it, if bytes go to its client as they are: then events may come by the feed.
     pub call: Option<u32>,
+    /// Its response goes to its connection as bytes, so it may be sent in parts. A generated service needs a whole message.
+    pub takes_parts: bool,
     /// Of its connection.
     pub outlet: Arc<Outlet>,
 }
@@ -46,6 +41,7 @@ impl Asker {
             remote: known.get().copied(),
             deadline: None,
             call: None,
+            takes_parts: false,
             outlet: Arc::default(),
         }
     }
@@ -60,11 +56,16 @@ impl Asker {
 
     /// Of a call to a generated service, which may have come without a connection.
     pub(super) fn of<Q>(request: &Request<Q>) -> Asker {
-        request.extensions().get().map(|asker: &Asker| Asker { call: None, ..asker.clone() }).unwrap_or_else(|| {
-            let mut asker = Asker::new(request.extensions());
-            asker.hear(Asker::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())), None);
-            asker
-        })
+        request
+            .extensions()
+            .get()
+            .map(|asker: &Asker| Asker { call: None, takes_parts: false, ..asker.clone() })
+            .unwrap_or_else(|| {
+                let mut asker = Asker::new(request.extensions());
+                asker
+                    .hear(Asker::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())), None);
+                asker
+            })
     }
 
     pub(super) fn token(&self) -> Option<&Bytes> {
@@ -87,47 +88,5 @@ impl Asker {
     pub(super) fn certified(&self) -> Option<&Arc<str>> {
         let [.., gateway] = &*self.said;
         self.certified.as_ref().filter(|_| gateway.is_none())
-    }
-}
-
-/// Whether a connection has room for answers. A short request may have a huge one, so lists wait here before they look at
-/// the store, and other large answers before their values are fetched.
-pub struct Outlet {
-    is_open: watch::Sender<bool>,
-    large: Arc<Semaphore>,
-    rare: Arc<Semaphore>,
-    /// From its first watch stream on.
-    pub feed: OnceLock<Arc<Feed>>,
-}
-
-impl Default for Outlet {
-    fn default() -> Outlet {
-        Outlet {
-            is_open: watch::Sender::new(true),
-            large: Arc::new(Semaphore::new(LARGE_ANSWERS_MAX)),
-            feed: OnceLock::new(),
-            rare: Arc::new(Semaphore::new(RARE_CALLS_MAX)),
-        }
-    }
-}
-
-impl Outlet {
-    /// The connection says so.
-    pub fn set_open(&self, is_open: bool) {
-        self.is_open.send_if_modified(|was| std::mem::replace(was, is_open) != is_open);
-    }
-
-    /// The right to a call of whose answers nobody knows the size.
-    pub async fn rare_turn(&self) -> OwnedSemaphorePermit {
-        self.rare.clone().acquire_owned().await.expect("it is never closed")
-    }
-
-    /// The right to make a large answer.
-    pub(super) async fn room(&self) -> OwnedSemaphorePermit {
-        let permit = self.large.clone().acquire_owned().await.expect("it is never closed");
-        if !*self.is_open.borrow() {
-            let _ = self.is_open.subscribe().wait_for(|is_open| *is_open).await.is_ok();
-        }
-        permit
     }
 }

@@ -7,6 +7,8 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::codegen::http::Response;
 
+use crate::env::budget::Reservation;
+
 /// How a call begins.
 pub enum Route {
     /// With its one request.
@@ -34,13 +36,13 @@ pub enum Piece {
     Message(Encoded),
     /// An answer, and the end.
     Last(Encoded),
-    /// An answer of this length follows in parts.
+    /// A response of this length follows in parts. From here on the work itself must complete the message, also at its deadline.
     Begins {
         /// Bytes of all parts.
         len: usize,
     },
-    /// The next bytes of that answer.
-    Part(Bytes),
+    /// The next bytes of that response, and the memory that was reserved for them.
+    Part(Bytes, Reservation),
     /// The call goes on as this work.
     Then(Work),
     /// The end.
@@ -55,12 +57,19 @@ pub struct Encoded {
     pub own: Vec<u8>,
     /// Fields that others may get too.
     pub shared: Bytes,
+    /// The memory that was reserved for it. The connection keeps it until the message is sent.
+    pub memory: Reservation,
 }
 
 impl Encoded {
     /// All of it for this client.
     pub fn of(message: &impl prost::Message) -> Encoded {
-        Encoded { own: message.encode_to_vec(), shared: Bytes::new() }
+        Encoded { own: message.encode_to_vec(), shared: Bytes::new(), memory: Reservation::default() }
+    }
+
+    /// A message that is encoded already.
+    pub fn reserved(shared: Bytes, memory: Reservation) -> Encoded {
+        Encoded { own: Vec::new(), shared, memory }
     }
 }
 

@@ -2,44 +2,48 @@
 //! stale answers; writes go through the log.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use evenkeel_auth::Caller;
-use evenkeel_mvcc::{Response as Applied, Row, Store, Txn};
+use evenkeel_mvcc::{Response as Applied, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::kv_server::Kv;
-use evenkeel_storage::Purpose;
-use tokio::sync::OwnedSemaphorePermit;
+use evenkeel_storage::{Hold, Purpose};
+use futures_util::TryStreamExt;
+use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::access::Judged;
-use super::long_reads::{LongReads, Turn};
+use super::call::Encoded;
+use super::long_reads::LongReads;
 use super::range_stream::RangeStream;
-use super::relay::{Relay, hand_on};
+use super::relay::{self, Relay, hand_on};
 use super::rpc::{self, Answers, Gate, Method};
-use super::{Asker, Outlet, Parts, patience};
+use super::{Asker, Parts, patience};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::waiters::Reply;
 use crate::consensus::{Consensus, Prepared};
+use crate::env::budget::Reservation;
 use crate::env::metrics::RequestKind;
 use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::release::Release;
+use crate::state::auth::needs::Needs;
 use crate::state::shared::Shared;
-use crate::state::values::Pin;
 use crate::state::{from_wire, lookup, to_wire};
+use demand::Demand;
+use look::Read;
+use response::{Found, Responded, Values};
 
-mod long_list;
-pub(super) mod range;
+mod demand;
+mod look;
+mod parts;
+mod range;
+pub(super) mod response;
 
 const SERVICE: &str = "etcdserverpb.KV";
 pub(super) const PUT: Method = Method::unary(SERVICE, "Put");
 pub(super) const DELETE_RANGE: Method = Method::unary(SERVICE, "DeleteRange");
 pub(super) const TXN: Method = Method::unary(SERVICE, "Txn");
-/// An answer with no more bytes of keys and values waits for no room.
-const SMALL_ANSWER_BYTES: usize = 32 << 10;
-/// A larger one waits no longer.
-const ROOM_PATIENCE: Duration = Duration::from_secs(60);
 
 pub(super) fn range_method(request: &pb::RangeRequest) -> Method {
     Method::unary(SERVICE, "Range").on_learners().judged(if request.serializable {
@@ -61,22 +65,6 @@ pub(super) fn has_intervals(txn: &pb::TxnRequest) -> bool {
             Op::RequestPut(_) => false,
         })
 }
-
-fn row_bytes(rows: &[Row]) -> usize {
-    rows.iter().map(|row| row.key.len() + row.value.len as usize).sum()
-}
-
-fn shown_bytes(response: &Applied) -> usize {
-    match response {
-        Applied::Range(result) => row_bytes(&result.rows),
-        Applied::Put { prev } => row_bytes(prev.as_slice()),
-        Applied::DeleteRange { prev, .. } => row_bytes(prev),
-        Applied::Txn { responses, .. } => responses.iter().map(|(response, _)| shown_bytes(response)).sum(),
-        _ => 0,
-    }
-}
-
-type Written = (Applied, pb::ResponseHeader, Option<Pin>);
 
 /// `etcdserverpb.KV`.
 #[derive(Clone)]
@@ -112,19 +100,40 @@ impl KvService {
         if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
     }
 
-    /// Room for an answer that shows so many bytes, unless the call has it (`None`). Its values may be pinned meanwhile, so a
-    /// client that reads nothing is not waited for long.
-    async fn room(&self, outlet: Option<&Outlet>, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, RequestError> {
-        let Some(outlet) = outlet.filter(|_| SMALL_ANSWER_BYTES < bytes) else { return Ok(None) };
-        // On the heap: every call would carry room for it.
-        let waited = Box::pin(async {
-            tokio::select! {
-                biased;
-                room = outlet.room() => Ok(Some(room)),
-                () = async { self.context.timer(ROOM_PATIENCE).await } => Err(RequestError::Timeout),
-            }
-        });
-        waited.await
+    /// A pinned copy of the store. If it `is_held`, its values stay readable for as long as the hold lives.
+    fn view(
+        &self,
+        caller: &Caller,
+        request: &impl Needs,
+        is_held: bool,
+    ) -> Result<(Store, Option<Hold>), RequestError> {
+        match is_held {
+            true => self.shared.held_view_for(caller, request).map(|(store, hold)| (store, Some(hold))),
+            false => self.shared.view_for(caller, request).map(|store| (store, None)),
+        }
+    }
+
+    fn demand(&self, asker: &Asker) -> Demand<'_> {
+        Demand::new(&self.context, &self.shared, asker.outlet.account.budget().largest())
+    }
+
+    /// Reserves memory for a call that may be forwarded to the leader, as far as this member's own store tells its size. That store
+    /// may be outdated and the caller is not authorized yet, so no call is rejected here: one that is too large runs alone.
+    async fn for_relay<Q>(
+        &self,
+        request: &Request<Q>,
+        estimate: impl FnOnce(&mut Demand<'_>, &Q),
+    ) -> Result<Reservation, RequestError> {
+        if !relay::is_needed(&self.relay) {
+            return Ok(Reservation::default());
+        }
+        let asker = Asker::of(request);
+        let bytes = {
+            let mut demand = self.demand(&asker);
+            estimate(demand.whole(), request.get_ref());
+            demand.bytes()
+        };
+        asker.outlet.rows(&self.context, bytes.min(asker.outlet.account.budget().largest())).await
     }
 
     /// Counts the time of a read. Writes are timed on their way through the log.
@@ -139,19 +148,30 @@ impl KvService {
         Ok(answer?)
     }
 
-    async fn open_range(&self, request: pb::RangeRequest, caller: Caller) -> Result<RangeStream, Status> {
-        let query = from_wire::range_query(&request).map_err(RequestError::from)?;
-        RangeStream::check(&query)?;
-        self.barrier(request.serializable).await?;
-        self.context.metrics.ranges.inc();
-        Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, query, (caller, request)))
+    /// The encoded messages of a `RangeStream`.
+    pub(super) async fn open_range(
+        &self,
+        asker: &Asker,
+        request: pb::RangeRequest,
+    ) -> Result<Answers<Encoded>, Status> {
+        let method = Method::server_stream(SERVICE, "RangeStream")
+            .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
+        let opened = rpc::streaming_for(&self.gate, method, asker, request, |request, client, _| async move {
+            let query = from_wire::range_query(&request).map_err(RequestError::from)?;
+            RangeStream::check(&query)?;
+            self.barrier(request.serializable).await?;
+            self.context.metrics.ranges.inc();
+            let asked = (client.caller, request);
+            Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, &asker.outlet, query, asked))
+        });
+        opened.await
     }
 
-    /// Proposes a write, and answers with what came of it. What that shows can be read while the pin lives.
-    async fn write(&self, request: &Prepared) -> Result<Written, RequestError> {
+    /// Proposes a write, and returns what came of it. `memory` was reserved for the rows that it will show.
+    async fn write(&self, request: &Prepared, memory: Reservation) -> Result<Found, RequestError> {
         self.space_alarm.admit(request.cost).await?;
         let Reply { result, revision, pin } = patience::propose(&self.context, &self.consensus, request).await?;
-        Ok((result?, self.consensus.header(revision), pin))
+        Ok(Found { response: result?, header: self.consensus.header(revision), values: Values::Pinned(pin), memory })
     }
 
     /// The request is encoded before the future is made, which has no room for it then.
@@ -159,25 +179,20 @@ impl KvService {
         &self,
         request: pb::PutRequest,
         caller: Caller,
-        outlet: &Outlet,
-    ) -> impl Future<Output = Result<pb::PutResponse, Status>> {
+        asker: &Asker,
+    ) -> impl Future<Output = Result<Responded<pb::PutResponse>, Status>> {
         let request = Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map(|()| {
             self.consensus.prepare(&caller, pb::InternalRaftRequest { put: Some(request), ..Default::default() })
         });
         async move {
-            let (prev, header, pin) = match self.write(&request.map_err(RequestError::from)?).await? {
-                (Applied::Put { prev: None }, header, _) => {
-                    return Ok(pb::PutResponse { header: Some(header), prev_kv: None });
+            let found = match self.write(&request.map_err(RequestError::from)?, Reservation::default()).await? {
+                Found { response: Applied::Put { prev: None }, header, .. } => {
+                    return Ok(Responded::Message(pb::PutResponse { header: Some(header), prev_kv: None }));
                 }
-                (Applied::Put { prev }, header, pin) => (prev, header, pin),
-                (other, ..) => unreachable!("{other:?} does not answer a put"),
+                found => found,
             };
             // On the heap: every put would carry room for it.
-            let shown = Box::pin(async move {
-                let _kept = (pin, self.room(Some(outlet), row_bytes(prev.as_slice())).await?);
-                Ok(to_wire::put(prev.as_ref(), Some(header), &self.shared).await?)
-            });
-            shown.await
+            Ok(Box::pin(self.built_for_write(found, asker)).await?)
         }
     }
 
@@ -185,18 +200,20 @@ impl KvService {
         &self,
         request: pb::DeleteRangeRequest,
         caller: Caller,
-        outlet: &Outlet,
-    ) -> Result<pb::DeleteRangeResponse, Status> {
-        Store::check_delete(&from_wire::delete_range(&request)).map_err(RequestError::from)?;
+        asker: &Asker,
+    ) -> Result<Responded<pb::DeleteRangeResponse>, Status> {
+        let delete = from_wire::delete_range(&request);
+        Store::check_delete(&delete).map_err(RequestError::from)?;
+        let bytes = if delete.prev_kv { self.demand(asker).deleted(&delete.interval).bytes() } else { 0 };
+        let memory = asker.outlet.rows(&self.context, bytes).await?;
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
-        match self.write(&request).await? {
-            (Applied::DeleteRange { deleted, prev }, header, _pin) => {
-                let _room = self.room(Some(outlet), row_bytes(&prev)).await?;
-                Ok(to_wire::delete_range(deleted, &prev, Some(header), &self.shared).await?)
+        match self.write(&request, memory).await? {
+            Found { response: Applied::DeleteRange { deleted, prev }, header, .. } if prev.is_empty() => {
+                Ok(Responded::Message(pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() }))
             }
-            (other, ..) => unreachable!("{other:?} does not answer a deletion"),
+            found => Ok(self.built_for_write(found, asker).await?),
         }
     }
 
@@ -204,43 +221,48 @@ impl KvService {
         &self,
         mut request: pb::TxnRequest,
         caller: Caller,
-        outlet: &Outlet,
-    ) -> Result<pb::TxnResponse, Status> {
+        asker: &Asker,
+    ) -> Result<Responded<pb::TxnResponse>, Status> {
         let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
         // On the heap, both: every update would carry room for them.
         if txn.is_read_only() {
-            return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, outlet)))
-                .await;
+            return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, asker))).await;
         }
+        let bytes = self.demand(asker).txn(&txn).bytes();
+        let memory = asker.outlet.rows(&self.context, bytes).await?;
         if lookup::compares_values(&txn) {
             Box::pin(self.warm_up(&txn)).await;
         }
         drop(txn);
         let request =
             self.consensus.prepare(&caller, pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
-        let (response, header, _pin) = self.write(&request).await?;
-        let _room = self.room(Some(outlet), shown_bytes(&response)).await?;
-        Ok(self.answered_txn(&response, header).await?)
+        let found = self.write(&request, memory).await?;
+        Ok(if found.is_small() { self.small_txn(&found).await? } else { self.built_for_write(found, asker).await? })
     }
 
+    /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values pinned.
     async fn read_txn(
         &self,
         request: &pb::TxnRequest,
         txn: &Txn,
         caller: &Caller,
-        outlet: &Outlet,
-    ) -> Result<pb::TxnResponse, RequestError> {
+        asker: &Asker,
+    ) -> Result<Responded<pb::TxnResponse>, RequestError> {
         self.barrier(from_wire::is_serializable(request)).await?;
-        let room =
-            if has_intervals(request) || self.long_reads.is_long_txn(txn) { Some(outlet.room().await) } else { None };
-        let outlet = room.is_none().then_some(outlet);
-        let turn = self.long_reads.txn(txn).await;
-        let first = self.looked_up(&turn, &self.shared.view_for(caller, request)?, txn, outlet).await;
-        if !matches!(first, Err(RequestError::Compacted)) {
-            return first;
+        let attempt = |must_pin| async move {
+            let found = self.look(Read::Txn(txn), (caller, request), asker, must_pin).await?;
+            self.context.metrics.applied_command(&found.response);
+            if found.is_small() {
+                self.small_txn(&found).await
+            } else {
+                self.built(found, asker).await.map(Responded::Built)
+            }
+        };
+        match attempt(false).await {
+            Err(RequestError::Compacted) => {}
+            responded => return responded,
         }
-        let (store, _hold) = self.shared.held_view_for(caller, request)?;
-        self.looked_up(&turn, &store, txn, outlet).await
+        attempt(true).await
     }
 
     /// Reads what a transaction will be compared with. So its client waits for the disk, rather than everybody whose
@@ -250,32 +272,11 @@ impl KvService {
         self.shared.values().read(&values, Purpose::Serve).await;
     }
 
-    /// The present state's answer to a transaction that writes nothing.
-    async fn looked_up(
-        &self,
-        turn: &Turn<'_>,
-        store: &Store,
-        txn: &Txn,
-        outlet: Option<&Outlet>,
-    ) -> Result<pb::TxnResponse, RequestError> {
-        let result = turn.work(lookup::read_only_txn(store, txn, self.shared.values())).await;
-        let response = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
-        self.context.metrics.applied_command(&response);
-        let _room = self.room(outlet.filter(|_| !turn.is_long()), shown_bytes(&response)).await?;
-        self.answered_txn(&response, self.consensus.header(store.revision().0)).await
-    }
-
-    async fn answered_txn(
-        &self,
-        response: &Applied,
-        header: pb::ResponseHeader,
-    ) -> Result<pb::TxnResponse, RequestError> {
-        match response {
-            Applied::Txn { succeeded, responses } => {
-                to_wire::txn(*succeeded, responses, Some(header), &self.shared).await
-            }
-            other => unreachable!("{other:?} does not answer a transaction"),
-        }
+    async fn small_txn(&self, found: &Found) -> Result<Responded<pb::TxnResponse>, RequestError> {
+        let Applied::Txn { succeeded, responses } = &found.response else {
+            unreachable!("{:?} does not answer a transaction", found.response)
+        };
+        to_wire::txn(*succeeded, responses, Some(found.header), &self.shared).await.map(Responded::Message)
     }
 
     /// The quota sees a compaction once it is applied. `physical` waits until this member has swept up after it, too.
@@ -289,7 +290,7 @@ impl KvService {
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { compaction: Some(request), ..Default::default() });
-        let (_, header, _) = self.write(&request).await?;
+        let header = self.write(&request, Reservation::default()).await?.header;
         if is_physical {
             self.shared.swept().await?;
         }
@@ -301,12 +302,19 @@ impl KvService {
 impl Kv for KvService {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
         if !request.get_ref().serializable {
+            let _memory = self
+                .for_relay(&request, |demand, range| {
+                    if let Ok(query) = from_wire::range_query(range) {
+                        demand.range(&query);
+                    }
+                })
+                .await?;
             hand_on!(&self.relay, request);
         }
         let (method, asker) = (range_method(request.get_ref()), Asker::of(&request));
-        let ranged =
+        let built =
             rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &asker));
-        Ok(ranged.await?.map(|ranged| to_wire::block_in_place(&self.shared, ranged.rows, || ranged.decoded())))
+        Ok(built.await?.map(|built| self.decoded(Responded::Built(built))))
     }
 
     type RangeStreamStream = Answers<pb::RangeStreamResponse>;
@@ -315,33 +323,53 @@ impl Kv for KvService {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let method = Method::server_stream(SERVICE, "RangeStream")
-            .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
-        rpc::streaming(&self.gate, method, request, |request, client, _| self.open_range(request, client.caller)).await
+        let pieces = self.open_range(&Asker::of(&request), request.into_inner()).await?;
+        let decode = |piece: Encoded| pb::RangeStreamResponse::decode(piece.shared).expect("our own encoding");
+        Ok(Response::new(Box::pin(pieces.map_ok(decode))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
         hand_on!(&self.relay, request);
-        let outlet = Asker::of(&request).outlet;
-        rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, &outlet)).await
+        let asker = &Asker::of(&request);
+        let responded =
+            rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, asker));
+        Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        let memory = self
+            .for_relay(&request, |demand, delete| {
+                if delete.prev_kv {
+                    demand.deleted(&from_wire::delete_range(delete).interval);
+                }
+            })
+            .await?;
         hand_on!(&self.relay, request);
-        let outlet = Asker::of(&request).outlet;
-        rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| {
-            self.answer_delete(request, caller, &outlet)
-        })
-        .await
+        drop(memory);
+        let asker = &Asker::of(&request);
+        let responded = rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| {
+            self.answer_delete(request, caller, asker)
+        });
+        Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+        let memory = self
+            .for_relay(&request, |demand, txn| {
+                if let Ok(txn) = from_wire::txn(txn, &from_wire::unplaced) {
+                    demand.txn(&txn);
+                }
+            })
+            .await?;
         hand_on!(&self.relay, request);
-        let outlet = Asker::of(&request).outlet;
-        rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, &outlet)).await
+        drop(memory);
+        let asker = &Asker::of(&request);
+        let responded =
+            rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, asker));
+        Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
 
     async fn compact(

@@ -53,11 +53,7 @@ impl LongReads {
     }
 
     pub(super) fn txn(&self, txn: &Txn) -> impl Future<Output = Turn<'_>> {
-        self.turn(self.is_long_txn(txn))
-    }
-
-    pub(super) fn is_long_txn(&self, txn: &Txn) -> bool {
-        Work::default().is_long_with_txn(&self.shared.view(), txn)
+        self.turn(Work::default().is_long_with_txn(&self.shared.view(), txn))
     }
 
     async fn turn(&self, is_long: bool) -> Turn<'_> {

@@ -21,6 +21,7 @@ mod kv;
 pub mod lease;
 mod long_reads;
 mod maintenance;
+mod outlet;
 mod patience;
 mod peers;
 mod range_stream;
@@ -57,7 +58,7 @@ use relay::Relay;
 use rpc::Gate;
 
 pub use access::Origin;
-pub use asker::{Asker, Outlet};
+pub use asker::Asker;
 pub use auth::AuthService;
 pub use cluster::ClusterService;
 pub use health::HealthService;
@@ -65,6 +66,7 @@ pub use inspect::Inspector;
 pub use kv::KvService;
 pub use lease::LeaseService;
 pub use maintenance::MaintenanceService;
+pub use outlet::Outlet;
 pub use peers::PeerService;
 pub use watch::WatchService;
 

@@ -1,10 +1,11 @@
 //! One range at one revision, in pieces.
 //!
 //! The first piece settles the revision, so the pieces fit together whatever is written meanwhile. Nothing is pinned
-//! between two of them: whoever stops reading costs no memory, and a compaction past the revision ends the stream.
+//! between two of them: a client that stops reading holds two pieces, and a compaction past the revision ends the stream.
 //!
 //! The first piece has ten keys; after that a piece that was much smaller than the largest request is followed by one of
 //! twice as many keys, a much larger one by half as many. Header, count and "more" come with the last piece only.
+//! Unlike in etcd, a piece ends early when its keys turn out to be large. It is measured before memory is reserved for it.
 
 use std::sync::Arc;
 
@@ -12,16 +13,26 @@ use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Interval, Key, RangeQuery, Revision, SortOrder, SortTarget};
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use super::Outlet;
+use super::call::Encoded;
+use super::kv::response::building_bytes;
 use super::rpc::Source;
 use crate::consensus::Consensus;
 use crate::env::Context;
+use crate::env::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::error::RequestError;
-use crate::state::lookup::NoValues;
 use crate::state::shared::Shared;
-use crate::state::to_wire;
+use crate::state::{rows, to_wire};
 
+/// The only field of a `RangeStreamResponse`, and the most that its tag and length take.
+const RANGE_RESPONSE: u32 = 1;
+const FIELD_HEAD_BYTES: usize = 6;
+/// A piece ends before the row that would take it over this size, or over twice the largest request if that is more.
+const PIECE_BYTES_MAX: usize = 4 << 20;
 /// Keys in the first piece.
 const FIRST_PIECE_KEYS: i64 = 10;
 
@@ -41,6 +52,9 @@ pub(super) struct RangeStream {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
+    outlet: Arc<Outlet>,
+    /// Taken with the first large piece.
+    turn: Option<OwnedSemaphorePermit>,
     /// The newest revision when the first piece was made.
     revision: Option<Revision>,
     query: RangeQuery,
@@ -76,6 +90,7 @@ impl RangeStream {
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
+        outlet: &Arc<Outlet>,
         query: RangeQuery,
         asked: (Caller, pb::RangeRequest),
     ) -> RangeStream {
@@ -86,6 +101,8 @@ impl RangeStream {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
+            outlet: outlet.clone(),
+            turn: None,
             revision: None,
             asked,
             query,
@@ -95,48 +112,90 @@ impl RangeStream {
             done: false,
         }
     }
-}
 
-impl Source for RangeStream {
-    type Answer = pb::RangeStreamResponse;
-
-    async fn next(&mut self) -> Result<Option<pb::RangeStreamResponse>, Status> {
-        if self.done {
-            return Ok(None);
-        }
-        let (store, _hold) = self.shared.held_view_for(&self.asked.0, &self.asked.1)?;
+    /// How many rows the next piece has, and their bytes. The first call settles the revision.
+    fn measure(&mut self) -> Result<(usize, usize), RequestError> {
+        let store = self.shared.view_for(&self.asked.0, &self.asked.1)?;
         let revision = *self.revision.get_or_insert(store.revision());
         if self.query.revision <= 0 {
             self.query.revision = revision.0;
         }
-        let limit = self.wanted.map_or(self.piece_keys, |wanted| wanted.min(self.piece_keys));
-        self.query.limit = limit;
+        self.query.limit = self.wanted.map_or(self.piece_keys, |wanted| wanted.min(self.piece_keys));
+        let (list, most) =
+            (store.list(&self.query)?, PIECE_BYTES_MAX.max(self.context.config.max_request_bytes.saturating_mul(2)));
+        Ok(to_wire::block_in_place(&self.shared, self.query.limit as usize, || {
+            let (mut count, mut len) = (0, 0);
+            for row_len in list.rows().map(|row| rows::encoded_len(&row)) {
+                if 0 < count && most < len + row_len {
+                    break;
+                }
+                (count, len) = (count + 1, len + row_len);
+            }
+            (count, len)
+        }))
+    }
+
+    async fn reserve(&mut self, len: usize) -> Result<Reservation, RequestError> {
+        if len <= SMALL_BYTES {
+            return self.outlet.response(&self.context, len, building_bytes(len)).await;
+        }
+        if self.turn.is_none() {
+            self.turn = Some(self.outlet.streaming_turn(&self.context).await?);
+        }
+        Ok(self.outlet.account.clone().reserve(Pool::Large, building_bytes(len)).await)
+    }
+}
+
+impl Source for RangeStream {
+    type Answer = Encoded;
+
+    async fn next(&mut self) -> Result<Option<Encoded>, Status> {
+        if self.done {
+            return Ok(None);
+        }
+        let (row_count, len) = self.measure()?;
+        let memory = self.reserve(len).await?;
+        let (revision, limit) = (self.revision.expect("it was settled").0, (row_count as i64).max(1));
+        let query = RangeQuery { limit, ..self.query.clone() };
+        let (store, _hold) = self.shared.held_view_for(&self.asked.0, &self.asked.1)?;
+        let list = store.list(&query).map_err(RequestError::from)?;
         // What is left is counted, and that takes the longer the more of it has changed since.
         let counted = self.count.map_or(0, |count| count as usize);
-        let Ok(result) = to_wire::block_in_place(&self.shared, counted, || store.range(&self.query, &NoValues));
-        let result = result.map_err(RequestError::from)?;
-        let kvs = to_wire::key_values(&result.rows, &self.shared).await?;
-        let mut response = pb::RangeResponse { kvs, ..Default::default() };
+        let (left, more) = to_wire::block_in_place(&self.shared, counted, || list.count(row_count));
+        let count = *self.count.get_or_insert(left);
+        self.wanted = self.wanted.map(|wanted| wanted - row_count as i64);
+        self.done = !more || self.wanted == Some(0);
 
-        let count = *self.count.get_or_insert(result.count);
-        self.wanted = self.wanted.map(|wanted| wanted - result.rows.len() as i64);
-        match result.rows.last() {
-            Some(last) if result.more && self.wanted != Some(0) => {
-                self.query.interval = after(&self.query.interval, &last.key);
-                let target_bytes = self.context.config.max_request_bytes;
-                // etcd measures these too, though it does not send them.
-                let header = Some(pb::ResponseHeader { revision: revision.0, ..Default::default() });
-                let unsent = pb::RangeResponse { header, more: true, count: limit + 1, kvs: Vec::new() };
-                self.piece_keys = next_piece_keys(limit, response.encoded_len() + unsent.encoded_len(), target_bytes);
-            }
-            _ => {
-                self.done = true;
-                response.header = Some(self.consensus.header(revision.0));
-                response.more = result.more;
-                response.count = count;
+        let (mut before, mut behind) = (pb::RangeResponse::default(), pb::RangeResponse::default());
+        if self.done {
+            (before.header, behind.more, behind.count) = (Some(self.consensus.header(revision)), more, count);
+        }
+        let response_len = before.encoded_len() + len + behind.encoded_len();
+        let mut bytes = self.shared.buffers().take(FIELD_HEAD_BYTES + response_len);
+        encode_key(RANGE_RESPONSE, WireType::LengthDelimited, &mut bytes);
+        encode_varint(response_len as u64, &mut bytes);
+        before.encode_raw(&mut bytes);
+        let (mut rest, rows_begin) = (list.rows(), bytes.len());
+        loop {
+            let some = Vec::from_iter(rest.by_ref().take(rows::ROWS_PER_TURN));
+            let Some(last) = some.last() else { break };
+            self.query.interval = after(&query.interval, last.key);
+            rows::encode_as(rows::KVS, &some, &mut bytes, &self.shared).await?;
+            if some.len() == rows::ROWS_PER_TURN {
+                tokio::task::yield_now().await;
             }
         }
-        Ok(Some(pb::RangeStreamResponse { range_response: Some(response) }))
+        if bytes.len() - rows_begin != len {
+            // Only a repair of this member's state changes what a revision holds.
+            return Err(RequestError::MemberDamaged.into());
+        }
+        behind.encode_raw(&mut bytes);
+
+        // etcd measures these too, though it does not send them.
+        let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+        let unsent = pb::RangeResponse { header, more: true, count: limit + 1, kvs: Vec::new() };
+        self.piece_keys = next_piece_keys(limit, len + unsent.encoded_len(), self.context.config.max_request_bytes);
+        Ok(Some(Encoded::reserved(self.shared.buffers().lend(bytes), memory)))
     }
 }
 

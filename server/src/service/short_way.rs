@@ -10,20 +10,21 @@ use evenkeel_proto::etcdserverpb as pb;
 use futures_core::Stream;
 use futures_util::{FutureExt, StreamExt, stream};
 use prost::Message;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use tonic::Status;
 
 use super::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
-use super::kv::range::{Body, Ranged};
+use super::kv::response::{Body, Built, Responded};
 use super::rpc::{Answers, Call, Method};
 use super::stats::{Counted, Described};
 use super::{Asker, Services, kv, lease, relay};
-use crate::env::{Clock, block_in_place};
+use crate::env::budget::Reservation;
 use crate::state::auth::needs::Needs;
 
-/// A larger answer takes milliseconds to encode.
-const QUICKLY_ENCODED_BYTES: usize = 1 << 20;
-/// With more rows, so does finding its size.
-const QUICKLY_MEASURED_ROWS: usize = 16_384;
+/// What one comparison or operation of a transaction takes while it is decoded, checked and answered. It may come in two bytes.
+const OPERATION_BYTES: usize = 512;
+/// The decoder rejects messages that are nested more deeply.
+const NESTING_MAX: usize = 100;
 /// No gRPC library takes a larger one.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
@@ -37,6 +38,14 @@ pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Rout
         b"KV/DeleteRange" => unary::<pb::DeleteRangeRequest>,
         b"Lease/LeaseGrant" => unary::<pb::LeaseGrantRequest>,
         b"Lease/LeaseRevoke" => unary::<pb::LeaseRevokeRequest>,
+        b"KV/RangeStream" => {
+            return Some(Route::Unary(Box::new(|bytes| match pb::RangeRequest::decode(bytes) {
+                Ok(request) => {
+                    apart(streamed(async move { services.kv.open_range(&asker, request).await }, false, |piece| piece))
+                }
+                Err(error) => Box::pin(stream::iter([malformed_request(error)])),
+            })));
+        }
         b"Lease/LeaseKeepAlive" => {
             return Some(Route::Stream(Box::new(|requests| {
                 let opened = async move { services.lease.keep_alive(&asker, decoded(requests)).await };
@@ -46,12 +55,55 @@ pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Rout
         b"Watch/Watch" => {
             return Some(Route::Stream(Box::new(|requests| {
                 let opened = async move { services.watch.open(&asker, decoded(requests)).await };
-                streamed(opened, true, |answer| Encoded { own: answer.head, shared: answer.events })
+                streamed(opened, true, |answer| Encoded {
+                    own: answer.head,
+                    shared: answer.events,
+                    memory: answer.memory,
+                })
             })));
         }
         _ => return None,
     };
     (!relay::is_needed(&services.relay)).then(|| Route::Unary(Box::new(move |bytes| begin(services, asker, bytes))))
+}
+
+/// Tells from the bytes of a request how much more memory it takes once it is decoded.
+pub type Weigh = fn(&[u8]) -> usize;
+
+/// How the requests of a method are weighed.
+pub fn weigher(path: &[u8]) -> Weigh {
+    match path {
+        b"/etcdserverpb.KV/Txn" => |request| OPERATION_BYTES * operations(request, 0),
+        _ => |_| 0,
+    }
+}
+
+/// The comparisons and operations of an encoded transaction, with those of nested ones.
+fn operations(txn: &[u8], depth: usize) -> usize {
+    const COMPARE: u32 = 1;
+    const REQUEST_TXN: u32 = 4;
+    let nested = |op| {
+        messages(op)
+            .filter(|(field, _)| *field == REQUEST_TXN)
+            .map(|(_, txn)| operations(txn, depth + 1))
+            .sum::<usize>()
+    };
+    messages(txn).map(|(field, op)| if field == COMPARE || NESTING_MAX < depth { 1 } else { 1 + nested(op) }).sum()
+}
+
+/// The length-delimited fields of a message, as far as it is well formed.
+fn messages(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+    std::iter::from_fn(move || {
+        while !message.is_empty() {
+            let (field, kind) = decode_key(&mut message).ok()?;
+            if kind == WireType::LengthDelimited {
+                let len = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+                return Some((field, message.split_off(..len)?));
+            }
+            skip_field(kind, field, &mut message, DecodeContext::default()).ok()?;
+        }
+        None
+    })
 }
 
 /// The request of a unary call that goes this way.
@@ -61,7 +113,7 @@ trait Short: Message + Default + Needs + Described + 'static {
     fn method(&self) -> Method;
 
     /// It would keep the other calls of its connection waiting.
-    fn is_long(&self, _: &Services, _: &Asker) -> bool {
+    fn is_long(&self, _: &Services) -> bool {
         false
     }
 
@@ -73,26 +125,24 @@ trait Short: Message + Default + Needs + Described + 'static {
     ) -> impl Future<Output = Result<Self::Answer, Status>> + Send;
 }
 
-/// Its answer.
+/// Its response.
 trait Sendable: Counted {
-    fn len(&self, clock: &dyn Clock) -> usize;
+    fn len(&self) -> usize;
 
-    fn piece(self, len: usize, clock: &dyn Clock) -> Piece;
+    fn piece(self, len: usize) -> Piece;
 }
 
 macro_rules! messages {
     ($($answer:ident),*) => {$(
         impl Sendable for pb::$answer {
-            fn len(&self, clock: &dyn Clock) -> usize {
-                block_in_place(clock, QUICKLY_MEASURED_ROWS < self.rows(), || self.encoded_len())
+            fn len(&self) -> usize {
+                self.encoded_len()
             }
 
-            fn piece(self, len: usize, clock: &dyn Clock) -> Piece {
-                block_in_place(clock, QUICKLY_ENCODED_BYTES < len, move || {
-                    let mut own = Vec::with_capacity(len);
-                    self.encode_raw(&mut own);
-                    Piece::Last(Encoded { own, shared: Bytes::new() })
-                })
+            fn piece(self, len: usize) -> Piece {
+                let mut own = Vec::with_capacity(len);
+                self.encode_raw(&mut own);
+                Piece::Last(Encoded { own, shared: Bytes::new(), memory: Reservation::default() })
             }
         }
     )*};
@@ -100,51 +150,67 @@ macro_rules! messages {
 
 messages!(PutResponse, DeleteRangeResponse, TxnResponse, LeaseGrantResponse, LeaseRevokeResponse);
 
-impl Sendable for Ranged {
-    fn len(&self, _: &dyn Clock) -> usize {
+impl Sendable for Built {
+    fn len(&self) -> usize {
         self.len
     }
 
-    fn piece(self, _: usize, _: &dyn Clock) -> Piece {
+    fn piece(self, _: usize) -> Piece {
         match self.body {
-            Body::Whole(shared) => Piece::Last(Encoded { own: Vec::new(), shared }),
+            Body::Whole(bytes, memory) => Piece::Last(Encoded::reserved(bytes, memory)),
             Body::Parts(parts) => Piece::Then(parts),
         }
     }
 }
 
+impl<A: Sendable> Sendable for Responded<A> {
+    fn len(&self) -> usize {
+        match self {
+            Responded::Message(message) => message.len(),
+            Responded::Built(built) => built.len,
+        }
+    }
+
+    fn piece(self, len: usize) -> Piece {
+        match self {
+            Responded::Message(message) => message.piece(len),
+            Responded::Built(built) => built.piece(len),
+        }
+    }
+}
+
 macro_rules! writes {
-    ($($request:ident => $answer:ident, $method:expr, $service:ident.$handler:ident($($outlet:ident)?);)*) => {$(
+    ($($request:ident => $answer:ty, $method:expr, $service:ident.$handler:ident($($asker:ident)?);)*) => {$(
         impl Short for pb::$request {
-            type Answer = pb::$answer;
+            type Answer = $answer;
 
             fn method(&self) -> Method {
                 $method
             }
 
-            fn answer(self, services: &Services, caller: Caller, _asker: &Asker) -> impl Future<Output = Result<pb::$answer, Status>> {
-                services.$service.$handler(self, caller $(, &_asker.$outlet)?)
+            fn answer(self, services: &Services, caller: Caller, _asker: &Asker) -> impl Future<Output = Result<$answer, Status>> {
+                services.$service.$handler(self, caller $(, { let $asker = _asker; $asker })?)
             }
         }
     )*};
 }
 
 writes! {
-    PutRequest => PutResponse, kv::PUT, kv.answer_put(outlet);
-    DeleteRangeRequest => DeleteRangeResponse, kv::DELETE_RANGE, kv.answer_delete(outlet);
-    LeaseGrantRequest => LeaseGrantResponse, lease::GRANT, lease.grant();
-    LeaseRevokeRequest => LeaseRevokeResponse, lease::REVOKE, lease.revoke();
+    PutRequest => Responded<pb::PutResponse>, kv::PUT, kv.answer_put(asker);
+    DeleteRangeRequest => Responded<pb::DeleteRangeResponse>, kv::DELETE_RANGE, kv.answer_delete(asker);
+    LeaseGrantRequest => pb::LeaseGrantResponse, lease::GRANT, lease.grant();
+    LeaseRevokeRequest => pb::LeaseRevokeResponse, lease::REVOKE, lease.revoke();
 }
 
 impl Short for pb::RangeRequest {
-    type Answer = Ranged;
+    type Answer = Built;
 
     fn method(&self) -> Method {
         kv::range_method(self)
     }
 
-    fn is_long(&self, services: &Services, asker: &Asker) -> bool {
-        services.kv.is_long(self, asker)
+    fn is_long(&self, services: &Services) -> bool {
+        services.kv.is_long(self)
     }
 
     fn answer(
@@ -158,13 +224,13 @@ impl Short for pb::RangeRequest {
 }
 
 impl Short for pb::TxnRequest {
-    type Answer = pb::TxnResponse;
+    type Answer = Responded<pb::TxnResponse>;
 
     fn method(&self) -> Method {
         kv::TXN
     }
 
-    fn is_long(&self, _: &Services, _: &Asker) -> bool {
+    fn is_long(&self, _: &Services) -> bool {
         kv::has_intervals(self)
     }
 
@@ -174,7 +240,7 @@ impl Short for pb::TxnRequest {
         caller: Caller,
         asker: &Asker,
     ) -> impl Future<Output = Result<Self::Answer, Status>> {
-        services.kv.answer_txn(self, caller, &asker.outlet)
+        services.kv.answer_txn(self, caller, asker)
     }
 }
 
@@ -183,7 +249,7 @@ fn unary<Q: Short>(services: Arc<Services>, asker: Asker, bytes: Bytes) -> Work 
         Ok(request) => request,
         Err(error) => return Box::pin(stream::iter([malformed_request(error)])),
     };
-    let is_long = request.is_long(&services, &asker);
+    let is_long = request.is_long(&services);
     let work = Box::pin(stream::once(async move {
         let mut call = Call::begin(&services.gate, request.method(), &asker);
         call.stats.asked::<Q>(bytes);
@@ -193,14 +259,13 @@ fn unary<Q: Short>(services: Arc<Services>, asker: Asker, bytes: Bytes) -> Work 
             Ok(answer) => answer,
             Err(status) => return Piece::Failed(status),
         };
-        let clock = &*services.context().env.clock;
-        let len = answer.len(clock);
+        let len = answer.len();
         call.stats.answered(&answer, len);
         if ANSWER_BYTES_MAX < len {
             let text = format!("grpc: trying to send message larger than max ({len} vs. {ANSWER_BYTES_MAX})");
             return Piece::Failed(Status::resource_exhausted(text));
         }
-        answer.piece(len, clock)
+        answer.piece(len)
     }));
     if is_long { apart(work) } else { work }
 }

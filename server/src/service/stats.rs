@@ -12,7 +12,7 @@ use pb::request_op::Request as Op;
 use pb::response_op::Response as Done;
 use prost::Message;
 
-use super::kv::range::Ranged;
+use super::kv::response::{Built, Responded};
 use crate::env::Context;
 
 /// A count or size of a call that has none.
@@ -155,13 +155,40 @@ impl Counted for pb::PutResponse {}
 impl Counted for pb::LeaseGrantResponse {}
 impl Counted for pb::LeaseRevokeResponse {}
 
-impl Counted for Ranged {
+impl Counted for Built {
     fn count(&self) -> i64 {
         self.count
     }
 
     fn rows(&self) -> usize {
         self.rows
+    }
+
+    fn succeeded(&self) -> bool {
+        self.succeeded
+    }
+}
+
+impl<A: Counted> Responded<A> {
+    fn counted(&self) -> &dyn Counted {
+        match self {
+            Responded::Message(message) => message,
+            Responded::Built(built) => built,
+        }
+    }
+}
+
+impl<A: Counted> Counted for Responded<A> {
+    fn count(&self) -> i64 {
+        self.counted().count()
+    }
+
+    fn rows(&self) -> usize {
+        self.counted().rows()
+    }
+
+    fn succeeded(&self) -> bool {
+        self.counted().succeeded()
     }
 }
 

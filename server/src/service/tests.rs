@@ -11,6 +11,7 @@ use pb::response_op::Response as OpResponse;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request};
 
+use super::kv::response::Responded;
 use super::rig::{self, Rig, bytes};
 
 fn op(request: Op) -> pb::RequestOp {
@@ -190,8 +191,8 @@ async fn what_an_answer_shows_outlives_compaction_until_it_is_sent() {
         }
     }
     assert!(segments().contains(&segment));
-    let shown = crate::state::to_wire::key_values(std::slice::from_ref(row), &rig.shared).await.unwrap();
-    assert_eq!(&shown[0].value[..], b"before");
+    let shown = crate::state::to_wire::Fetch::fetch(&*rig.shared, &[row.into()]).await.unwrap();
+    assert_eq!(&shown[0][..], b"before");
     drop(reply);
     for round in 0.. {
         assert!(round < 1_000, "the segment is never freed");
@@ -214,14 +215,20 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
             .unwrap();
     }
     for is_compacted in [false, true] {
-        let whole =
-            rig.services.kv.answer_range(rig::range("k", "l"), Caller::Nobody, &rig::asker()).await.unwrap().decoded();
+        let whole = rig
+            .services
+            .kv
+            .answer_range(rig::range("k", "l"), Caller::Nobody, &rig::asker())
+            .await
+            .unwrap()
+            .decoded::<pb::RangeResponse>();
         let request = Request::new(rig::range("k", "l"));
         let mut stream = rig.services.kv.range_stream(request).await.unwrap().into_inner();
         let mut kvs = stream.next().await.unwrap().unwrap().range_response.unwrap().kvs;
         let put =
             rig.services.kv.answer_put(rig::put("k99", "new"), Caller::Nobody, &Default::default()).await.unwrap();
         if is_compacted {
+            let Responded::Message(put) = put else { panic!("it shows no rows") };
             let revision = put.header.unwrap().revision;
             rig.services
                 .kv
@@ -256,8 +263,13 @@ async fn a_range_in_pieces_is_the_same_range() {
         [(0, vec![10, 20, 40, 30], false), (25, vec![10, 15], true), (100, vec![10, 20, 40, 30], false)]
     {
         let request = pb::RangeRequest { limit, ..rig::range("k", "l") };
-        let whole =
-            rig.services.kv.answer_range(request.clone(), Caller::Nobody, &rig::asker()).await.unwrap().decoded();
+        let whole = rig
+            .services
+            .kv
+            .answer_range(request.clone(), Caller::Nobody, &rig::asker())
+            .await
+            .unwrap()
+            .decoded::<pb::RangeResponse>();
         let stream = rig.services.kv.range_stream(Request::new(request)).await.unwrap().into_inner();
         let pieces: Vec<_> = stream.map(|piece| piece.unwrap().range_response.unwrap()).collect().await;
         assert_eq!(pieces.iter().map(|piece| piece.kvs.len()).collect::<Vec<_>>(), sizes);
@@ -331,7 +343,13 @@ async fn alarms_are_raised_listed_and_cleared() {
     assert_eq!(alarm(activate, none).await, []);
     assert_eq!(alarm(get, none).await, raised);
     assert_eq!(alarm(get, corrupt).await, []);
-    let error = rig.services.kv.answer_put(rig::put("a", "1"), Caller::Nobody, &Default::default()).await.unwrap_err();
+    let error = rig
+        .services
+        .kv
+        .answer_put(rig::put("a", "1"), Caller::Nobody, &Default::default())
+        .await
+        .map(drop)
+        .unwrap_err();
     assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     let status = rig.services.maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
     assert_eq!(status.errors, ["memberID:5 alarm:NOSPACE"]);

@@ -55,7 +55,7 @@ impl WatchService {
         let WatchService { context, shared, consensus, hub, .. } = self;
         let new = || Arc::new(Feed::new(context, shared, consensus, hub, rpc::responses(&self.gate, WATCH)));
         let feed = asker.call.map(|call| (asker.outlet.feed.get_or_init(new).clone(), call));
-        WatchStream::new(context, shared, consensus, hub, feed)
+        WatchStream::new(context, shared, consensus, hub, &asker.outlet.account, feed)
     }
 
     pub(super) async fn open(&self, asker: &Asker, requests: impl Requests) -> Result<Answers<Response>, Status> {

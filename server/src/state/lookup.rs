@@ -18,7 +18,7 @@ use super::values::ValueReader;
 
 /// Keys whose values are compared in one go, and bytes of them, unless one has more.
 const COMPARED_KEYS: i64 = 1_024;
-const COMPARED_BYTES: usize = 4 << 20;
+pub(crate) const COMPARED_BYTES: usize = 4 << 20;
 
 /// Values in memory: in the cache, and those read for the operation at hand.
 pub struct Memory<'a> {

@@ -14,6 +14,7 @@ pub mod entry;
 pub mod format;
 pub mod from_wire;
 pub mod hash_kv;
+pub mod layout;
 pub mod level;
 pub mod lookup;
 pub mod published;

@@ -12,9 +12,10 @@ use super::to_wire::{Shown, find_again};
 use super::values::wanted;
 use crate::error::RequestError;
 
-/// Fields of a `RangeResponse`,
+/// The field of a `RangeResponse` that holds its rows.
+pub const KVS: u8 = 2;
+/// Its other fields,
 const HEADER: u32 = 1;
-const KVS: u8 = 2;
 const MORE: u8 = 3;
 const COUNT: u8 = 4;
 /// and of a `KeyValue`.
@@ -112,9 +113,9 @@ fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
     }
 }
 
-fn append(row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
+fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
     assert_eq!(value.len(), row.value.len as usize, "the value is the row's");
-    begin_bytes(KVS, fields_len(row), out);
+    begin_bytes(field, fields_len(row), out);
     begin_bytes(KEY, row.key.len(), out);
     out.extend_from_slice(row.key);
     number(CREATE_REVISION, row.create.0, out);
@@ -125,18 +126,18 @@ fn append(row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
     number(LEASE, row.lease.0, out);
 }
 
-/// Appends rows, however many, without keeping other tasks waiting.
-pub async fn encode(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+/// Appends rows as the repeated `field`, however many, without keeping other tasks waiting.
+pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
     for (fill_number, mut rest) in rows.chunks(ROWS_PER_FILL).enumerate() {
         if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
             tokio::task::yield_now().await;
         }
-        while let taken @ 1.. = append_from_memory(rest, out, shared) {
+        while let taken @ 1.. = append_from_memory(field, rest, out, shared) {
             rest = &rest[taken..];
         }
         if !rest.is_empty() {
             // On the heap: every call would carry room for it.
-            Box::pin(append_from_log(rest, out, shared)).await?;
+            Box::pin(append_from_log(field, rest, out, shared)).await?;
         }
     }
     Ok(())
@@ -149,7 +150,7 @@ fn fetch<'a>(all: impl Iterator<Item = &'a [u8]>) {
 }
 
 /// Appends the first rows, as far as their values are in memory. Says how many.
-fn append_from_memory(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> usize {
+fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> usize {
     if rows.is_empty() {
         return 0;
     }
@@ -159,7 +160,7 @@ fn append_from_memory(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) ->
     fetch(values.iter().flatten().copied());
     let mut taken = 0;
     for (row, value) in rows.iter().zip(values.into_iter().map_while(|value| value)) {
-        append(row, value, out);
+        append(field, row, value, out);
         taken += 1;
         if end <= out.len() {
             break;
@@ -168,16 +169,21 @@ fn append_from_memory(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) ->
     taken
 }
 
-async fn append_from_log(rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
+async fn append_from_log(
+    field: u8,
+    rows: &[Row<&Key>],
+    out: &mut Vec<u8>,
+    shared: &Shared,
+) -> Result<(), RequestError> {
     let wanted = Vec::from_iter(rows.iter().map(|row| wanted(&row.value)));
     let gathered = shared.values().gather(&wanted, Purpose::List).await;
     fetch(rows.iter().map(|row| &row.key[..]));
     for (number, row) in rows.iter().enumerate() {
         match gathered.get(number) {
-            Ok(value) => append(row, value, out),
+            Ok(value) => append(field, row, value, out),
             Err(error) => {
                 let shown = Shown { key: row.key, modified: row.modified, at: &row.value };
-                append(row, &find_again(shared, &shown, error).await?, out);
+                append(field, row, &find_again(shared, &shown, error).await?, out);
             }
         }
     }
@@ -205,7 +211,7 @@ mod tests {
             let frame = Frame { header, count: number, more: len % 2 == 1 };
             let mut out = Vec::new();
             frame.begin(&mut out);
-            (0..2).for_each(|_| append(&row, &value, &mut out));
+            (0..2).for_each(|_| append(KVS, &row, &value, &mut out));
             frame.end(&mut out);
             let kv = mvccpb::KeyValue {
                 key: key.to_vec().into(),

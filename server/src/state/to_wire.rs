@@ -151,20 +151,6 @@ fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
     }
 }
 
-/// Versions of keys, however many, without keeping other tasks waiting.
-pub async fn key_values(rows: &[Row], shared: &Shared) -> Result<Vec<mvccpb::KeyValue>, RequestError> {
-    let mut kvs = Vec::with_capacity(rows.len());
-    for (turn, rows) in rows.chunks(ROWS_PER_TURN).enumerate() {
-        if turn > 0 {
-            tokio::task::yield_now().await;
-        }
-        let shown: Vec<Shown<'_>> = rows.iter().map(Shown::from).collect();
-        let mut values = Values::of(&shown, shared).await?;
-        kvs.extend(rows.iter().map(|row| key_value(row, &mut values)));
-    }
-    Ok(kvs)
-}
-
 /// Changes of keys.
 pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Result<Vec<mvccpb::Event>, RequestError> {
     let mut shown: Vec<Shown<'_>> = Vec::with_capacity(events.len());
@@ -197,23 +183,6 @@ fn event(event: &Event, with_prev: bool, values: &mut Values) -> mvccpb::Event {
 }
 
 type Header = Option<pb::ResponseHeader>;
-
-/// The answer to a put.
-pub async fn put(prev: Option<&Row>, header: Header, shared: &Shared) -> Result<pb::PutResponse, RequestError> {
-    let Some(row) = prev else { return Ok(pb::PutResponse { header, prev_kv: None }) };
-    let mut values = Values::of(&[row.into()], shared).await?;
-    Ok(pb::PutResponse { header, prev_kv: Some(key_value(row, &mut values)) })
-}
-
-/// The answer to a deletion.
-pub async fn delete_range(
-    deleted: i64,
-    prev: &[Row],
-    header: Header,
-    shared: &Shared,
-) -> Result<pb::DeleteRangeResponse, RequestError> {
-    Ok(pb::DeleteRangeResponse { header, deleted, prev_kvs: key_values(prev, shared).await? })
-}
 
 /// The answer to a transaction.
 pub async fn txn(

@@ -22,6 +22,7 @@ pub(crate) fn fragments(mut response: Response, limit_bytes: usize) -> Vec<Respo
             pieces.push(Response {
                 head: head.clone(),
                 events: response.events.split_to(std::mem::take(&mut piece_bytes)),
+                memory: Default::default(),
             });
         }
         piece_bytes += event_bytes;
@@ -68,7 +69,8 @@ mod tests {
     fn check(values: &[usize], limit_bytes: usize, expected: &[&[usize]]) {
         let whole = response(values);
         let head = pb::WatchResponse { events: Vec::new(), ..whole.clone() }.encode_to_vec();
-        let encoded = Response { head, events: crate::watch::response::encode(&whole.events) };
+        let encoded =
+            Response { head, events: crate::watch::response::encode(&whole.events), memory: Default::default() };
         let pieces = Vec::from_iter(fragments(encoded, limit_bytes).iter().map(Response::decoded));
         let sizes = |piece: &pb::WatchResponse| -> Vec<usize> {
             piece.events.iter().map(|e| e.kv.as_ref().unwrap().value.len()).collect()

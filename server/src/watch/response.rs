@@ -9,6 +9,7 @@ use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use prost::Message;
 use prost::encoding::{int64, message};
 
+use crate::env::budget::Reservation;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
@@ -23,17 +24,19 @@ const KEPT_MAX: usize = 4_096;
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
 /// The two parts, one behind the other, are a `WatchResponse`.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Response {
     /// All fields but the events.
     pub head: Vec<u8>,
     /// Those.
     pub events: Bytes,
+    /// The memory that was reserved for the events. The last fragment of a response has it.
+    pub memory: Reservation,
 }
 
 impl From<pb::WatchResponse> for Response {
     fn from(response: pb::WatchResponse) -> Response {
-        Response { head: response.encode_to_vec(), events: Bytes::new() }
+        Response { head: response.encode_to_vec(), events: Bytes::new(), memory: Reservation::default() }
     }
 }
 
@@ -43,7 +46,7 @@ impl Response {
         let mut head = Vec::with_capacity(self.head.len() + int64::encoded_len(WATCH_ID_FIELD, &watch_id));
         head.extend_from_slice(&self.head);
         name_watcher(watch_id, &mut head);
-        Response { head, events: self.events.clone() }
+        Response { head, events: self.events.clone(), memory: Reservation::default() }
     }
 
     /// As its client reads it.

@@ -5,6 +5,7 @@
 //! - Progress is told between events, by the same stream, and only when nothing is waiting: it never overtakes.
 //! - Nothing is queued for a slow client: the next response is made when the transport asks for it. Meanwhile its
 //!   watchers are cursors; when compaction passes one, its client is told so and the watcher is gone.
+//! - Memory is reserved before history is searched, and before the values of a response are read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use super::response::Response;
 use super::rest::Rest;
 use super::right::{self, Right};
 use crate::consensus::Consensus;
+use crate::env::budget::{Account, Pool, Reservation, UNRESERVED_BYTES};
 use crate::env::random::Drawn;
 use crate::env::{Context, point};
 use crate::error::RequestError;
@@ -41,6 +43,14 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const REASON_EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const REASON_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const REASON_TOO_MANY: &str = "evenkeel: too many watchers";
+/// What an event takes beside its key and value: while it is found and encoded, and in a response.
+const EVENT_BYTES: usize = 256;
+const ENCODED_EVENT_BYTES: usize = 32;
+/// While a response is built, its values exist as read, as single events, and joined.
+const RESPONSE_COPIES: usize = 3;
+/// A watcher's keys are part of its fixed cost up to this size. Longer ones are charged to the budget, for each copy.
+const USUAL_KEY_BYTES: usize = 256;
+const KEY_COPIES: usize = 3;
 
 /// What came of a look at what is to be sent.
 enum Delivered {
@@ -69,6 +79,7 @@ struct Watching {
     fragment: bool,
     /// Whether to tell progress, and if so whether it is due at the next occasion.
     progress: Option<bool>,
+    _keys: Reservation,
 }
 
 /// The watchers of one stream and what is to be told about them.
@@ -77,6 +88,7 @@ pub struct WatchStream {
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     hub: Arc<Hub>,
+    account: Arc<Account>,
     hub_stream: StreamId,
     signal: Arc<Signal>,
     by_id: BTreeMap<i64, WatcherId>,
@@ -88,6 +100,8 @@ pub struct WatchStream {
     requests_turn: bool,
     /// Of its watchers that are far behind.
     catch_up: CatchUp,
+    /// Covers the events that a search of the history finds, until they are encoded.
+    searching: Option<Reservation>,
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
@@ -109,6 +123,7 @@ impl WatchStream {
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
         hub: &Arc<Hub>,
+        account: &Arc<Account>,
         feed: Option<(Arc<Feed>, u32)>,
     ) -> WatchStream {
         let (hub_stream, signal) = hub.open();
@@ -123,6 +138,8 @@ impl WatchStream {
             outbox: VecDeque::new(),
             requests_turn: false,
             catch_up: CatchUp::new(hub.large_slices()),
+            searching: None,
+            account: account.clone(),
             progress_asked: false,
             progress_interval,
             progress_timer: None,
@@ -228,6 +245,11 @@ impl WatchStream {
             Err(reason) => return self.refuse(reason),
         };
         let (prev_kv, fragment, progress) = (spec.prev_kv, spec.fragment, spec.progress_notify.then_some(true));
+        let keys = match request.key.len() + request.range_end.len() {
+            ..=USUAL_KEY_BYTES => Some(Reservation::default()),
+            bytes => self.account.try_charge(KEY_COPIES * bytes),
+        };
+        let Some(_keys) = keys else { return self.refuse(REASON_TOO_MANY) };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         let (watcher, revision) = match self.hub.create(self.hub_stream, id, spec) {
             Ok(created) => created,
@@ -244,7 +266,7 @@ impl WatchStream {
         self.by_id.insert(id, watcher);
         let right = Right::new(caller, &request);
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
-        self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress }));
+        self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _keys }));
         if progress.is_some() {
             self.progress_timer.get_or_insert_with(|| self.context.timer(self.progress_interval));
         }
@@ -287,6 +309,7 @@ impl WatchStream {
 
     /// Puts out what comes next without waiting for anything but its values.
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
+        let mut searching = self.searching.take();
         if self.signal.is_ready() {
             let mut last = None;
             self.rest.iter_mut().for_each(Rest::pulled);
@@ -299,10 +322,25 @@ impl WatchStream {
                     Delivery::Batch(batch) => batch,
                     // The last of its pull.
                     Delivery::Missed(spec, missed) => {
+                        if searching.is_none() {
+                            // Responses in the outbox hold memory of later pools, so they leave first.
+                            let bytes = self.hub.limits().batch.events.saturating_mul(EVENT_BYTES);
+                            searching = match self.account.try_reserve(Pool::Rows, bytes) {
+                                None if !self.outbox.is_empty() => continue,
+                                None => Some(Box::pin(self.account.clone().reserve(Pool::Rows, bytes)).await),
+                                reserved => reserved,
+                            };
+                        }
                         match self.catch_up.turn(&self.hub, watcher, (spec, missed), || self.shared.view()) {
-                            Turn::Done(Some(batch)) => batch,
+                            Turn::Done(Some(batch)) => {
+                                searching.iter_mut().for_each(|memory| memory.resize(events_of(&batch) * EVENT_BYTES));
+                                batch
+                            }
                             Turn::Done(None) => continue,
-                            Turn::Pause => return Ok(Delivered::Pause),
+                            Turn::Pause => {
+                                self.searching = searching;
+                                return Ok(Delivered::Pause);
+                            }
                         }
                     }
                     Delivery::Compacted { compact_revision } => {
@@ -338,10 +376,26 @@ impl WatchStream {
             self.cancel(id, right::reason(error));
             return Ok(());
         }
-        let prev_kv = watching.prev_kv;
+        let (prev_kv, mut memory) = (watching.prev_kv, Reservation::default());
         let made = match last {
             Some(made) if made.prev_kv == prev_kv && made.batch.is_shared_with(&batch) => made,
             _ => {
+                let all = batch.revisions.iter().flat_map(|revision| revision.events());
+                let len: usize = all.map(|event| ENCODED_EVENT_BYTES + event.size_bytes(prev_kv)).sum();
+                if self.account.budget().largest() < len {
+                    let id = watching.id;
+                    self.cancel(id, RequestError::ExceedsMemoryBudget.text().to_owned());
+                    return Ok(());
+                }
+                let (pool, bytes) = (Pool::of_response(len), RESPONSE_COPIES * len + events_of(&batch) * EVENT_BYTES);
+                memory = match len {
+                    ..=UNRESERVED_BYTES => memory,
+                    // A stream must not wait for a pool that its outbox holds memory of. A pull has few such responses.
+                    _ if self.outbox.iter().any(|held| pool <= Pool::of_response(held.events.len())) => {
+                        self.account.charge(bytes)
+                    }
+                    _ => Box::pin(self.account.clone().reserve(pool, bytes)).await,
+                };
                 let events = match self.hub.encodings.of(&batch, prev_kv, &self.shared).await {
                     // Compaction passed while the events were on their way here.
                     Err(RequestError::Compacted) => {
@@ -354,13 +408,13 @@ impl WatchStream {
                 // Who resumes behind the header's revision must not miss what did not fit into this batch.
                 let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
                 let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };
-                let events = batch.revisions.iter().map(|revision| revision.places().count() as u64).sum();
+                let events = events_of(&batch) as u64;
                 last.insert(Made { batch, prev_kv, events, response })
             }
         };
         self.context.metrics.events.inc_by(made.events);
         watching.progress = watching.progress.map(|_| false);
-        let response = made.response.to(watching.id);
+        let response = Response { memory, ..made.response.to(watching.id) };
         if watching.fragment {
             self.outbox.extend(fragments(response, self.context.config.watch_fragment_limit()));
         } else {
@@ -409,6 +463,10 @@ impl WatchStream {
             }
         }
     }
+}
+
+fn events_of(batch: &Batch) -> usize {
+    batch.revisions.iter().map(|revision| revision.places().count()).sum()
 }
 
 /// Spreads streams that were opened together over a tenth of the interval.

@@ -5,10 +5,13 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "real processes, sockets and time")]
 
 mod accounts;
+mod budget;
 mod calls;
 mod connections;
 #[path = "../../examples/load/real/frames.rs"]
 mod frames;
+#[path = "../../examples/load/real/hogs.rs"]
+mod hogs;
 mod lifetime;
 mod pages;
 mod pressure;

@@ -22,7 +22,7 @@ fn goes_on(bystander: &mut Client) {
     assert!(MIB < bystander.ok("KV/Range", "key: 'k'").body.len());
 }
 
-fn peak_mebibytes(cluster: &Cluster) -> usize {
+pub fn peak_mebibytes(cluster: &Cluster) -> usize {
     let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.nodes[0].pid())).expect("it runs");
     status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1).unwrap().parse::<usize>().unwrap() >> 10
 }
@@ -82,7 +82,7 @@ fn a_client_that_reads_nothing_costs_bounded_memory_and_stops_nobody() {
 }
 
 /// Waits until the member answers a good many reads without growing.
-fn comes_to_rest(cluster: &Cluster) {
+pub fn comes_to_rest(cluster: &Cluster) {
     let (mut client, mut peak) = (Client::to(cluster), 0);
     while std::mem::replace(&mut peak, peak_mebibytes(cluster)) < peak {
         (0..50).for_each(|_| _ = client.ok("KV/Range", "key: 'none'"));

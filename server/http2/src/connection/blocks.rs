@@ -37,6 +37,11 @@ impl Unfinished {
 }
 
 impl Connection {
+    /// The memory of a header block whose last frame has not come yet.
+    pub fn unfinished_header_bytes(&self) -> usize {
+        self.unfinished.as_ref().map_or(0, |unfinished| unfinished.block.capacity())
+    }
+
     pub(super) fn on_headers(&mut self, head: Head, payload: &[u8]) -> Received {
         let content = head.content(payload)?;
         let depends_on_itself =

@@ -15,6 +15,8 @@ pub(super) const FAREWELL_PING: &[u8; 8] = b"farewell";
 const KEEP_ALIVE_PING: &[u8; 8] = b"anybody?";
 /// Buffers shrink to what they needed in this time.
 const TRIM_PERIOD: Duration = Duration::from_secs(5);
+/// A larger list of headers is not kept until then.
+const KEPT_HEADER_BYTES: usize = 64 << 10;
 /// Sending tells no time, so a stall is timed from the next input, or from a tick at most so much later.
 const STALL_NOTICED_WITHIN: Duration = Duration::from_secs(1);
 /// No stream is young for longer.
@@ -77,6 +79,27 @@ impl Connection {
         self.output.go_away(STREAM_MAX, ErrorCode::NoError, "");
         self.output.frame(kind::PING, 0, CONNECTION, FAREWELL_PING);
         self.phase = Phase::Leaving { until: now.saturating_add(self.limits.go_away_timeout) };
+    }
+
+    /// Ends the connection for a reason that only its owner knows, and returns that. A GOAWAY is in the output.
+    pub fn abort(&mut self, error: Error) -> Error {
+        self.fail(error);
+        error
+    }
+
+    /// The memory of the buffers for headers and output. Queued data are not included.
+    pub fn buffer_bytes(&self) -> usize {
+        self.output.capacity() + self.headers.capacity() + self.unfinished_header_bytes()
+    }
+
+    /// Frees a large [`Connection::headers`] now. If memory `is_short`, also frees the output's buffer if that is empty.
+    pub fn release_buffers(&mut self, is_short: bool) {
+        if KEPT_HEADER_BYTES < self.headers.capacity() {
+            self.headers = Headers::default();
+        }
+        if is_short && self.output.len() == 0 {
+            self.output.shrink();
+        }
     }
 
     /// Whether it is time to close: we or our server have gone away, no stream is open, and all is written.

@@ -203,6 +203,22 @@ impl Connection {
         }
     }
 
+    /// Drops what is queued for a stream whose response has begun, and ends it with these trailers. Only for servers.
+    pub fn cut(&mut self, stream: StreamId, trailers: &[(&[u8], &[u8])]) {
+        assert!(self.is_server, "a client sends no trailers");
+        let Some(has_ended) = self.streams.get(stream).map(|stream| stream.expect == Expect::Nothing) else { return };
+        self.output.headers(stream, trailers, true);
+        self.forget(stream);
+        if !has_ended {
+            self.write_reset(stream, ErrorCode::NoError);
+        }
+    }
+
+    /// Whether the peer's window for this stream is used up.
+    pub fn is_window_shut(&self, stream: StreamId) -> bool {
+        self.streams.get(stream).is_some_and(|stream| self.peer.stream_window.saturating_add_signed(stream.credit) == 0)
+    }
+
     pub(super) fn write_reset(&mut self, stream: StreamId, code: ErrorCode) {
         self.last_dropped = self.last_dropped.max(stream);
         self.output.reset(stream, code);

@@ -1,13 +1,14 @@
 //! What a client gets: headers, messages and a status, or a page.
 //!
 //! A client that compresses with gzip is answered so; others are not, whatever they would accept: answers are small, and
-//! time is dearer.
+//! time is dearer. A very large message is sent uncompressed even then, which gRPC allows for each message.
 
 use bytes::Bytes;
 use evenkeel_http2::{Connection, StreamId, grpc};
 use tonic::Status;
 use tonic::codegen::http::Response;
 
+use crate::env::budget::Reservation;
 use crate::env::{Clock, block_in_place};
 use crate::service::call::Encoded;
 
@@ -15,12 +16,20 @@ use crate::service::call::Encoded;
 const GATHERED_BYTES_MAX: usize = 16 << 10;
 /// To compress more takes milliseconds.
 const QUICKLY_PACKED_BYTES: usize = 64 << 10;
+/// To compress more would take a second copy that nobody has reserved memory for.
+const PACKED_BYTES_MAX: usize = 4 << 20;
 
 type Field = (&'static [u8], &'static [u8]);
 
 const OK: Field = (b":status", b"200");
 const GRPC: Field = (b"content-type", b"application/grpc");
 const GZIP: Field = (b"grpc-encoding", b"gzip");
+
+/// Ends a call whose response has begun, without the bytes that are still queued.
+pub(super) fn cut(http2: &mut Connection, stream: StreamId, status: &Status) {
+    let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
+    http2.cut(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
+}
 
 /// The server's half of a call.
 pub(super) struct Answering {
@@ -50,20 +59,20 @@ impl Answering {
         }
     }
 
-    /// Sends a message, or adds it to those `gathered`. Says how long it is.
+    /// Sends a message, or adds it to those `gathered`. Returns its length, and its reservation cut down to what is left.
     pub(super) fn message(
         &mut self,
         http2: &mut Connection,
         gathered: &mut Vec<u8>,
         message: Encoded,
         clock: &dyn Clock,
-    ) -> usize {
+    ) -> (usize, Reservation) {
         self.begin(http2);
-        let Encoded { mut own, mut shared } = message;
+        let Encoded { mut own, mut shared, mut memory } = message;
         let unpacked = own.len() + shared.len();
-        if self.is_gzip {
+        let is_packed = self.is_gzip && unpacked <= PACKED_BYTES_MAX;
+        if is_packed {
             let rest = std::mem::take(&mut shared);
-            // A list is all in one part, and may have a gigabyte.
             own = block_in_place(clock, QUICKLY_PACKED_BYTES < unpacked, move || match own.is_empty() {
                 true => grpc::gzip(&rest),
                 false => {
@@ -73,7 +82,8 @@ impl Answering {
             });
         }
         let len = own.len() + shared.len();
-        let prefix = grpc::prefix(len, self.is_gzip);
+        let prefix = grpc::prefix(len, is_packed);
+        memory.resize(own.capacity() + shared.len() + shared.len() / 8);
         gathered.extend_from_slice(&prefix);
         if len <= GATHERED_BYTES_MAX {
             gathered.extend_from_slice(&own);
@@ -84,12 +94,11 @@ impl Answering {
                 http2.send_data(self.stream, part, false);
             }
         }
-        prefix.len() + unpacked
+        (prefix.len() + unpacked, memory)
     }
 
     /// Begins a message whose bytes follow as they are.
     pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) {
-        assert!(!self.is_gzip, "a message is packed as a whole");
         self.is_in_parts = true;
         self.begin(http2);
         http2.send_slice(self.stream, &grpc::prefix(len, false));

@@ -8,31 +8,40 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use evenkeel_http2::{Connection, Error, ErrorCode, StreamId};
+use evenkeel_http2::{Connection, Error, StreamId};
+use futures_core::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
 use super::answers::Answering;
-use super::in_flight::InFlight;
+use super::in_flight::{InFlight, RUNNING_BYTES, too_many_bytes};
 use super::ready::Ready;
 use super::requests::Asking;
+use super::stalls::{Progress, Review};
 use super::{Site, Visitor};
+use crate::env::budget::{Reservation, SMALL_BYTES};
+use crate::error::RequestError;
+use crate::service::Outlet;
 use crate::service::call::{Piece, Work};
 
 /// Calls that begin in one turn; as many go on, and as many streams are pulled.
 const CALLS_PER_TURN: usize = 512;
 /// Or as many as take so long.
 const TURN: Duration = Duration::from_millis(1);
-/// A connection with more takes its turns in a queue with the others of its kind.
+/// Calls that begin in one turn while the member is overloaded. Each may start a task.
+const CALLS_PER_SHORT_TURN: usize = 16;
+/// A connection is busy if it has more calls,
 const MANY_CALLS: usize = 256;
+/// if its last turn has read or decompressed more bytes,
+const BUSY_INPUT_BYTES: usize = 64 << 10;
+/// or if it has worked for longer without a pause.
+const BUSY_STREAK: Duration = Duration::from_micros(500);
 /// Streams that take all the room, and of which none is read for so long, are reset for the sake of the others.
-const CLOGGED_MAX: Duration = Duration::from_secs(30);
+pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
 /// What streams may give ahead of what the socket has taken.
 const PULLED_BYTES_MAX: usize = 192 << 10;
 /// What one stream gives before it is the next one's turn.
 const STREAM_TURN_BYTES: usize = 32 << 10;
-/// No call begins while more answers than these wait for their client, and take all the room for answers.
-const UNSENT_ANSWERS_MAX: usize = 64;
 
 pub(super) struct Call {
     pub(super) asking: Asking,
@@ -40,8 +49,8 @@ pub(super) struct Call {
     pub(super) work: Option<Work>,
     pub(super) waker: Waker,
     pub(super) deadline: Option<Duration>,
-    /// It counts among those in flight.
-    pub(super) is_running: bool,
+    /// What it is charged while it counts among those in flight.
+    pub(super) running_bytes: Option<usize>,
     /// It gives only as much as the connection has room for.
     pub(super) is_pulled: bool,
     /// It stands in `woken` or `pulled`.
@@ -57,6 +66,10 @@ pub(super) struct Calls {
     pub(super) open: BTreeMap<StreamId, Box<Call>>,
     /// Requests that wait for a window.
     pub(super) large: BTreeSet<StreamId>,
+    /// The oldest of them, once it waits for the member's budget.
+    pub(super) reserving: Option<(StreamId, BoxFuture<'static, Reservation>)>,
+    /// Requests that have their window, and are not whole yet.
+    pub(super) uploads: BTreeMap<StreamId, Progress>,
     /// Whole requests that have not begun.
     pub(super) waiting: BTreeSet<StreamId>,
     pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
@@ -69,18 +82,30 @@ pub(super) struct Calls {
     feeds_first: bool,
     /// Small messages of one stream, to leave in one frame.
     pub(super) gathered: Vec<u8>,
+    /// The reservations of what the call that is being polled has given.
+    given: Vec<Reservation>,
+    pub(super) review: Review,
+    /// Bytes that the last turn has read, and that it has decompressed.
+    pub(super) read_bytes: usize,
+    pub(super) inflated_bytes: usize,
+    /// The time of the turns that it has taken since it last had nothing to do.
+    pub(super) streak: Duration,
 }
 
 impl Calls {
-    pub(super) fn new(site: &Arc<Site>, visitor: Visitor) -> Calls {
+    pub(super) fn new(site: &Arc<Site>, mut visitor: Visitor) -> Calls {
+        visitor.asker.takes_parts = true;
+        visitor.asker.outlet = Arc::new(Outlet::new(&site.budget, &site.capacity));
         Calls {
             http2: Connection::server(site.limits.clone(), site.clock.monotonic()),
             site: site.clone(),
+            in_flight: InFlight::new(site, &visitor.asker.outlet),
             visitor,
-            in_flight: InFlight::new(site),
             ready: Arc::default(),
             open: BTreeMap::new(),
             large: BTreeSet::new(),
+            reserving: None,
+            uploads: BTreeMap::new(),
             waiting: BTreeSet::new(),
             deadlines: BTreeSet::new(),
             unclog_at: None,
@@ -89,46 +114,68 @@ impl Calls {
             pulled_bytes: 0,
             feeds_first: false,
             gathered: Vec::new(),
+            given: Vec::new(),
+            review: Review::default(),
+            read_bytes: 0,
+            inflated_bytes: 0,
+            streak: Duration::ZERO,
         }
     }
 
-    /// So many that a turn may take all its time.
-    pub(super) fn are_many(&self) -> bool {
+    /// Whether a turn may take all its time. Such a connection takes its turns in a queue with the others of its kind.
+    pub(super) fn is_busy(&self) -> bool {
         MANY_CALLS < self.open.len()
+            || BUSY_INPUT_BYTES < self.read_bytes + self.inflated_bytes
+            || BUSY_STREAK < self.streak
     }
 
-    /// With many calls, waits for a place among the runtime's ready tasks. Heartbeats stand in that same queue: behind a
+    /// While memory is short, a client that does not read is not read either: its requests would only add to the output.
+    pub(super) fn wants_input(&self) -> bool {
+        self.http2.wants_input() && !(self.review.is_blocked && self.site.budget.is_crowded())
+    }
+
+    /// A busy connection waits for a place among the runtime's ready tasks. Heartbeats stand in that same queue: behind a
     /// thousand full turns they would come too late.
     pub(super) async fn queue_up(&mut self) -> Option<OwnedSemaphorePermit> {
-        let places = self.are_many().then(|| self.site.full_turns.clone())?;
-        let place = places.acquire_owned().await.expect("it is never closed");
+        let site = self.is_busy().then(|| self.site.clone())?;
+        let place = site.full_turn().await;
         tokio::task::yield_now().await;
         Some(place)
     }
 
     /// As many as go in one turn, of a connection that has ended.
     pub(super) fn forget_some(&mut self) {
+        (self.read_bytes, self.inflated_bytes, self.streak) = (0, 0, Duration::ZERO);
         for stream in Vec::from_iter(self.open.keys().copied().take(MANY_CALLS)) {
             self.forget(stream);
         }
     }
 
     pub(super) fn next_tick(&self) -> Option<Duration> {
-        self.deadlines.first().map(|(at, _)| *at).into_iter().chain(self.unclog_at).chain(self.http2.next_tick()).min()
+        [self.deadlines.first().map(|(at, _)| *at), self.unclog_at, self.review.due, self.http2.next_tick()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(super) fn tick(&mut self, now: Duration) -> Result<(), Error> {
         while let Some(&(_, stream)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
-            self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded"));
+            match self.open[&stream].answering.is_in_parts() {
+                // Its work completes the message first, or Go clients would report `unexpected EOF`.
+                true => _ = self.deadlines.pop_first(),
+                false => self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded")),
+            }
         }
         if self.unclog_at.take_if(|at| *at <= now).is_some() {
             while let Some(stream) = self.in_flight.responses.largest().filter(|_| !self.in_flight.takes_responses()) {
-                // After this code etcd's clients resume.
-                self.http2.reset(stream, ErrorCode::InternalError);
-                self.in_flight.bytes_reached();
-                self.forget(stream);
+                self.reset_unread(stream);
             }
         }
+        if !self.in_flight.takes_one(self.http2.unfinished_header_bytes()) {
+            self.in_flight.bytes_reached();
+            return Err(self.http2.abort(Error::HeadersTooLarge));
+        }
+        self.review_if_due(now)?;
         self.http2.tick(now)
     }
 
@@ -136,11 +183,10 @@ impl Calls {
     pub(super) fn advance(&mut self) {
         self.ready.take().into_iter().for_each(|stream| self.wake(stream));
         self.poll_each(self.woken.len(), |calls| calls.woken.pop_front());
-        self.poll_each(self.waiting.len(), |calls| {
+        let most = if self.site.is_overloaded() { CALLS_PER_SHORT_TURN } else { CALLS_PER_TURN };
+        self.poll_each(self.waiting.len().min(most), |calls| {
             let stream = calls.may_begin().then(|| calls.waiting.pop_first())??;
-            let call = calls.open.get_mut(&stream).expect("who waits is open");
-            (call.work, call.is_running) = (Some(call.asking.begin()), true);
-            calls.in_flight.running += 1;
+            calls.begin(stream);
             Some(stream)
         });
         // By turns: who comes first may take all the room.
@@ -152,6 +198,24 @@ impl Calls {
             }
         }
         self.let_large_in();
+    }
+
+    /// Hands a whole request to its handler, unless it would take too much memory once it is decoded.
+    fn begin(&mut self, stream: StreamId) {
+        let call = self.open.get_mut(&stream).expect("who waits is open");
+        let weight = call.asking.weight();
+        if self.site.budget.largest() < weight || !self.in_flight.takes_one(weight) {
+            self.in_flight.bytes_reached();
+            let never_fits = self.site.budget.largest() < weight;
+            return self
+                .refuse(stream, &if never_fits { RequestError::ExceedsMemoryBudget.into() } else { too_many_bytes() });
+        }
+        self.in_flight.running += 1;
+        self.in_flight.running_bytes += RUNNING_BYTES + weight;
+        if SMALL_BYTES < weight {
+            self.in_flight.settle();
+        }
+        (call.work, call.running_bytes) = (Some(call.asking.begin()), Some(RUNNING_BYTES + weight));
     }
 
     fn poll_each(&mut self, most: usize, next: impl Fn(&mut Calls) -> Option<StreamId>) {
@@ -178,8 +242,9 @@ impl Calls {
     }
 
     fn may_begin(&self) -> bool {
-        let is_read = self.in_flight.answers.len() <= UNSENT_ANSWERS_MAX || self.in_flight.takes_answers();
-        !self.waiting.is_empty() && is_read && self.in_flight.takes_call(self.in_flight.answers.len())
+        !self.waiting.is_empty()
+            && self.in_flight.takes_answers()
+            && self.in_flight.takes_call(self.in_flight.answers.len())
     }
 
     fn may_pull(&self) -> bool {
@@ -190,8 +255,8 @@ impl Calls {
         if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
     }
 
-    /// The socket has taken so much. True when that was all.
-    pub(super) fn sent(&mut self, bytes: usize) -> bool {
+    /// The socket has taken so much. True when that was all. The connection's loop has `input_bytes` of memory.
+    pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize) -> bool {
         self.http2.sent(bytes);
         let is_all = self.http2.output().is_empty();
         self.pulled_bytes = if is_all { 0 } else { self.pulled_bytes.saturating_sub(bytes) };
@@ -199,8 +264,11 @@ impl Calls {
             self.forget_unsent(stream);
             self.wake(stream);
         }
-        self.in_flight.settle(self.http2.queued_in_all());
-        self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
+        self.http2.release_buffers(self.site.budget.is_crowded());
+        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + self.gathered.capacity();
+        self.in_flight.settle();
+        (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
+        self.plan_review();
         self.unclog_at = self.is_clogged().then(|| self.unclog_at.unwrap_or(self.site.clock.monotonic() + CLOGGED_MAX));
         is_all
     }
@@ -214,36 +282,44 @@ impl Calls {
 
     fn poll(&mut self, stream: StreamId) {
         let Some(call) = self.open.get_mut(&stream) else { return };
-        let Call { work, waker, answering, asking, is_listed, is_running, is_pulled, .. } = &mut **call;
+        let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, .. } = &mut **call;
         let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.site.clock);
         *is_listed = false;
         let Some(work) = work.as_mut().filter(|_| http2.queued_in_all() == 0 || http2.queued(stream) == 0) else {
             return;
         };
-        let mut given = 0;
+        let (mut given, mut is_stream) = (0, asking.is_stream());
+        let mut keep = |memory: Reservation| self.given.extend((0 < memory.bytes()).then_some(memory));
         let is_over = loop {
             let Poll::Ready(piece) = work.as_mut().poll_next(&mut Context::from_waker(waker)) else { break false };
-            self.in_flight.running -= usize::from(std::mem::take(is_running));
+            self.in_flight.ran(running_bytes.take());
             match piece {
                 Some(Piece::Opened { is_bulk }) => {
                     *is_pulled = is_bulk;
                     answering.begin(http2);
-                    asking.opened(&mut self.in_flight);
+                    asking.opened(is_bulk, &mut self.in_flight);
                 }
-                Some(Piece::Message(message)) => given += answering.message(http2, gathered, message, clock),
+                Some(Piece::Message(message)) => {
+                    let (len, memory) = answering.message(http2, gathered, message, clock);
+                    given += len;
+                    keep(memory);
+                }
                 Some(Piece::Last(message)) => {
-                    answering.message(http2, gathered, message, clock);
+                    keep(answering.message(http2, gathered, message, clock).1);
                     answering.end(http2, gathered, None);
                     break true;
                 }
                 Some(Piece::Begins { len }) => answering.begin_message(http2, len),
-                Some(Piece::Part(part)) => {
+                Some(Piece::Part(part, memory)) => {
+                    keep(memory);
                     given += part.len();
                     http2.send_data(stream, part, false);
                 }
                 Some(Piece::Then(next)) => *work = next,
                 Some(Piece::Page(page)) => {
                     answering.page(http2, *page);
+                    // Trailers could not tell its client that it was cut short.
+                    is_stream = true;
                     break true;
                 }
                 Some(Piece::Failed(status)) => {
@@ -263,44 +339,46 @@ impl Calls {
         };
         self.pulled_bytes += if *is_pulled { given } else { 0 };
         if is_over {
-            return self.finish(stream);
+            self.close(stream);
+            return self.note_unsent(stream, is_stream);
         }
         answering.flush(http2, gathered);
-        if *is_pulled && 0 < http2.queued_in_all() {
-            self.in_flight.responses.set(stream, http2.queued(stream));
-        } else if answering.is_in_parts() {
-            // An answer like any other: watches neither wait for it nor keep it waiting.
-            self.in_flight.answers.set(stream, http2.queued(stream));
-        }
         asking.renew_window(http2, stream, &mut self.in_flight, &self.site);
+        self.note_unsent(stream, is_stream);
     }
 
     /// Ends a call that its handler has not ended.
     pub(super) fn refuse(&mut self, stream: StreamId, status: &Status) {
-        let call = self.open.get_mut(&stream).expect("only an open call is refused");
+        let mut call = self.close(stream).expect("only an open call is refused");
         call.answering.end(&mut self.http2, &mut self.gathered, Some(status));
-        self.finish(stream);
+        self.note_unsent(stream, call.asking.is_stream());
     }
 
-    /// All is said. What a stream leaves unsent keeps no unary call waiting: its client may never read it.
-    fn finish(&mut self, stream: StreamId) {
-        let is_stream = self.forget(stream).is_some_and(|call| call.asking.is_stream());
+    /// Counts what is queued for a call, and keeps its reservations until that is sent. What a stream leaves unsent is counted
+    /// apart, so that watches and other calls do not wait for each other.
+    fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
+        let reservations = self.given.drain(..);
         if 0 < self.http2.queued_in_all() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
-            unsent.set(stream, self.http2.queued(stream));
-            self.visitor.asker.outlet.set_open(self.in_flight.takes_answers());
+            unsent.set(stream, self.http2.queued(stream), reservations);
         }
     }
 
-    pub(super) fn forget(&mut self, stream: StreamId) -> Option<Box<Call>> {
+    /// Forgets a call whose stream is gone.
+    pub(super) fn forget(&mut self, stream: StreamId) {
         self.forget_unsent(stream);
+        self.close(stream);
+    }
+
+    /// Forgets a call, but not what it has left to send.
+    fn close(&mut self, stream: StreamId) -> Option<Box<Call>> {
         let mut call = self.open.remove(&stream)?;
         call.asking.release(&mut self.in_flight);
-        self.in_flight.running -= usize::from(call.is_running);
+        self.in_flight.ran(call.running_bytes);
         call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
         if call.work.is_none() {
             self.waiting.remove(&stream);
-            self.large.remove(&stream);
+            self.forget_upload(stream);
         }
         for listed in [&mut self.woken, &mut self.pulled] {
             if CALLS_PER_TURN + 2 * self.open.len() < listed.len() {
@@ -311,8 +389,8 @@ impl Calls {
     }
 
     fn forget_unsent(&mut self, stream: StreamId) {
-        self.in_flight.answers.set(stream, 0);
-        if self.in_flight.responses.set(stream, 0) {
+        self.in_flight.answers.remove(stream);
+        if self.in_flight.responses.remove(stream) {
             self.unclog_at = None;
         }
     }

@@ -32,7 +32,7 @@ impl Calls {
         self.pulled_bytes += self.gathered.len();
         self.gathered.clear();
         if 0 < self.http2.queued_in_all() {
-            self.in_flight.responses.set(stream, self.http2.queued(stream));
+            self.in_flight.responses.set(stream, self.http2.queued(stream), std::iter::empty());
         }
     }
 

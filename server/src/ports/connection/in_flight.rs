@@ -1,63 +1,91 @@
-//! Calls and bytes in flight, of one connection and of all.
+//! The calls and bytes that one connection has in flight, and its share of the member's.
 //!
-//! No connection waits for another, or one that reads nothing could stop them all. While all together are over a limit, each
-//! has a small part of its usual share, and goes on with that.
+//! Large requests and responses reserve memory in the [budget](crate::env::budget) before they take it. Everything else is counted
+//! here and charged once a turn. No connection waits for another one's share, or one that reads nothing could stop them all.
 
 use std::sync::Arc;
 
+use tonic::Status;
+
 use super::Site;
 use super::unsent::Unsent;
+use crate::service::Outlet;
 
-/// A connection keeps this part of its share while the member is over a limit.
+/// A connection keeps this part of its calls while the member is over its limit.
 const CROWDED_PART: usize = 16;
-/// This part of a connection's bytes is for large requests that were let in, and as much for answers that are not sent yet.
+/// This part of a connection's bytes is for large requests that were let in, and as much for small responses that are not sent yet.
 const LARGE_PART: usize = 16;
 /// And this part for what streams have given, and is not sent yet.
 const STREAMS_PART: usize = 8;
+/// What a running call is taken to cost: its future, and a response that needs no reservation.
+pub(super) const RUNNING_BYTES: usize = 4 << 10;
+/// One call may have so much whatever its connection's share is.
+const ONE_CALL_BYTES: usize = 128 << 10;
+/// So many responses may wait for their client without stopping other calls, unless the member is short of memory.
+const UNSENT_ANSWERS_MIN: usize = 64;
+
+/// The status of a request that was rejected before anything was done.
+pub(super) fn too_many_bytes() -> Status {
+    Status::resource_exhausted("evenkeel: too many bytes in flight on this connection")
+}
 
 /// Of one connection.
 pub(super) struct InFlight {
     site: Arc<Site>,
+    outlet: Arc<Outlet>,
     /// Unary calls that have begun, and have no answer yet.
     pub(super) running: usize,
+    /// What they take beside their requests.
+    pub(super) running_bytes: usize,
     /// Of requests.
     pub(super) held_bytes: usize,
     /// Of requests that are larger than a stream's window, and were let in.
     pub(super) large_bytes: usize,
-    /// Of unary calls, which are over.
+    /// Of the connection's own buffers.
+    pub(super) buffer_bytes: usize,
+    /// Of calls with one request.
     pub(super) answers: Unsent,
-    /// Of streams that are pulled.
+    /// Of calls with a stream of requests, and of pages.
     pub(super) responses: Unsent,
-    /// What the member's gauges know of: calls and bytes.
+    /// What the member knows of: calls and bytes.
     told: (usize, usize),
     calls_max: usize,
-    bytes_max: usize,
+    /// What the member's budget allows.
+    share: usize,
 }
 
 impl InFlight {
-    pub(super) fn new(site: &Arc<Site>) -> InFlight {
+    pub(super) fn new(site: &Arc<Site>, outlet: &Arc<Outlet>) -> InFlight {
         let mut in_flight = InFlight {
             site: site.clone(),
+            outlet: outlet.clone(),
             running: 0,
+            running_bytes: 0,
             held_bytes: 0,
             large_bytes: 0,
+            buffer_bytes: 0,
             answers: Unsent::default(),
             responses: Unsent::default(),
             told: (0, 0),
             calls_max: site.capacity.calls_per_connection,
-            bytes_max: site.capacity.bytes_per_connection,
+            share: 0,
         };
-        in_flight.settle(0);
+        in_flight.settle();
         in_flight
     }
 
-    /// Once a turn: tells the member's gauges, and learns this connection's share.
-    pub(super) fn settle(&mut self, queued_bytes: usize) {
+    /// Charges the budget, and learns this connection's share. Called once a turn, and after a large allocation.
+    pub(super) fn settle(&mut self) {
+        let unsent_bytes = self.answers.unreserved_bytes() + self.responses.unreserved_bytes();
+        let now = (self.running, self.running_bytes + self.held_bytes + self.buffer_bytes + unsent_bytes);
+        let (calls, bytes) = std::mem::replace(&mut self.told, now);
+        self.site.budget.adjust(bytes, now.1);
+        self.share = self.site.budget.share();
+        let small_bytes = self.running_bytes + self.held_bytes.saturating_sub(self.large_bytes);
+        self.outlet.set_full(self.share / 4 < small_bytes);
         let Some(context) = &self.site.context else { return };
         let (limits, capacity) = (&context.metrics.limits, &self.site.capacity);
-        let (calls, bytes) = std::mem::replace(&mut self.told, (self.running, self.held_bytes + queued_bytes));
-        limits.calls_in_flight.used.add(self.told.0 as i64 - calls as i64);
-        limits.bytes_in_flight.used.add(self.told.1 as i64 - bytes as i64);
+        limits.calls_in_flight.used.add(self.running as i64 - calls as i64);
         // The most of any connection since the last scrape.
         for (limit, used) in
             [(&limits.calls_per_connection, self.running), (&limits.bytes_per_connection, self.held_bytes)]
@@ -66,35 +94,57 @@ impl InFlight {
                 limit.used.set(used as i64);
             }
         }
-        let share =
-            |usual: usize, used: i64, most: usize| usual.div_ceil(if most as i64 <= used { CROWDED_PART } else { 1 });
-        self.calls_max =
-            share(capacity.calls_per_connection, limits.calls_in_flight.used.get(), capacity.calls_in_flight);
-        self.bytes_max =
-            share(capacity.bytes_per_connection, limits.bytes_in_flight.used.get(), capacity.bytes_in_flight);
+        let is_crowded = capacity.calls_in_flight as i64 <= limits.calls_in_flight.used.get();
+        self.calls_max = capacity.calls_per_connection.div_ceil(if is_crowded { CROWDED_PART } else { 1 });
     }
 
-    /// Whether a call may begin beside those that run, and so many `others`.
+    /// A call that was charged so much, if anything, is no longer running.
+    pub(super) fn ran(&mut self, bytes: Option<usize>) {
+        if let Some(bytes) = bytes {
+            (self.running, self.running_bytes) = (self.running - 1, self.running_bytes - bytes);
+        }
+    }
+
+    fn bytes_max(&self) -> usize {
+        self.share.min(self.site.capacity.bytes_per_connection)
+    }
+
+    /// Whether a call may begin beside those that run, and so many `others`. Calls that wait for memory are in nobody's way.
     pub(super) fn takes_call(&self, others: usize) -> bool {
-        self.running + others < self.calls_max
+        let waiting = self.outlet.waiting().min(self.running);
+        self.running - waiting + others < self.calls_max
+            && self.running_bytes - waiting * RUNNING_BYTES <= self.share / 2
+    }
+
+    /// Whether calls may stay for long.
+    pub(super) fn is_backed_up(&self) -> bool {
+        0 < self.outlet.waiting() + self.answers.len()
     }
 
     /// One always may.
     pub(super) fn takes_large(&self, bytes: usize) -> bool {
-        self.large_bytes == 0 || self.large_bytes + bytes <= self.bytes_max / LARGE_PART
+        self.large_bytes == 0 || self.large_bytes + bytes <= self.bytes_max() / LARGE_PART
     }
 
+    /// Whether the client reads enough of its small responses for more calls to begin. Large ones have limits of their own.
     pub(super) fn takes_answers(&self) -> bool {
-        self.answers.bytes() <= self.bytes_max / LARGE_PART
+        let bytes = self.answers.unreserved_bytes();
+        (bytes <= self.bytes_max() / LARGE_PART || self.answers.len() <= UNSENT_ANSWERS_MIN)
+            && bytes + self.responses.unreserved_bytes() <= self.share
     }
 
     pub(super) fn takes_responses(&self) -> bool {
-        self.responses.bytes() <= self.bytes_max / STREAMS_PART
+        self.responses.bytes() <= self.bytes_max() / STREAMS_PART
     }
 
     /// Whether the others leave no room for a call that holds so much.
     pub(super) fn is_full_beside(&self, own_bytes: usize) -> bool {
-        self.bytes_max < self.held_bytes - own_bytes
+        self.bytes_max() < (self.held_bytes - own_bytes).saturating_sub(self.large_bytes) || !self.takes_one(own_bytes)
+    }
+
+    /// Whether one call may take so much without a reservation.
+    pub(super) fn takes_one(&self, bytes: usize) -> bool {
+        bytes <= ONE_CALL_BYTES || bytes <= self.share
     }
 
     /// A call has to wait for others.
@@ -107,14 +157,15 @@ impl InFlight {
     /// A request has to wait for room, or is refused.
     pub(super) fn bytes_reached(&self) {
         let Some(context) = &self.site.context else { return };
-        let (limits, is_crowded) = (&context.metrics.limits, self.bytes_max < self.site.capacity.bytes_per_connection);
+        let (limits, is_crowded) = (&context.metrics.limits, self.share < self.site.capacity.bytes_per_connection);
         if is_crowded { &limits.bytes_in_flight } else { &limits.bytes_per_connection }.reached.inc();
     }
 }
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        (self.running, self.held_bytes) = (0, 0);
-        self.settle(0);
+        (self.running, self.running_bytes, self.held_bytes, self.buffer_bytes) = (0, 0, 0, 0);
+        (self.answers, self.responses) = Default::default();
+        self.settle();
     }
 }

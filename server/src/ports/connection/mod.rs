@@ -4,8 +4,8 @@
 //! all their answers at once. So the driver finds the requests of one read together.
 //!
 //! [`Site`] says what is served. `calls` has the life of a call, `requests` and `answers` its two directions, `events` what
-//! comes by the feed, `in_flight`
-//! the limits. The protocol itself is [`evenkeel_http2`].
+//! comes by the feed, `in_flight` the limits, and `stalls` what happens to a client that holds memory without making progress.
+//! The protocol itself is [`evenkeel_http2`].
 
 mod answers;
 mod calls;
@@ -14,6 +14,7 @@ mod in_flight;
 mod ready;
 mod requests;
 mod site;
+mod stalls;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod unsent;
@@ -44,6 +45,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 1 << 20;
 /// One read takes between these, as the last ones suggest.
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
+/// What a connection is taken to cost beside its buffers: its task, its tables of headers, and its TLS session.
+const CONNECTION_BYTES: usize = 16 << 10;
 
 /// Serves a connection to its end. It is told to go away when `stop` turns true, or its sender is gone.
 pub async fn serve(
@@ -72,15 +75,16 @@ pub async fn resume(
         let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
         let turns = poll_fn(|cx| {
             let _place = place.take();
-            let must_queue = !std::mem::take(&mut is_first) && serving.calls.are_many();
+            let must_queue = !std::mem::take(&mut is_first) && serving.calls.is_busy();
             if must_queue { Poll::Ready(Ok(())) } else { serving.poll_turn(cx) }
         });
         match turns.await {
-            Ok(()) if serving.calls.are_many() => {}
+            Ok(()) if serving.calls.is_busy() => {}
             Ok(()) => tokio::task::yield_now().await,
             Err(end) => break end,
         }
     };
+    serving.calls.forget_some();
     while let Some(_place) = serving.calls.queue_up().await {
         serving.calls.forget_some();
     }
@@ -132,27 +136,34 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         if self.calls.http2.is_done() {
             return Poll::Ready(Err(End::Done));
         }
-        let has_more = may_write || may_read && self.calls.http2.wants_input();
+        let has_more = may_write || may_read && self.calls.wants_input();
         if has_more || self.poll_timer(cx, now).is_ready() || self.calls.can_advance(cx.waker()) {
+            self.calls.streak += self.site.clock.monotonic().saturating_sub(now);
             return Poll::Ready(Ok(()));
         }
+        self.calls.streak = Duration::ZERO;
         Poll::Pending
     }
 
     /// False when the next bytes will wake this task.
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<bool, End> {
-        let mut read = 0;
-        while read < READ_BYTES.1 && self.calls.http2.wants_input() {
+        let (mut read, has_rest) = (0, self.calls.has_inflated_enough());
+        (self.calls.read_bytes, self.calls.inflated_bytes) = (0, 0);
+        if has_rest {
+            self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
+        }
+        while read < READ_BYTES.1 && self.calls.wants_input() && !self.calls.has_inflated_enough() {
             if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
                 self.input.reserve(self.read_bytes);
             }
             let outcome = pin!(self.io.read_buf(&mut self.input)).poll(cx);
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
             match outcome {
-                Poll::Pending => return Ok(false),
+                Poll::Pending => return Ok(self.calls.has_inflated_enough()),
                 Poll::Ready(Ok(0) | Err(_)) => return Err(End::Lost),
                 Poll::Ready(Ok(bytes)) => {
                     read += bytes.max(READ_BYTES.0);
+                    self.calls.read_bytes += bytes;
                     self.read_bytes = (4 * bytes).max(self.read_bytes / 2).clamp(READ_BYTES.0, READ_BYTES.1);
                 }
             }
@@ -171,7 +182,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
                 Poll::Ready(Ok(bytes)) => bytes,
             },
         };
-        let is_all = self.calls.sent(written);
+        let is_all = self.calls.sent(written, CONNECTION_BYTES + self.input.capacity());
         if is_all && matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_))) {
             return Err(End::Lost);
         }

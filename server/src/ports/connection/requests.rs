@@ -4,7 +4,7 @@
 //! part each, many large requests could fill the room and none be whole. Refusals have the texts of gRPC for Go.
 
 use std::sync::{Arc, Mutex};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -15,15 +15,21 @@ use tonic::Status;
 
 use super::answers::Answering;
 use super::calls::{Call, Calls};
-use super::in_flight::InFlight;
+use super::in_flight::{InFlight, too_many_bytes};
 use super::{Site, request_of};
+use crate::env::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::service::Asker;
 use crate::service::call::{Piece, Requests, Route, Work};
+use crate::service::short_way::{Weigh, weigher};
 
 /// What a call is taken to cost beside its headers and its request.
 const CALL_BYTES: usize = 512;
-/// A stream that is open has so many bytes of headers for nothing: streams have limits of their own.
+/// A watch stream has so many bytes of headers for nothing: watch streams have limits of their own.
 const OPEN_STREAM_BYTES: usize = 8 << 10;
+/// What any other stream is taken to cost beside that, once it is open.
+const STREAM_BYTES: usize = 1 << 10;
+/// The keys and values of a request are copied twice, such as on their way into the log. The bytes that came are counted apart.
+const REQUEST_COPIES: usize = 2;
 /// A long-lived stream may ask so much ahead of its answers.
 const AHEAD_BYTES: usize = 2 << 20;
 /// What a stream takes before others get their turn: its messages unpacked, and [`CALL_BYTES`] for each.
@@ -39,6 +45,8 @@ pub(super) struct Asking {
     head_bytes: usize,
     body_bytes: usize,
     large_bytes: usize,
+    /// Of a large request, from when it is let in.
+    memory: Reservation,
 }
 
 enum Body {
@@ -46,6 +54,7 @@ enum Body {
         frames: Deframer,
         message: Option<Bytes>,
         begin: Box<dyn FnOnce(Bytes) -> Work + Send>,
+        weigh: Weigh,
     },
     Stream(Arc<Mutex<Inbox>>),
     /// Nobody looks at it, and the answer waits for its end.
@@ -68,6 +77,17 @@ impl Asking {
         matches!(self.body, Body::Stream(_))
     }
 
+    /// The bytes that a unary request still lacks.
+    pub(super) fn missing(&self) -> usize {
+        if let Body::Unary { frames, .. } = &self.body { frames.missing() } else { 0 }
+    }
+
+    /// How much more memory a whole request takes once it is decoded.
+    pub(super) fn weight(&self) -> usize {
+        let Body::Unary { message: Some(message), weigh, .. } = &self.body else { return 0 };
+        weigh(message) + REQUEST_COPIES * message.len().saturating_sub(self.large_bytes)
+    }
+
     /// Hands a whole request to its handler.
     pub(super) fn begin(&mut self) -> Work {
         match std::mem::replace(&mut self.body, Body::Taken) {
@@ -78,11 +98,12 @@ impl Asking {
     }
 
     /// It has become a long-lived stream.
-    pub(super) fn opened(&mut self, in_flight: &mut InFlight) {
-        let free = self.head_bytes.min(OPEN_STREAM_BYTES);
-        self.head_bytes -= free;
-        in_flight.held_bytes -= free;
+    pub(super) fn opened(&mut self, is_watch: bool, in_flight: &mut InFlight) {
+        let head_bytes =
+            if is_watch { self.head_bytes.saturating_sub(OPEN_STREAM_BYTES) } else { self.head_bytes + STREAM_BYTES };
+        in_flight.held_bytes = in_flight.held_bytes - std::mem::replace(&mut self.head_bytes, head_bytes) + head_bytes;
         in_flight.large_bytes -= std::mem::take(&mut self.large_bytes);
+        self.memory = Reservation::default();
     }
 
     pub(super) fn release(&mut self, in_flight: &mut InFlight) {
@@ -117,9 +138,16 @@ impl Asking {
 }
 
 impl Calls {
-    /// Takes all whole frames out of `input`.
+    /// Whether this turn has decompressed so much that the rest of the input waits for the next one.
+    pub(super) fn has_inflated_enough(&self) -> bool {
+        TURN_BYTES <= self.inflated_bytes
+    }
+
+    /// Takes the whole frames out of `input`, until it [has inflated enough](Calls::has_inflated_enough).
     pub(super) fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Result<(), Error> {
-        while let Some(event) = self.http2.receive(input, now)? {
+        while !self.has_inflated_enough()
+            && let Some(event) = self.http2.receive(input, now)?
+        {
             let (stream, data, end) = match event {
                 Event::Headers { stream, end } => {
                     // Trailers have no method.
@@ -159,13 +187,16 @@ impl Calls {
                 let frames = Deframer::new(site.message_bytes_max, terms.is_gzip);
                 self.visitor.asker.hear(Asker::METADATA.map(|name| headers.get(name)), terms.deadline);
                 self.visitor.asker.call = (!terms.is_gzip).then_some(stream.0);
-                let route = router.route(headers.get(":path").unwrap_or_default(), headers, &self.visitor);
+                let path = headers.get(":path").unwrap_or_default();
+                let route = router.route(path, headers, &self.visitor);
                 if OPEN_STREAM_BYTES < headers.size() {
                     // It must not outlive the call that it counts for.
                     self.visitor.asker.hear(Default::default(), None);
                 }
                 match route {
-                    Route::Unary(begin) => (terms, Body::Unary { frames, message: None, begin }, None),
+                    Route::Unary(begin) => {
+                        (terms, Body::Unary { frames, message: None, begin, weigh: weigher(path) }, None)
+                    }
                     Route::Stream(begin) => {
                         let inbox =
                             Arc::new(Mutex::new(Inbox { frames, has_ended: false, is_starved: false, taken_bytes: 0 }));
@@ -188,12 +219,13 @@ impl Calls {
                 head_bytes,
                 body_bytes: 0,
                 large_bytes: 0,
+                memory: Reservation::default(),
             },
             answering: Answering::new(stream, terms.is_gzip),
             work,
             waker: self.ready.waker(stream),
             deadline,
-            is_running: false,
+            running_bytes: None,
             is_pulled: false,
             is_listed: false,
         };
@@ -209,7 +241,7 @@ impl Calls {
             || call.answering.has_begun() && asking.body_bytes + data.len() < OPEN_STREAM_BYTES;
         if !is_in && in_flight.is_full_beside(asking.head_bytes + asking.body_bytes) {
             in_flight.bytes_reached();
-            return Err(Status::resource_exhausted("evenkeel: too many bytes in flight on this connection"));
+            return Err(too_many_bytes());
         }
         asking.window = asking.window.saturating_sub(data.len());
         let must_wait = !in_flight.takes_call(self.waiting.len());
@@ -233,7 +265,7 @@ impl Calls {
             Body::Unary { frames, message, .. } => {
                 frames.push(data);
                 // A slice that stays would keep all that was read with it.
-                let stays = must_wait && asking.large_bytes == 0;
+                let stays = (must_wait || in_flight.is_backed_up()) && asking.large_bytes == 0;
                 *message = frames
                     .next_message()
                     .map_err(refused)?
@@ -248,29 +280,52 @@ impl Calls {
                 is_whole = message.is_some();
                 let held = frames.buffered() + message.as_ref().map_or(0, Bytes::len);
                 asking.holds(held, in_flight);
+                // Only a compressed message is this much larger than its window.
+                let inflated = held.saturating_sub(asking.large_bytes);
+                if is_whole && SMALL_BYTES < inflated {
+                    self.inflated_bytes += inflated;
+                    if !in_flight.takes_one(inflated) {
+                        in_flight.bytes_reached();
+                        return Err(too_many_bytes());
+                    }
+                    in_flight.settle();
+                }
             }
         }
         if is_whole {
-            self.large.remove(&stream);
             self.waiting.insert(stream);
             must_wait.then(|| in_flight.calls_reached());
+            self.forget_upload(stream);
         }
         Ok(())
     }
 
-    /// Opens the windows of large requests, the oldest first.
+    /// A request is whole, or its call has ended.
+    pub(super) fn forget_upload(&mut self, stream: StreamId) {
+        self.large.remove(&stream);
+        self.uploads.remove(&stream);
+        self.reserving.take_if(|(reserving, _)| *reserving == stream);
+    }
+
+    /// Opens the windows of large requests, the oldest first, as the connection's share and the member's budget allow.
     pub(super) fn let_large_in(&mut self) {
-        while let Some(&stream) = self.large.first() {
-            let asking = &mut self.open.get_mut(&stream).expect("who waits is open").asking;
+        while let Some(stream) = self.reserving.as_ref().map(|(stream, _)| *stream).or(self.large.first().copied()) {
+            let Call { asking, waker, .. } = &mut **self.open.get_mut(&stream).expect("who waits is open");
             let Body::Unary { frames, .. } = &asking.body else { unreachable!("only a unary call waits for a window") };
             let bytes = frames.buffered() + frames.missing();
-            if !self.in_flight.takes_large(bytes) {
+            if self.reserving.is_none() && !self.in_flight.takes_large(bytes) {
                 return;
             }
-            self.large.pop_first();
+            let account = &self.visitor.asker.outlet.account;
+            let reserve = || (stream, account.clone().reserve(Pool::Requests, REQUEST_COPIES * bytes).boxed());
+            let (_, reserving) = self.reserving.get_or_insert_with(reserve);
+            let Poll::Ready(memory) = reserving.poll_unpin(&mut Context::from_waker(waker)) else { return };
+            self.reserving = None;
+            self.large.remove(&stream);
+            self.uploads.insert(stream, Default::default());
             self.in_flight.large_bytes += bytes;
-            asking.large_bytes += bytes;
-            asking.window += bytes;
+            (asking.large_bytes, asking.window, asking.memory) =
+                (asking.large_bytes + bytes, asking.window + bytes, memory);
             self.http2.grant(stream, bytes);
         }
     }

@@ -2,17 +2,18 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use evenkeel_http2::{Error, Headers, Limits};
 use futures_core::future::BoxFuture;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::codegen::http::header::HOST;
 use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request, Response, Uri};
 
 use crate::config::care::Capacity;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
+use crate::env::budget::Budget;
 use crate::env::{Clock, Context};
 use crate::ports::routes::ClientRoutes;
 use crate::service::call::Route;
@@ -23,8 +24,10 @@ const CLIENT_STREAMS_MAX: u32 = 1 << 21;
 /// Of any other connection.
 const STREAMS_MAX: u32 = 128;
 const HEADER_LIST_BYTES: u32 = 1 << 20;
-/// Connections with many calls that run, or are about to.
+/// Busy connections that run, or are about to.
 const FULL_TURNS_MAX: usize = 8;
+/// With more busy connections waiting for their turn, the member is overloaded.
+const QUEUED_MAX: usize = 32;
 /// What gRPC for Go does when nothing else was asked for.
 const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
@@ -54,10 +57,14 @@ pub struct Site {
     /// Of one message, unpacked.
     pub message_bytes_max: usize,
     pub(super) capacity: Capacity,
+    /// The memory that its connections may hold.
+    pub(in crate::ports) budget: Arc<Budget>,
     pub(super) clock: Arc<dyn Clock>,
     /// Of the member whose clients come here.
     pub(super) context: Option<Arc<Context>>,
     pub(super) full_turns: Arc<Semaphore>,
+    /// How many connections wait for one of those.
+    pub(super) queued: AtomicUsize,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
@@ -77,9 +84,11 @@ impl Site {
             },
             message_bytes_max: 0,
             capacity: Capacity::USUAL,
+            budget: Budget::unlimited(),
             clock,
             context: None,
             full_turns: Arc::new(Semaphore::new(FULL_TURNS_MAX)),
+            queued: AtomicUsize::new(0),
             logged_at: AtomicU64::new(u64::MAX),
         }
     }
@@ -92,6 +101,10 @@ impl Site {
             limits: client_limits(&context.config),
             message_bytes_max: context.config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
             capacity: context.config.capacity,
+            budget: Budget::new(
+                context.config.capacity.bytes_in_flight,
+                Some(context.metrics.limits.bytes_in_flight.clone()),
+            ),
             context: Some(context.clone()),
             ..Site::new(context.env.clock.clone(), None)
         }
@@ -106,6 +119,24 @@ impl Site {
         };
         let response = Response::builder().status(status).header("content-type", "text/plain; charset=utf-8");
         Box::pin(std::future::ready(response.body(why.to_owned()).expect("a valid header")))
+    }
+
+    /// Whether busy connections take fewer and shorter turns, so that the others are still answered quickly.
+    pub(super) fn is_overloaded(&self) -> bool {
+        QUEUED_MAX < self.queued.load(Ordering::Relaxed)
+    }
+
+    /// Waits until a busy connection may take a turn.
+    pub(super) async fn full_turn(&self) -> OwnedSemaphorePermit {
+        struct Queued<'a>(&'a AtomicUsize);
+        impl Drop for Queued<'_> {
+            fn drop(&mut self) {
+                self.0.fetch_sub(1, Ordering::Relaxed);
+            }
+        }
+        self.queued.fetch_add(1, Ordering::Relaxed);
+        let (_queued, places) = (Queued(&self.queued), if self.is_overloaded() { 2 } else { 1 });
+        self.full_turns.clone().acquire_many_owned(places).await.expect("it is never closed")
     }
 
     /// Counts every connection that we end, and logs one a second.

@@ -1,44 +1,84 @@
-//! Answers that their client has had no room for yet, each with its size at that moment.
+//! Responses that their client has not taken yet, each with its size when it was queued and the memory reserved for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_http2::StreamId;
 
+use super::stalls::Progress;
+use crate::env::budget::Reservation;
+
+/// What a queued response takes beside its bytes: its stream, its queue and its trailers.
+const ENTRY_BYTES: usize = 512;
+
 #[derive(Default)]
 pub(super) struct Unsent {
-    sizes: BTreeMap<StreamId, usize>,
+    entries: BTreeMap<StreamId, Entry>,
     by_size: BTreeSet<(usize, StreamId)>,
     bytes: usize,
+    unreserved_bytes: usize,
+}
+
+#[derive(Default)]
+struct Entry {
+    bytes: usize,
+    reservations: Vec<Reservation>,
+    progress: Progress,
+}
+
+impl Entry {
+    fn unreserved_bytes(&self) -> usize {
+        ENTRY_BYTES + self.bytes.saturating_sub(self.reservations.iter().map(Reservation::bytes).sum())
+    }
 }
 
 impl Unsent {
-    /// With 0 it is forgotten. True when it was known.
-    pub(super) fn set(&mut self, stream: StreamId, bytes: usize) -> bool {
-        let before = self.sizes.remove(&stream);
-        if let Some(before) = before {
-            self.by_size.remove(&(before, stream));
-            self.bytes -= before;
-        }
+    /// Records that so many bytes are queued for a stream. Keeps the `reservations` for them until the stream is removed.
+    pub(super) fn set(&mut self, stream: StreamId, bytes: usize, reservations: impl Iterator<Item = Reservation>) {
+        let mut entry = self.take(stream).unwrap_or_default();
         if 0 < bytes {
-            self.sizes.insert(stream, bytes);
+            entry.bytes = bytes;
+            entry.reservations.extend(reservations);
             self.by_size.insert((bytes, stream));
             self.bytes += bytes;
+            self.unreserved_bytes += entry.unreserved_bytes();
+            self.entries.insert(stream, entry);
         }
-        before.is_some()
+    }
+
+    /// True when it was known.
+    pub(super) fn remove(&mut self, stream: StreamId) -> bool {
+        self.take(stream).is_some()
+    }
+
+    fn take(&mut self, stream: StreamId) -> Option<Entry> {
+        let entry = self.entries.remove(&stream)?;
+        self.by_size.remove(&(entry.bytes, stream));
+        self.bytes -= entry.bytes;
+        self.unreserved_bytes -= entry.unreserved_bytes();
+        Some(entry)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.sizes.len()
+        self.entries.len()
     }
 
-    /// Without the largest: one answer may have any size, and is in nobody's way.
+    /// Without the largest: one response may have any size, and is in nobody's way.
     pub(super) fn bytes(&self) -> usize {
         self.bytes - self.by_size.last().map_or(0, |(bytes, _)| *bytes)
+    }
+
+    /// The memory that no reservation covers.
+    pub(super) fn unreserved_bytes(&self) -> usize {
+        self.unreserved_bytes
     }
 
     /// The largest of those that count.
     pub(super) fn largest(&self) -> Option<StreamId> {
         self.by_size.iter().nth_back(1).map(|(_, stream)| *stream)
+    }
+
+    pub(super) fn progress(&mut self) -> impl Iterator<Item = (StreamId, &mut Progress)> {
+        self.entries.iter_mut().map(|(stream, entry)| (*stream, &mut entry.progress))
     }
 }
 
@@ -50,9 +90,10 @@ mod tests {
     fn one_answer_of_any_size_does_not_count() {
         let mut unsent = Unsent::default();
         let steps = [(1, 900), (3, 20), (5, 30), (1, 0), (5, 10)].map(|(stream, bytes)| {
-            unsent.set(StreamId(stream), bytes);
+            unsent.set(StreamId(stream), bytes, std::iter::empty());
             (unsent.bytes(), unsent.largest().map(|stream| stream.0))
         });
         assert_eq!(steps, [(0, None), (20, Some(3)), (50, Some(5)), (20, Some(3)), (10, Some(5))]);
+        assert_eq!(unsent.unreserved_bytes(), 30 + 2 * ENTRY_BYTES);
     }
 }

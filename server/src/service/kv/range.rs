@@ -1,50 +1,45 @@
 //! The answer to a range.
 //!
 //! One key is looked up under the state's lock. More are read from a pinned copy: a list in key order straight from the index,
-//! and, if it is large, [in parts](super::long_list); what is sorted or filtered once all its rows are known.
+//! and, if it is large, [in parts](super::parts); what is sorted or filtered once all its rows are known.
 
-use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{End, Key, RangeQuery, RangeResult, Row, Store};
 use evenkeel_proto::etcdserverpb as pb;
-use prost::Message;
 use tonic::Status;
 
 use super::KvService;
+use super::look::Read;
+use super::response::{Body, Built, building_bytes};
+use crate::env::budget::{Reservation, SMALL_BYTES};
 use crate::env::metrics::RequestKind;
 use crate::error::RequestError;
-use crate::service::call::Work;
+use crate::service::Asker;
 use crate::service::long_reads::Turn;
-use crate::service::{Asker, Outlet};
-use crate::state::lookup::{self, NoValues};
+use crate::state::from_wire;
+use crate::state::lookup::NoValues;
 use crate::state::rows::{self, Frame};
-use crate::state::{from_wire, to_wire};
 
 /// A list with more rows gets room for as many of their size as a whole answer holds,
 const FIRST_ROWS: usize = 1_024;
 /// or for so many. Pages that it does not fill cost nothing.
 const RESERVED_ROWS_MAX: usize = 16_384;
 
-/// A `RangeResponse`, encoded.
-pub(in crate::service) struct Ranged {
-    pub count: i64,
-    pub rows: usize,
-    pub len: usize,
-    pub body: Body,
+/// What came of an attempt to build a list in one buffer.
+enum Listed {
+    Whole(Built),
+    /// It must wait for the memory for about so many bytes and rows.
+    NoMemory {
+        len: usize,
+        rows: usize,
+    },
+    /// It is better sent in parts.
+    Long,
 }
 
-pub(in crate::service) enum Body {
-    Whole(Bytes),
-    /// Made as its client takes it.
-    Parts(Work),
-}
-
-impl Ranged {
-    /// Of an asker that takes no parts.
-    pub fn decoded(self) -> pb::RangeResponse {
-        let Body::Whole(bytes) = self.body else { unreachable!("nobody has asked for parts") };
-        pb::RangeResponse::decode(bytes).expect("our own encoding")
-    }
+/// The memory that it takes to build a list.
+fn list_bytes(len: usize, rows: usize) -> usize {
+    building_bytes(len) + rows * size_of::<Row<&Key>>()
 }
 
 /// Who asks for what.
@@ -57,9 +52,9 @@ pub(super) struct Asked<'a> {
 
 impl KvService {
     /// Whether a read would take long now.
-    pub(in crate::service) fn is_long(&self, request: &pb::RangeRequest, asker: &Asker) -> bool {
+    pub(in crate::service) fn is_long(&self, request: &pb::RangeRequest) -> bool {
         !request.range_end.is_empty()
-            && from_wire::range_query(request).is_ok_and(|query| self.long_reads.is_long(&query, asker.call.is_some()))
+            && from_wire::range_query(request).is_ok_and(|query| self.long_reads.is_long(&query, true))
     }
 
     pub(in crate::service) async fn answer_range(
@@ -67,7 +62,7 @@ impl KvService {
         request: pb::RangeRequest,
         caller: Caller,
         asker: &Asker,
-    ) -> Result<Ranged, Status> {
+    ) -> Result<Built, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         if !request.serializable && self.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner.into());
@@ -89,11 +84,11 @@ impl KvService {
         Ok(answer?)
     }
 
-    async fn ranged(&self, asked: &Asked<'_>) -> Result<Ranged, RequestError> {
+    async fn ranged(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
         if asked.query.interval.end == End::Single && asked.query.is_list() {
             let Ok(found) =
                 self.shared.look_for(asked.caller, asked.request, |store| store.range(asked.query, &NoValues))?;
-            match self.of_result(&found?, Some(&asked.asker.outlet)).await {
+            match self.of_one_key(&found?, asked.asker).await {
                 Err(RequestError::Compacted) => {}
                 answer => return answer,
             }
@@ -104,71 +99,116 @@ impl KvService {
 
     /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values
     /// held: so `Compacted` is the answer only where the request names a revision that is.
-    async fn pinned(&self, asked: &Asked<'_>) -> Result<Ranged, RequestError> {
-        // The answer about one key waits for room only if it is large.
-        let room = if asked.request.range_end.is_empty() { None } else { Some(asked.asker.outlet.room().await) };
-        let turn = self.long_reads.range(asked.query, asked.asker.call.is_some()).await;
-        let mut hold = None;
-        let mut store = self.shared.view_for(asked.caller, asked.request)?;
+    async fn pinned(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
+        let mut is_held = false;
         loop {
-            match (self.whole(&turn, store, asked).await, &hold) {
-                (Ok(Some(whole)), _) => return Ok(whole),
-                (Ok(None), _) => return self.long_list(asked, &turn, room.expect("it is no single key")).await,
-                (Err(RequestError::Compacted), None) => {
-                    let held = self.shared.held_view_for(asked.caller, asked.request)?;
-                    (store, hold) = (held.0, Some(held.1));
-                }
-                (Err(error), _) => return Err(error),
+            let built = match asked.query.interval.end != End::Single && asked.query.is_list() {
+                true => self.list(asked, is_held).await,
+                false => Box::pin(self.looked_up(asked, is_held)).await,
+            };
+            match built {
+                Err(RequestError::Compacted) if !is_held => is_held = true,
+                built => return built,
             }
         }
     }
 
-    /// None for a list that is better sent in parts.
-    async fn whole(&self, turn: &Turn<'_>, store: Store, asked: &Asked<'_>) -> Result<Option<Ranged>, RequestError> {
-        let is_single = asked.request.range_end.is_empty();
-        if is_single || !asked.query.is_list() {
-            let result = turn.work(lookup::range(&store, asked.query, self.shared.values())).await;
-            drop(store);
-            let result = result.map_err(|error| to_wire::unreadable_pinned(&error))??;
-            return self.of_result(&result, is_single.then_some(&asked.asker.outlet)).await.map(Some);
+    async fn looked_up(&self, asked: &Asked<'_>, must_pin: bool) -> Result<Built, RequestError> {
+        let found = self.look(Read::Range(asked.query), (asked.caller, asked.request), asked.asker, must_pin).await?;
+        self.built(found, asked.asker).await
+    }
+
+    /// While a list waits for memory it holds no turn, no rows and no copy of the store. It starts again afterwards.
+    async fn list(&self, asked: &Asked<'_>, is_held: bool) -> Result<Built, RequestError> {
+        let (mut memory, outlet) = (None, &asked.asker.outlet);
+        // The list may grow while it waits.
+        let with_slack = |len: usize, rows: usize| list_bytes(len + len / 8, rows);
+        loop {
+            let listed = {
+                let turn = self.long_reads.range(asked.query, asked.asker.takes_parts).await;
+                let (store, _hold) = self.view(asked.caller, asked.request, is_held)?;
+                self.whole(&turn, &store, asked, memory.take()).await?
+            };
+            match listed {
+                Listed::Whole(built) => return Ok(built),
+                Listed::NoMemory { len, rows } if with_slack(len, rows) <= outlet.account.budget().largest() => {
+                    memory = Some(outlet.response(&self.context, len, with_slack(len, rows)).await?);
+                }
+                _ if asked.asker.takes_parts => return Box::pin(self.long_list(asked)).await,
+                _ => return Err(RequestError::ExceedsMemoryBudget),
+            }
         }
-        let list = store.list(asked.query)?;
-        let most = asked.asker.call.map_or(usize::MAX, |_| self.context.config.limits.whole_list_bytes);
+    }
+
+    async fn whole(
+        &self,
+        turn: &Turn<'_>,
+        store: &Store,
+        asked: &Asked<'_>,
+        memory: Option<Reservation>,
+    ) -> Result<Listed, RequestError> {
+        let (list, outlet) = (store.list(asked.query)?, &asked.asker.outlet);
+        let most = match asked.asker.takes_parts {
+            true => self.context.config.limits.whole_list_bytes,
+            false => outlet.account.budget().largest() / 2,
+        };
+        let mut may_have_to_wait = memory.is_none() && asked.asker.takes_parts;
         let found = turn.work(async {
             let (mut found, mut len) = (Vec::new(), 0);
             for row in list.rows() {
                 len += rows::encoded_len(&row);
                 if most < len {
-                    return None;
+                    return Err(Listed::Long);
                 }
                 if found.len() == FIRST_ROWS {
                     // Step by step, all would be copied twice over.
                     found.reserve((most / (len / FIRST_ROWS)).min(RESERVED_ROWS_MAX));
                 }
                 found.push(row);
+                if SMALL_BYTES < len && std::mem::take(&mut may_have_to_wait) && outlet.is_congested() {
+                    // The rest of the walk would be wasted, so the size is estimated from the first rows.
+                    let limit = usize::try_from(asked.query.limit).ok().filter(|limit| 0 < *limit);
+                    let rows = (list.count(usize::MAX).0 as usize).min(limit.unwrap_or(usize::MAX));
+                    let len = len.div_ceil(found.len()).saturating_mul(rows);
+                    return Err(if most < len { Listed::Long } else { Listed::NoMemory { len, rows } });
+                }
             }
-            Some((list.count(found.len()), found, len))
+            Ok((list.count(found.len()), found, len))
         });
-        let Some(((count, more), found, len)) = found.await else { return Ok(None) };
+        let ((count, more), found, len) = match found.await {
+            Ok(found) => found,
+            Err(listed) => return Ok(listed),
+        };
+        let bytes = list_bytes(len, found.len());
+        let memory = memory.filter(|memory| bytes <= memory.bytes());
+        let Some(memory) = memory.or_else(|| outlet.try_response(len, bytes)) else {
+            return Ok(Listed::NoMemory { len, rows: found.len() });
+        };
         let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
-        turn.work(self.encoded(frame, &found, len)).await.map(Some)
+        turn.work(self.encoded(frame, &found, len, memory)).await.map(Listed::Whole)
     }
 
-    /// It waits for room at `outlet` if it is large.
-    async fn of_result(&self, result: &RangeResult, outlet: Option<&Outlet>) -> Result<Ranged, RequestError> {
+    async fn of_one_key(&self, result: &RangeResult, asker: &Asker) -> Result<Built, RequestError> {
         let found = Vec::from_iter(result.rows.iter().map(Row::borrowed));
         let len = found.iter().map(rows::encoded_len).sum();
-        let _room = self.room(outlet, len).await?;
+        let memory = asker.outlet.response(&self.context, len, building_bytes(len)).await?;
         let frame = Frame { header: self.consensus.header(result.revision.0), count: result.count, more: result.more };
-        self.encoded(frame, &found, len).await
+        self.encoded(frame, &found, len, memory).await
     }
 
-    async fn encoded(&self, frame: Frame, found: &[Row<&Key>], rows_len: usize) -> Result<Ranged, RequestError> {
+    async fn encoded(
+        &self,
+        frame: Frame,
+        found: &[Row<&Key>],
+        rows_len: usize,
+        memory: Reservation,
+    ) -> Result<Built, RequestError> {
         let len = frame.encoded_len() + rows_len;
         let mut bytes = self.shared.buffers().take(len);
         frame.begin(&mut bytes);
-        rows::encode(found, &mut bytes, &self.shared).await?;
+        rows::encode_as(rows::KVS, found, &mut bytes, &self.shared).await?;
         frame.end(&mut bytes);
-        Ok(Ranged { count: frame.count, rows: found.len(), len, body: Body::Whole(self.shared.buffers().lend(bytes)) })
+        let body = Body::Whole(self.shared.buffers().lend(bytes), memory);
+        Ok(Built { count: frame.count, rows: found.len(), succeeded: true, len, body })
     }
 }

@@ -48,8 +48,13 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     let revoke = |id| leases.lease_revoke(Request::new(pb::LeaseRevokeRequest { id }));
     revoke(-7).await.unwrap();
     assert_eq!(revoke(-7).await.unwrap_err().message(), "etcdserver: requested lease not found");
-    let gone =
-        rig.services.kv.answer_range(rig::range("k", ""), Caller::Nobody, &rig::asker()).await.unwrap().decoded();
+    let gone = rig
+        .services
+        .kv
+        .answer_range(rig::range("k", ""), Caller::Nobody, &rig::asker())
+        .await
+        .unwrap()
+        .decoded::<pb::RangeResponse>();
     assert_eq!(gone.count, 0);
     let listed = leases.list().await.unwrap().leases;
     assert!(listed.iter().any(|lease| lease.id == 8) && listed.iter().all(|lease| lease.id != -7), "{listed:?}");

@@ -117,12 +117,18 @@ pub struct Client {
 impl Client {
     /// Begins a call such as `KV/Put`. It leaves when something is waited for.
     pub fn ask<Q: Message>(&mut self, name: &str, request: impl FnOnce() -> Q) -> StreamId {
+        self.ask_with(name, &[], request)
+    }
+
+    /// The same with more headers.
+    pub fn ask_with<Q: Message>(&mut self, name: &str, more: &[(&str, &str)], request: impl FnOnce() -> Q) -> StreamId {
         uncounted(|| {
             let path = format!("/etcdserverpb.{name}");
             let fields =
                 [(":method", "POST"), (":scheme", "http"), (":path", &path), ("content-type", "application/grpc")];
-            let stream =
-                self.http2.open(&fields.map(|(name, value)| (name.as_bytes(), value.as_bytes())), false).unwrap();
+            let fields =
+                Vec::from_iter(fields.iter().chain(more).map(|(name, value)| (name.as_bytes(), value.as_bytes())));
+            let stream = self.http2.open(&fields, false).unwrap();
             self.say(stream, &request(), !name.starts_with("Watch"));
             self.answers.insert(stream, Answer::default());
             stream

@@ -1,10 +1,13 @@
 //! Large lists, which are made in turns or come in parts.
 
 use evenkeel_http2::StreamId;
+use evenkeel_mvcc::Response;
 use evenkeel_proto::etcdserverpb as pb;
 
-use super::bench::{Bench, Client, WIDE, key, list, put};
+use super::bench::{Answer, Bench, Client, WIDE, key, list, put};
+use crate::state::lookup::NoValues;
 use crate::state::rows::ROWS_PER_TURN;
+use crate::state::{from_wire, to_wire};
 
 const KEYS: usize = 200;
 const VALUE_BYTES: usize = 1_000;
@@ -83,12 +86,11 @@ async fn a_whole_list_has_each_row_once_wherever_its_turns_end() {
 #[tokio::test]
 async fn a_list_that_has_begun_outlives_the_compaction_of_all_its_keys() {
     let (bench, mut writer) = filled().await;
+    let idle = bench.rig.context.metrics.limits.bytes_in_flight.used.get();
     let (mut reader, stream) = begun(&bench).await;
     assert_eq!(forget_all(&bench, &mut writer).await, 1);
-    assert!(
-        bench.rig.context.metrics.limits.bytes_in_flight.used.get() < 2 * PART_BYTES as i64,
-        "it is made as it is taken"
-    );
+    let held = bench.rig.context.metrics.limits.bytes_in_flight.used.get() - idle;
+    assert!(held < (KEYS * VALUE_BYTES / 3) as i64, "it is made as it is taken, and {held} bytes are too many");
     reader.http2.grant(stream, WIDE as usize);
     assert_whole(&reader.end(stream).await.message(), KEYS);
     assert!(1 < forget_all(&bench, &mut writer).await, "then its segments go");
@@ -102,8 +104,70 @@ async fn a_client_that_takes_nothing_for_a_minute_keeps_no_segment_and_gets_an_e
     bench.pass(60);
     assert!(1 < forget_all(&bench, &mut writer).await);
     reader.http2.grant(stream, WIDE as usize);
-    let answer = reader.end(stream).await;
-    assert_eq!((answer.has_message(), answer.end), (false, Some(Ok("14".into()))));
+    assert_padded(reader.end(stream).await, "14");
+}
+
+/// The message is whole and well formed, so that Go's gRPC goes on to the status.
+fn assert_padded(mut answer: Answer, status: &str) {
+    assert_eq!(answer.end, Some(Ok(status.into())));
+    assert!(answer.message::<pb::RangeResponse>().kvs.len() < KEYS && answer.body.is_empty());
+}
+
+#[tokio::test]
+async fn a_deadline_in_the_middle_of_a_message_completes_the_message_before_the_status() {
+    let (bench, _writer) = filled().await;
+    let mut reader = bench.connect(100);
+    reader.call::<()>("KV/Range", list(0)).await;
+    let stream = reader.ask_with("KV/Range", &[("grpc-timeout", "5S")], || list(KEYS));
+    reader.until(|answers| !answers[&stream].body.is_empty()).await;
+    bench.pass(5);
+    reader.call::<()>("KV/Range", list(0)).await;
+    reader.http2.grant(stream, WIDE as usize);
+    assert_padded(reader.end(stream).await, "4");
+}
+
+/// Each kind of operation, with more bytes than a response that is built at once.
+fn large_txn() -> pb::TxnRequest {
+    use pb::request_op::Request::*;
+    let ops =
+        |requests: Vec<_>| Vec::from_iter(requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }));
+    let sorted = pb::RangeRequest { sort_order: pb::range_request::SortOrder::Descend.into(), limit: 30, ..list(KEYS) };
+    let delete = pb::DeleteRangeRequest { key: key(100), range_end: key(KEYS), prev_kv: true };
+    let nested =
+        pb::TxnRequest { success: ops(vec![RequestRange(list(0)), RequestDeleteRange(delete)]), ..Default::default() };
+    let put = pb::PutRequest { prev_kv: true, ..put(1, 5) };
+    pb::TxnRequest {
+        success: ops(vec![RequestRange(sorted), RequestPut(put), RequestTxn(nested), RequestRange(list(20))]),
+        ..Default::default()
+    }
+}
+
+#[tokio::test]
+async fn a_transaction_in_parts_has_the_bytes_of_the_generated_message() {
+    let (bench, mut client) = filled().await;
+    let command = from_wire::txn(&large_txn(), &from_wire::unplaced).unwrap();
+    let Ok(Ok(Response::Txn { succeeded, mut responses })) = bench.rig.shared.view().read_only_txn(&command, &NoValues)
+    else {
+        panic!()
+    };
+    let mut sent: pb::TxnResponse = client.call("KV/Txn", large_txn()).await;
+    // The last range shows the new value, which has no place in the log before the entry is applied.
+    assert!(responses.pop().is_some() && sent.responses.pop().is_some());
+    assert_eq!(sent, to_wire::txn(succeeded, &responses, sent.header, &bench.rig.shared).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_transaction_that_fails_in_the_middle_of_its_message_is_padded_at_every_level() {
+    let (bench, _writer) = filled().await;
+    let mut reader = bench.connect(100);
+    reader.call::<()>("KV/Range", list(0)).await;
+    let stream = reader.ask_with("KV/Txn", &[("grpc-timeout", "5S")], large_txn);
+    reader.until(|answers| !answers[&stream].body.is_empty()).await;
+    bench.pass(5);
+    reader.call::<()>("KV/Range", list(0)).await;
+    reader.http2.grant(stream, WIDE as usize);
+    let mut answer = reader.end(stream).await;
+    assert_eq!((answer.message::<pb::TxnResponse>().responses.len(), answer.end), (4, Some(Ok("4".into()))));
 }
 
 #[tokio::test]

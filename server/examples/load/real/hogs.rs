@@ -1,0 +1,179 @@
+//! Connections that try to make a member hold memory, and the store that they ask for. `server/tests/wire` uses them too.
+
+use std::io::Write;
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::range_request::{SortOrder, SortTarget};
+use pb::request_op::Request;
+use prost::Message;
+
+use super::frames::{self, ACK, CONTINUATION, DATA, END_STREAM, FRAME_BYTES, HEADERS, SETTINGS, WIDE, frame};
+
+const VALUE_BYTES: usize = 100_000;
+/// Calls of one connection.
+const CALLS: u32 = 128;
+
+/// The puts that fill a store with so many megabytes. The values cannot be compressed.
+pub fn store(megabytes: usize) -> impl Iterator<Item = pb::PutRequest> {
+    (0..megabytes * 1_000_000 / VALUE_BYTES).map(|number| {
+        let mut state = number as u64 + 1;
+        let words = std::iter::repeat_with(|| {
+            state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (state >> 32) as u32
+        });
+        let value = Vec::from_iter(words.take(VALUE_BYTES / 4).flat_map(u32::to_le_bytes));
+        pb::PutRequest { key: key(number).into(), value: value.into(), ..Default::default() }
+    })
+}
+
+fn key(number: usize) -> String {
+    format!("big/{number:05}")
+}
+
+/// A range over the whole of that store.
+pub fn all() -> pb::RangeRequest {
+    pb::RangeRequest { key: "big/".into(), range_end: "big0".into(), ..Default::default() }
+}
+
+pub fn sorted(target: SortTarget) -> pb::RangeRequest {
+    pb::RangeRequest { sort_order: SortOrder::Descend.into(), sort_target: target.into(), ..all() }
+}
+
+pub fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
+    let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
+    pb::TxnRequest { success, ..Default::default() }
+}
+
+pub fn gzipped(message: &impl Message) -> Vec<u8> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(&message.encode_to_vec()).expect("a vector takes all");
+    frames::prefixed(1, &encoder.finish().expect("a vector takes all"))
+}
+
+/// What a connection does. None of them reads a response.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Hog {
+    /// Lists of the whole store. Unlike the others it opens its windows, so that its socket fills.
+    Lists,
+    /// Lists of 3 MB, which are built in one buffer.
+    Pages,
+    /// Many gets of one key.
+    Gets,
+    RangeStreams,
+    Sorted,
+    SortedByValue,
+    /// Sorted ranges whose deadline expires.
+    Expiring,
+    /// Transactions of 128 ranges.
+    Transactions,
+    /// The same with a put among them.
+    WritingTransactions,
+    /// Transactions of very many tiny operations.
+    NestedTransactions,
+    /// Lists that ask for a compressed response.
+    Gzip,
+    /// Small compressed requests that are large when they are decompressed.
+    GzipBombs,
+    /// A header block of 8 MiB that never ends.
+    Headers,
+    /// Large puts whose last bytes never come.
+    Uploads,
+    Snapshots,
+    /// Watches of the store's whole history.
+    Watches,
+}
+
+pub const HOGS: [(&str, Hog); 16] = [
+    ("lists", Hog::Lists),
+    ("pages", Hog::Pages),
+    ("gets", Hog::Gets),
+    ("range-streams", Hog::RangeStreams),
+    ("sorted", Hog::Sorted),
+    ("sorted-by-value", Hog::SortedByValue),
+    ("expiring", Hog::Expiring),
+    ("transactions", Hog::Transactions),
+    ("writing-transactions", Hog::WritingTransactions),
+    ("nested-transactions", Hog::NestedTransactions),
+    ("gzip", Hog::Gzip),
+    ("gzip-bombs", Hog::GzipBombs),
+    ("headers", Hog::Headers),
+    ("uploads", Hog::Uploads),
+    ("snapshots", Hog::Snapshots),
+    ("watches", Hog::Watches),
+];
+
+impl Hog {
+    /// All that it sends, from the preface on.
+    pub fn bytes(self) -> Vec<u8> {
+        let greeting = frames::greeting(if self == Hog::Lists { WIDE } else { 0 });
+        [greeting, frame(SETTINGS, ACK, 0, &[]), self.calls()].concat()
+    }
+
+    fn calls(self) -> Vec<u8> {
+        let page = |limit| pb::RangeRequest { limit, ..all() };
+        let ranges = |count| vec![Request::RequestRange(page(100)); count];
+        let (gzip, timeout) = (Some(("grpc-encoding", "gzip")), Some(("grpc-timeout", "300m")));
+        let (name, field, count, request) = match self {
+            Hog::Lists => ("KV/Range", None, CALLS, frames::message(&all())),
+            Hog::Pages => ("KV/Range", None, CALLS, frames::message(&page(30))),
+            Hog::Gets => (
+                "KV/Range",
+                None,
+                8 * CALLS,
+                frames::message(&pb::RangeRequest { key: key(0).into(), ..Default::default() }),
+            ),
+            Hog::RangeStreams => ("KV/RangeStream", None, CALLS, frames::message(&all())),
+            Hog::Sorted => ("KV/Range", None, CALLS, frames::message(&sorted(SortTarget::Mod))),
+            Hog::SortedByValue => (
+                "KV/Range",
+                None,
+                CALLS,
+                frames::message(&pb::RangeRequest { range_end: key(70).into(), ..sorted(SortTarget::Value) }),
+            ),
+            Hog::Expiring => ("KV/Range", timeout, CALLS, frames::message(&sorted(SortTarget::Mod))),
+            Hog::Transactions => ("KV/Txn", None, 16, frames::message(&txn(ranges(128)))),
+            Hog::WritingTransactions => {
+                let put = Request::RequestPut(pb::PutRequest { key: "hog".into(), ..Default::default() });
+                ("KV/Txn", None, 16, frames::message(&txn(ranges(127).into_iter().chain([put]))))
+            }
+            Hog::NestedTransactions => {
+                let get = Request::RequestRange(pb::RangeRequest { key: "-".into(), ..Default::default() });
+                ("KV/Txn", None, 16, frames::message(&txn(vec![Request::RequestTxn(txn(vec![get; 64])); 64])))
+            }
+            Hog::Gzip => ("KV/Range", gzip, CALLS, gzipped(&all())),
+            Hog::GzipBombs => {
+                ("KV/Range", gzip, 16, gzipped(&pb::RangeRequest { range_end: vec![b'z'; 2_000_000].into(), ..all() }))
+            }
+            Hog::Headers => {
+                let piece = |kind| frame(kind, 0, 1, &[0; FRAME_BYTES]);
+                return [piece(HEADERS), piece(CONTINUATION).repeat((8 << 20) / FRAME_BYTES)].concat();
+            }
+            Hog::Uploads => ("KV/Put", None, 32, frames::prefixed(0, &vec![0; 1_500_000])[..60_000].to_vec()),
+            Hog::Snapshots => ("Maintenance/Snapshot", None, CALLS, frames::message(&pb::SnapshotRequest {})),
+            Hog::Watches => {
+                let pb::RangeRequest { key, range_end, .. } = all();
+                let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+                let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+                // Each stream has a window for its first responses only.
+                return calls("Watch/Watch", None, 64, &frames::message(&pb::WatchRequest { request_union }), 0, 1_000);
+            }
+        };
+        calls(name, field, count, &request, if self == Hog::Uploads { 0 } else { END_STREAM }, 0)
+    }
+}
+
+/// So many calls with the same request, whose last frame has these `flags`, and with so many more bytes of `window` each.
+pub fn calls(name: &str, field: Option<(&str, &str)>, count: u32, request: &[u8], flags: u8, window: u32) -> Vec<u8> {
+    let (path, mut bytes) = (format!("/etcdserverpb.{name}"), Vec::new());
+    let fields = Vec::from_iter(frames::call(&path).into_iter().chain(field));
+    for stream in (1..2 * count).step_by(2) {
+        bytes.extend(frames::headers(stream, 0, &fields));
+        if 0 < window {
+            bytes.extend(frame(frames::WINDOW_UPDATE, 0, stream, &window.to_be_bytes()));
+        }
+        for (at, piece) in request.chunks(FRAME_BYTES).enumerate() {
+            bytes.extend(frame(DATA, if request.len() <= (at + 1) * FRAME_BYTES { flags } else { 0 }, stream, piece));
+        }
+    }
+    bytes
+}

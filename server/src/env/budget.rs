@@ -1,0 +1,350 @@
+//! The memory that clients can make a member hold (`--max-bytes-in-flight`).
+//!
+//! Bytes are counted in two ways. Anything large is *reserved* in a [`Pool`] before it is allocated, and waits while the pool is
+//! full. Anything small is *charged* after it was allocated, and is limited by the [share](Budget::share) of its connection,
+//! which shrinks as the budget fills. The pools add up to less than the budget, so large requests cannot starve small ones.
+//!
+//! A task that holds a reservation may wait only for a later pool, in the order of [`Pool`]. This rules out deadlocks. Waiting
+//! reservations are served by self-clocked fair queuing, so a connection that asks for little overtakes one that asks for much.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+
+use super::metrics::limits::LimitMetrics;
+
+/// A response of this size needs no reservation: it is part of what every running call is charged.
+pub const UNRESERVED_BYTES: usize = 4 << 10;
+/// A response of this size is reserved in [`Pool::Small`].
+pub const SMALL_BYTES: usize = 64 << 10;
+/// No connection has a smaller share.
+const SHARE_MIN: usize = 64 << 10;
+/// A request of this size is never rejected as too large, however small the budget is.
+const LARGEST_MIN: usize = 16 << 20;
+
+/// A part of the budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Pool {
+    /// Requests that are larger than the initial window of a stream.
+    Requests,
+    /// Rows that were looked up and are not yet encoded.
+    Rows,
+    /// Responses of up to [`SMALL_BYTES`], from before they are built until they are sent.
+    Small,
+    /// Larger responses, and parts of responses.
+    Large,
+}
+
+/// Each pool is the budget divided by this.
+const POOL_DIVISORS: [usize; 4] = [8, 4, 16, 4];
+
+impl Pool {
+    /// The pool for a response of this length.
+    pub fn of_response(len: usize) -> Pool {
+        if len <= SMALL_BYTES { Pool::Small } else { Pool::Large }
+    }
+}
+
+/// The budget of one member.
+pub struct Budget {
+    limit: usize,
+    used: AtomicUsize,
+    accounts: AtomicUsize,
+    pools: [Mutex<Queue>; 4],
+    metrics: Option<LimitMetrics>,
+}
+
+/// A position in a queue: the virtual finish time, then the order of arrival.
+type Ticket = (u64, u64);
+
+#[derive(Default)]
+struct Queue {
+    size: usize,
+    used: usize,
+    /// The virtual finish time of the reservation that was served last.
+    clock: u64,
+    arrivals: u64,
+    waiting: BTreeMap<Ticket, (usize, oneshot::Sender<()>)>,
+}
+
+impl Queue {
+    /// A reservation that is larger than the pool runs alone.
+    fn fits(&self, bytes: usize) -> bool {
+        self.used == 0 || self.used + bytes <= self.size
+    }
+}
+
+impl Budget {
+    /// A budget of `limit` bytes, whose use is shown in `metrics`.
+    pub fn new(limit: usize, metrics: Option<LimitMetrics>) -> Arc<Budget> {
+        let pools = POOL_DIVISORS.map(|divisor| Mutex::new(Queue { size: limit / divisor, ..Queue::default() }));
+        Arc::new(Budget { limit, used: AtomicUsize::new(0), accounts: AtomicUsize::new(0), pools, metrics })
+    }
+
+    /// A budget for callers that are not clients.
+    pub fn unlimited() -> Arc<Budget> {
+        Budget::new(usize::MAX / 2, None)
+    }
+
+    /// Opens the account of a connection.
+    pub fn account(self: &Arc<Budget>) -> Arc<Account> {
+        self.accounts.fetch_add(1, Relaxed);
+        Arc::new(Account { budget: self.clone(), claimed: Default::default(), charged: AtomicUsize::new(0) })
+    }
+
+    /// The most that one request may need. A request that needs more is rejected.
+    pub fn largest(&self) -> usize {
+        LARGEST_MIN.max(self.limit / 2)
+    }
+
+    /// What one connection may be charged now: as much as is free, and at least its fair share.
+    pub fn share(&self) -> usize {
+        self.free().max(self.fair_share())
+    }
+
+    /// Whether connections are down to their fair share.
+    pub fn is_crowded(&self) -> bool {
+        self.free() < self.fair_share()
+    }
+
+    /// The last eighth of the budget is divided equally.
+    fn fair_share(&self) -> usize {
+        SHARE_MIN.max(self.limit / 8 / self.accounts.load(Relaxed).max(1))
+    }
+
+    fn free(&self) -> usize {
+        (self.limit - self.limit / 8).saturating_sub(self.used.load(Relaxed))
+    }
+
+    /// Whether reservations wait for this pool.
+    pub fn has_waiters(&self, pool: Pool) -> bool {
+        !self.queue(pool).waiting.is_empty()
+    }
+
+    /// Records that something which took `before` bytes now takes `after`.
+    pub fn adjust(&self, before: usize, after: usize) {
+        if before != after {
+            self.used.fetch_add(after.wrapping_sub(before), Relaxed);
+            self.metrics.iter().for_each(|metrics| metrics.used.add(after as i64 - before as i64));
+        }
+    }
+
+    fn count_reached(&self) {
+        self.metrics.iter().for_each(|metrics| metrics.reached.inc());
+    }
+
+    fn queue(&self, pool: Pool) -> MutexGuard<'_, Queue> {
+        self.pools[pool as usize].lock().expect("not poisoned")
+    }
+
+    fn adjust_pool(&self, queue: &mut Queue, before: usize, after: usize) {
+        queue.used = queue.used - before + after;
+        self.adjust(before, after);
+    }
+
+    /// Grants the first reservations, as far as they fit.
+    fn serve(&self, queue: &mut Queue) {
+        while queue.waiting.first_key_value().is_some_and(|(_, (bytes, _))| queue.fits(*bytes)) {
+            let ((finish, _), (bytes, granted)) = queue.waiting.pop_first().expect("there is one");
+            queue.clock = queue.clock.max(finish);
+            self.adjust_pool(queue, 0, bytes);
+            // A waiter that is being dropped releases the bytes itself.
+            let _ = granted.send(());
+        }
+    }
+}
+
+/// What one connection has of the budget.
+pub struct Account {
+    budget: Arc<Budget>,
+    /// Bytes that it has reserved or waits for, by pool.
+    claimed: [AtomicUsize; 4],
+    charged: AtomicUsize,
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.budget.accounts.fetch_sub(1, Relaxed);
+    }
+}
+
+impl Account {
+    /// The member's budget.
+    pub fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    /// Whether reservations wait for a pool that this connection uses.
+    pub fn contends_for(&self, pool: Pool) -> bool {
+        0 < self.claimed[pool as usize].load(Relaxed) && self.budget.has_waiters(pool)
+    }
+
+    /// Reserves bytes if that takes no wait. Small responses within the connection's fair share never wait.
+    pub fn try_reserve(self: &Arc<Account>, pool: Pool, bytes: usize) -> Option<Reservation> {
+        let (mut queue, claimed) = (self.budget.queue(pool), self.claimed[pool as usize].load(Relaxed));
+        let is_modest = pool == Pool::Small && (claimed == 0 || claimed + bytes <= self.budget.fair_share());
+        (is_modest || queue.waiting.is_empty() && queue.fits(bytes)).then(|| {
+            self.budget.adjust_pool(&mut queue, 0, bytes);
+            self.reservation(Some(pool), bytes, None)
+        })
+    }
+
+    /// Waits until the bytes are reserved. Dropping the future gives up its place.
+    pub async fn reserve(self: Arc<Account>, pool: Pool, bytes: usize) -> Reservation {
+        if let Some(reservation) = self.try_reserve(pool, bytes) {
+            return reservation;
+        }
+        self.budget.count_reached();
+        let (granted, is_granted) = oneshot::channel();
+        let reservation = {
+            let mut queue = self.budget.queue(pool);
+            queue.arrivals += 1;
+            let ticket = (queue.clock + (self.claimed[pool as usize].load(Relaxed) + bytes) as u64, queue.arrivals);
+            queue.waiting.insert(ticket, (bytes, granted));
+            self.budget.serve(&mut queue);
+            self.reservation(Some(pool), bytes, Some(ticket))
+        };
+        is_granted.await.expect("a waiter stays in its queue until it is served");
+        reservation
+    }
+
+    /// Counts bytes that something else limits.
+    pub fn charge(self: &Arc<Account>, bytes: usize) -> Reservation {
+        self.budget.adjust(0, bytes);
+        self.reservation(None, bytes, None)
+    }
+
+    /// Counts bytes, unless they would take the connection's charges over its share.
+    pub fn try_charge(self: &Arc<Account>, bytes: usize) -> Option<Reservation> {
+        if self.budget.share() < self.charged.load(Relaxed) + bytes {
+            self.budget.count_reached();
+            return None;
+        }
+        Some(self.charge(bytes))
+    }
+
+    fn counter(&self, pool: Option<Pool>) -> &AtomicUsize {
+        pool.map_or(&self.charged, |pool| &self.claimed[pool as usize])
+    }
+
+    fn reservation(self: &Arc<Account>, pool: Option<Pool>, bytes: usize, ticket: Option<Ticket>) -> Reservation {
+        self.counter(pool).fetch_add(bytes, Relaxed);
+        Reservation(Some(Box::new(Claim { account: self.clone(), pool, bytes, ticket, permit: None })))
+    }
+}
+
+/// Bytes that count against the budget until this is dropped. The default is empty, and costs nothing.
+#[derive(Default)]
+pub struct Reservation(Option<Box<Claim>>);
+
+struct Claim {
+    account: Arc<Account>,
+    /// None for a charge.
+    pool: Option<Pool>,
+    bytes: usize,
+    /// Set if it had to wait. While the ticket is in the queue, the bytes are not granted.
+    ticket: Option<Ticket>,
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl Reservation {
+    /// How many bytes it covers.
+    pub fn bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |claim| claim.bytes)
+    }
+
+    /// Corrects the size without waiting, once the real size is known. An empty reservation stays empty.
+    pub fn resize(&mut self, bytes: usize) {
+        self.0.iter_mut().for_each(|claim| claim.resize(bytes));
+    }
+
+    /// Keeps `permit` for as long as the bytes.
+    pub fn with(mut self, permit: OwnedSemaphorePermit) -> Reservation {
+        self.0.as_mut().expect("it is not empty").permit = Some(permit);
+        self
+    }
+}
+
+impl std::fmt::Debug for Reservation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Reservation({})", self.bytes())
+    }
+}
+
+impl Claim {
+    fn resize(&mut self, bytes: usize) {
+        let (budget, before) = (&self.account.budget, std::mem::replace(&mut self.bytes, bytes));
+        self.account.counter(self.pool).fetch_add(bytes.wrapping_sub(before), Relaxed);
+        let Some(pool) = self.pool else { return budget.adjust(before, bytes) };
+        let mut queue = budget.queue(pool);
+        let was_waiting = self.ticket.take().is_some_and(|ticket| queue.waiting.remove(&ticket).is_some());
+        budget.adjust_pool(&mut queue, if was_waiting { 0 } else { before }, bytes);
+        budget.serve(&mut queue);
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::BoxFuture;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn queued(account: &Arc<Account>, bytes: usize) -> BoxFuture<'static, Reservation> {
+        let mut waiting = account.clone().reserve(Pool::Large, bytes).boxed();
+        assert!((&mut waiting).now_or_never().is_none());
+        waiting
+    }
+
+    #[test]
+    fn a_modest_connection_overtakes_a_greedy_one_and_all_bytes_come_back() {
+        let budget = Budget::new(16 * MIB, None);
+        let (greedy, modest) = (budget.account(), budget.account());
+        let all = greedy.try_reserve(Pool::Large, 4 * MIB).unwrap();
+        let (mut first, abandoned, mut last) =
+            (queued(&greedy, 3 * MIB), queued(&greedy, MIB), queued(&modest, 2 * MIB));
+        assert!(greedy.contends_for(Pool::Large) && !greedy.contends_for(Pool::Rows));
+        drop((abandoned, all));
+        assert!((&mut first).now_or_never().is_none());
+        let mut served = (&mut last).now_or_never().unwrap();
+        served.resize(MIB);
+        assert_eq!(budget.used.load(Relaxed), 4 * MIB, "the greedy one is granted what was freed");
+        drop((first, served));
+        assert_eq!((budget.used.load(Relaxed), budget.queue(Pool::Large).used), (0, 0));
+    }
+
+    #[test]
+    fn a_reservation_larger_than_its_pool_is_not_starved_by_smaller_ones() {
+        let budget = Budget::new(16 * MIB, None);
+        let (large, steady) = (budget.account(), budget.account());
+        let mut held = steady.try_reserve(Pool::Large, MIB).unwrap();
+        let mut waiting = queued(&large, 6 * MIB);
+        let overtook =
+            (0..100).map_while(|_| steady.clone().reserve(Pool::Large, MIB).now_or_never().map(|next| held = next));
+        assert!((1..6).contains(&overtook.count()));
+        drop(held);
+        assert_eq!((&mut waiting).now_or_never().unwrap().bytes(), 6 * MIB);
+    }
+
+    #[test]
+    fn a_full_budget_leaves_each_connection_a_small_response_and_its_fair_share() {
+        let budget = Budget::new(16 * MIB, None);
+        let (greedy, modest) = (budget.account(), budget.account());
+        let _pools = [Pool::Small, Pool::Large].map(|pool| greedy.try_reserve(pool, 4 * MIB).unwrap());
+        let charges = Vec::from_iter(std::iter::from_fn(|| greedy.try_charge(MIB)));
+        assert_eq!(charges.len(), 3, "half of what was free");
+        let _rest = greedy.charge(3 * MIB);
+        assert!(budget.is_crowded() && greedy.try_reserve(Pool::Small, 1).is_none());
+        assert!(modest.try_reserve(Pool::Small, SMALL_BYTES).is_some() && modest.try_charge(MIB).is_some());
+    }
+}

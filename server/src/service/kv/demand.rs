@@ -1,0 +1,109 @@
+//! How much memory a request needs for the rows that it looks up, and for the values that it sorts or compares.
+//!
+//! The estimate is made on the member that takes the request, before anything is proposed. What an entry does when it is applied
+//! never depends on it.
+
+use std::cell::OnceCell;
+
+use evenkeel_mvcc::{CompareTarget, End, Interval, Op, RangeQuery, Row, SortTarget, Store, Txn};
+
+use crate::env::{Context, block_in_place};
+use crate::state::lookup::COMPARED_BYTES;
+use crate::state::shared::Shared;
+
+/// A row, and the spare capacity of its vector or the scratch space of a sort.
+const ROW_BYTES: usize = 2 * size_of::<Row>();
+/// A value that is sorted or compared is read, and then copied.
+const VALUE_COPIES: usize = 2;
+/// It takes a millisecond to walk more keys.
+const QUICKLY_WALKED_KEYS: usize = 16_384;
+/// A range with a limit up to this is not counted.
+const UNCOUNTED_ROWS: usize = 32;
+
+/// Adds up the needs of one request.
+pub(super) struct Demand<'a> {
+    context: &'a Context,
+    shared: &'a Shared,
+    /// Most requests are estimated without a look at it.
+    store: OnceCell<Store>,
+    /// The estimate stops here: the request will be rejected.
+    most: usize,
+    bytes: usize,
+    compared_bytes: usize,
+    /// The response will be held as a whole, so its values count too.
+    is_whole: bool,
+}
+
+impl<'a> Demand<'a> {
+    pub fn new(context: &'a Context, shared: &'a Shared, most: usize) -> Demand<'a> {
+        Demand { context, shared, store: OnceCell::new(), most, bytes: 0, compared_bytes: 0, is_whole: false }
+    }
+
+    /// For a call that is forwarded to the leader, whose response arrives as one message.
+    pub fn whole(&mut self) -> &mut Self {
+        self.is_whole = true;
+        self
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes + VALUE_COPIES * self.compared_bytes.min(COMPARED_BYTES)
+    }
+
+    pub fn range(&mut self, query: &RangeQuery) -> &mut Self {
+        let holds_values = query.target == SortTarget::Value || self.is_whole && !query.keys_only;
+        if query.count_only || self.most < self.bytes || query.interval.end == End::Single && !holds_values {
+            return self;
+        }
+        let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
+        let limit = limit.map_or(usize::MAX, |limit| limit.saturating_add(1));
+        let all = RangeQuery { revision: query.revision, ..RangeQuery::all(query.interval.clone()) };
+        let rows = if limit <= UNCOUNTED_ROWS { limit } else { limit.min(self.count(&all)) };
+        self.bytes += rows * ROW_BYTES;
+        if holds_values && self.bytes <= self.most {
+            self.bytes += rows * ROW_BYTES + VALUE_COPIES * self.value_bytes(&all, rows);
+        }
+        self
+    }
+
+    /// A deletion that returns the keys that it deletes.
+    pub fn deleted(&mut self, interval: &Interval) -> &mut Self {
+        self.range(&RangeQuery::all(interval.clone()))
+    }
+
+    /// Both branches count: the values that they sort are read before the branch is known.
+    pub fn txn(&mut self, txn: &Txn) -> &mut Self {
+        for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {
+            if self.compared_bytes < COMPARED_BYTES {
+                self.compared_bytes +=
+                    self.value_bytes(&RangeQuery::all(compare.interval.clone()), QUICKLY_WALKED_KEYS);
+            }
+        }
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                Op::Range(query) => self.range(query),
+                Op::DeleteRange(delete) if delete.prev_kv => self.deleted(&delete.interval),
+                Op::Txn(nested) => self.txn(nested),
+                Op::Put(_) | Op::DeleteRange(_) => continue,
+            };
+        }
+        self
+    }
+
+    fn store(&self) -> &Store {
+        self.store.get_or_init(|| self.shared.view())
+    }
+
+    /// Counting takes as long as walking the keys that have changed since the revision. A range that fails needs no memory.
+    fn count(&self, all: &RangeQuery) -> usize {
+        let is_old =
+            0 < all.revision && all.revision.saturating_add(QUICKLY_WALKED_KEYS as i64) < self.store().revision().0;
+        let count = || self.store().list(all).map_or(0, |list| list.count(usize::MAX).0 as usize);
+        block_in_place(&*self.context.env.clock, is_old, count)
+    }
+
+    fn value_bytes(&self, all: &RangeQuery, rows: usize) -> usize {
+        let sum =
+            || self.store().list(all).map_or(0, |list| list.rows().take(rows).map(|row| row.value.len as usize).sum());
+        block_in_place(&*self.context.env.clock, QUICKLY_WALKED_KEYS < rows, sum)
+    }
+}

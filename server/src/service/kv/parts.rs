@@ -1,0 +1,275 @@
+//! A large response, built in parts as its client takes them: a million keys cost the memory of two parts.
+//!
+//! gRPC sends the length of a message first, and the [layout](crate::state::layout) knows it. A task encodes the rows while the
+//! segments with their values are pinned. A client must not keep those for long: one that takes no part within [`PATIENCE`] gets
+//! an error, and for one that is still reading by then the rest is built at once if the budget has room for it.
+//!
+//! Go's gRPC reports `Internal: unexpected EOF` when a stream ends in the middle of a message, whatever its status is. So a call
+//! that fails here first completes its message, with padding in place of the missing rows. A client discards the message of a
+//! unary call that has failed. Streaming calls never come this way: their clients would take the padded message for a real one.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Key, RangeQuery, Row, Store};
+use evenkeel_storage::Place;
+use futures_util::{StreamExt, stream};
+use prost::encoding::WireType;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::KvService;
+use super::range::Asked;
+use super::response::{Body, Built, building_bytes};
+use crate::env::Context;
+use crate::env::budget::{Account, Pool, Reservation};
+use crate::env::bulky::Bulky;
+use crate::error::RequestError;
+use crate::service::Asker;
+use crate::service::call::{Piece, Work};
+use crate::state::layout::{Layout, Span};
+use crate::state::rows::{self, Frame};
+use crate::state::shared::Shared;
+use crate::state::values::Pin;
+
+/// A part ends with the row that brings it to this size.
+const PART_BYTES: usize = 512 << 10;
+const PATIENCE: Duration = Duration::from_secs(60);
+/// No response that holds rows has a field of this number.
+const PADDING_FIELD: u8 = 15;
+/// A field of padding has a tag and a length of three bytes. Every row is longer than that.
+const PADDING_HEAD_BYTES: usize = 4;
+const PADDING_BYTES: usize = 64 << 10;
+
+/// Where the rows of a response come from.
+pub(super) enum Source {
+    /// A pinned copy of the index.
+    List(Box<(Bulky<Store>, RangeQuery)>),
+    /// Rows that were looked up, with the numbers of their fields, and the memory that they take.
+    Rows { rows: Vec<(u8, Vec<Row>)>, _memory: Reservation },
+}
+
+type Part = Result<(Bytes, Reservation), RequestError>;
+
+impl KvService {
+    /// A list in key order, of any size. Its rows are walked twice: to measure them, and to send them.
+    pub(super) async fn long_list(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
+        let streaming = asked.asker.outlet.streaming_turn(&self.context).await?;
+        let turn = self.long_reads.range(asked.query, true).await;
+        let (store, _hold) = self.shared.held_view_for(asked.caller, asked.request)?;
+        let (list, mut segments) = (store.list(asked.query)?, BTreeSet::new());
+        let measured = turn.work(async {
+            let (mut rows, mut len) = (0, 0);
+            for row in list.rows() {
+                (rows, len) = (rows + 1, len + rows::encoded_len(&row));
+                segments.extend((!row.value.is_empty()).then_some(row.value.segment));
+            }
+            (rows, len, list.count(rows))
+        });
+        let (rows, len, (count, more)) = measured.await;
+        let places = Vec::from_iter(segments.into_iter().map(|segment| Place { segment, offset: 0, len: 1 }));
+        let pin = self.shared.values().pin(&places);
+        let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
+        let Layout { spans, len, .. } = Layout::of_list(&frame, len);
+        let source = Source::List(Box::new((self.shared.for_long(store), asked.query.clone())));
+        let body = Body::Parts(self.in_parts(spans, source, Some(pin), streaming, asked.asker));
+        Ok(Built { count, rows, succeeded: true, len, body })
+    }
+
+    /// Sends a message. The connection's `turn` is kept until the last part has left.
+    pub(super) fn in_parts(
+        &self,
+        spans: Vec<Span>,
+        source: Source,
+        pin: Option<Pin>,
+        turn: OwnedSemaphorePermit,
+        asker: &Asker,
+    ) -> Work {
+        let (mut len, mut rows_len) = (0, 0);
+        for span in &spans {
+            match span {
+                Span::Fields(fields) => len += fields.len(),
+                Span::Rows(bytes) => (len, rows_len) = (len + bytes, rows_len + bytes),
+            }
+        }
+        let ((give, take), context, deadline) = (mpsc::channel(1), self.context.clone(), asker.deadline);
+        let encoder = Encoder { context, shared: self.shared.clone(), account: asker.outlet.account.clone(), give };
+        tokio::spawn(async move {
+            let _pin = pin;
+            let timeout = deadline.map(|at| at.saturating_sub(encoder.context.now()));
+            tokio::select! {
+                biased;
+                () = encoder.give.closed() => {}
+                () = async { encoder.context.timer(timeout.unwrap_or_default()).await }, if timeout.is_some() => {}
+                () = encoder.run(&source, rows_len) => {}
+            }
+        });
+        let context = self.context.clone();
+        let mut sender =
+            Sender { context, deadline, spans: spans.into(), take, part: None, failure: None, _turn: turn };
+        Box::pin(stream::iter([Piece::Begins { len }]).chain(stream::poll_fn(move |cx| sender.poll_next(cx))))
+    }
+}
+
+/// Encodes the rows of a response, in a task of its own.
+struct Encoder {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    account: Arc<Account>,
+    give: mpsc::Sender<Part>,
+}
+
+impl Encoder {
+    async fn run(&self, source: &Source, len: usize) {
+        match source {
+            Source::List(list) => {
+                let (store, query) = &**list;
+                let list = store.list(query).expect("it was measured on the same copy");
+                self.give_all(list.rows().map(in_list), len).await
+            }
+            Source::Rows { rows, .. } => self.give_all(with_fields(rows), len).await,
+        }
+    }
+
+    /// Returns early if the client is gone or takes nothing, or if no memory becomes free.
+    async fn give_all<'a>(&self, rows: impl Iterator<Item = (u8, Row<&'a Key>)>, mut left: usize) {
+        let (began, most) = (self.context.now(), PART_BYTES.min(self.context.config.limits.whole_list_bytes));
+        let mut rest = rows.peekable();
+        while 0 < left {
+            let Some(Ok(slot)) = self.patiently(self.give.reserve()).await else { return };
+            let is_slow =
+                PATIENCE <= self.context.since(began) && building_bytes(left) <= self.account.budget().largest();
+            let for_all = is_slow.then(|| self.account.try_reserve(Pool::Large, building_bytes(left))).flatten();
+            let mut chunk = Chunk::take(&mut rest, most);
+            let (len, mut reservation) = match for_all {
+                Some(reservation) => (left, reservation),
+                None => {
+                    let reserved = self.account.clone().reserve(Pool::Large, building_bytes(chunk.len));
+                    let Some(reservation) = self.patiently(reserved).await else { return };
+                    (chunk.len, reservation)
+                }
+            };
+            let mut part = self.shared.buffers().take(len);
+            loop {
+                if let Err(error) = rows::encode_as(chunk.field, &chunk.rows, &mut part, &self.shared).await {
+                    slot.send(Err(error));
+                    return;
+                }
+                if len <= part.len() {
+                    break;
+                }
+                tokio::task::yield_now().await;
+                chunk = Chunk::take(&mut rest, most);
+            }
+            left = left.checked_sub(part.len()).expect("the rows are as long as they were measured");
+            reservation.resize(part.capacity());
+            slot.send(Ok((self.shared.buffers().lend(part), reservation)));
+        }
+    }
+
+    async fn patiently<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = wait => Some(done),
+            () = async { self.context.timer(PATIENCE).await } => None,
+        }
+    }
+}
+
+fn in_list(row: Row<&Key>) -> (u8, Row<&Key>) {
+    (rows::KVS, row)
+}
+
+fn with_fields(mut groups: &[(u8, Vec<Row>)]) -> impl Iterator<Item = (u8, Row<&Key>)> {
+    let (mut field, mut rows): (u8, &[Row]) = (0, &[]);
+    std::iter::from_fn(move || {
+        while rows.is_empty() {
+            let group = groups.split_off_first()?;
+            (field, rows) = (group.0, &group.1);
+        }
+        Some((field, rows.split_off_first()?.borrowed()))
+    })
+}
+
+/// Consecutive rows of one field.
+struct Chunk<'a> {
+    field: u8,
+    rows: Vec<Row<&'a Key>>,
+    len: usize,
+}
+
+impl<'a> Chunk<'a> {
+    fn take(rest: &mut std::iter::Peekable<impl Iterator<Item = (u8, Row<&'a Key>)>>, most: usize) -> Chunk<'a> {
+        let field = rest.peek().expect("the rows are as long as they were measured").0;
+        let (mut rows, mut len) = (Vec::new(), 0);
+        while let Some((_, row)) =
+            rest.next_if(|next| next.0 == field && len < most && rows.len() < rows::ROWS_PER_TURN)
+        {
+            len += rows::encoded_len(&row);
+            rows.push(row);
+        }
+        Chunk { field, rows, len }
+    }
+}
+
+/// Gives the connection the fields of a response, and between them the rows or padding.
+struct Sender {
+    context: Arc<Context>,
+    deadline: Option<Duration>,
+    spans: VecDeque<Span>,
+    take: mpsc::Receiver<Part>,
+    /// The rest of a part that continues in a later span.
+    part: Option<(Bytes, Reservation)>,
+    failure: Option<RequestError>,
+    _turn: OwnedSemaphorePermit,
+}
+
+impl Sender {
+    fn poll_next(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Option<Piece>> {
+        loop {
+            let left = match self.spans.front_mut() {
+                None => return Poll::Ready(self.failure.take().map(|error| Piece::Failed(error.into()))),
+                Some(Span::Fields(fields)) if !fields.is_empty() => {
+                    return Poll::Ready(Some(Piece::Part(std::mem::take(fields).into(), Reservation::default())));
+                }
+                Some(Span::Rows(left @ 1..)) => left,
+                Some(_) => {
+                    self.spans.pop_front();
+                    continue;
+                }
+            };
+            let (bytes, reservation) = match self.part.take() {
+                Some((mut part, reservation)) if *left < part.len() => {
+                    let first = part.split_to(*left);
+                    self.part = Some((part, reservation));
+                    (first, Reservation::default())
+                }
+                Some(part) => part,
+                None if self.failure.is_some() => (padding(*left), Reservation::default()),
+                None => {
+                    let is_late = || self.deadline.is_some_and(|at| at <= self.context.now());
+                    match ready!(self.take.poll_recv(cx)) {
+                        Some(Ok(part)) => self.part = Some(part),
+                        Some(Err(error)) => self.failure = Some(error),
+                        None if is_late() => self.failure = Some(RequestError::DeadlineExceeded),
+                        None => self.failure = Some(RequestError::Timeout),
+                    }
+                    continue;
+                }
+            };
+            *left -= bytes.len();
+            return Poll::Ready(Some(Piece::Part(bytes, reservation)));
+        }
+    }
+}
+
+/// One unknown field that fills `left` bytes, or leaves enough of them for another such field.
+fn padding(left: usize) -> Bytes {
+    let mut field = vec![0; if left < 2 * PADDING_BYTES { left } else { PADDING_BYTES }];
+    let len = field.len() - PADDING_HEAD_BYTES;
+    let tag = PADDING_FIELD << 3 | WireType::LengthDelimited as u8;
+    field[..PADDING_HEAD_BYTES].copy_from_slice(&[tag, len as u8 | 0x80, (len >> 7) as u8 | 0x80, (len >> 14) as u8]);
+    field.into()
+}

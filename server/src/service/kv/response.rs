@@ -1,0 +1,157 @@
+//! How the rows that a call has found become its response: a message if they are few, one buffer if they are more, and
+//! [parts](super::parts) if they are many. Memory is reserved before a value is read.
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Response as Applied, Row};
+use evenkeel_proto::etcdserverpb as pb;
+use prost::Message;
+
+use super::KvService;
+use super::parts::Source;
+use crate::env::block_in_place;
+use crate::env::budget::{Reservation, UNRESERVED_BYTES};
+use crate::error::RequestError;
+use crate::service::Asker;
+use crate::service::call::Work;
+use crate::state::layout::{Layout, Span};
+use crate::state::rows;
+use crate::state::values::Pin;
+
+/// About what a row takes in a response beside its key and value.
+const ROW_OVERHEAD_BYTES: usize = 32;
+/// It takes a millisecond to measure more rows, or to decode them.
+const QUICKLY_MEASURED_ROWS: usize = 16_384;
+
+/// The memory that it takes to build a response: the buffer, and the values on their way from the log.
+pub(in crate::service) fn building_bytes(len: usize) -> usize {
+    2 * len
+}
+
+/// The result of a read or a write, before its values are read.
+pub(super) struct Found {
+    pub response: Applied,
+    pub header: pb::ResponseHeader,
+    pub values: Values,
+    /// Covers the rows of `response`.
+    pub memory: Reservation,
+}
+
+/// Whether the values that a response shows stay readable.
+pub(super) enum Values {
+    /// They do. There is no pin if it shows none.
+    Pinned(Option<Pin>),
+    /// A compaction may free them, so the response must not be begun before all of them were read.
+    Unpinned,
+}
+
+impl Found {
+    /// Whether the response needs no reservation.
+    pub fn is_small(&self) -> bool {
+        let mut bytes = 0;
+        self.response.each_row(&mut |row| bytes += ROW_OVERHEAD_BYTES + row.key.len() + row.value.len as usize);
+        bytes <= UNRESERVED_BYTES
+    }
+}
+
+/// A response of type `A`.
+pub(in crate::service) enum Responded<A> {
+    Message(A),
+    Built(Built),
+}
+
+/// An encoded response, and what the log says about it.
+pub(in crate::service) struct Built {
+    /// Keys that were found or deleted.
+    pub count: i64,
+    pub rows: usize,
+    pub succeeded: bool,
+    pub len: usize,
+    pub body: Body,
+}
+
+pub(in crate::service) enum Body {
+    Whole(Bytes, Reservation),
+    /// Built as its client takes it.
+    Parts(Work),
+}
+
+impl Built {
+    /// The message, for an asker that takes no parts.
+    pub fn decoded<A: Message + Default>(self) -> A {
+        let Body::Whole(bytes, _reservation) = self.body else { unreachable!("nobody has asked for parts") };
+        A::decode(bytes).expect("our own encoding")
+    }
+}
+
+impl KvService {
+    /// The message for a generated service.
+    pub(super) fn decoded<A: Message + Default>(&self, responded: Responded<A>) -> A {
+        match responded {
+            Responded::Message(message) => message,
+            Responded::Built(built) => {
+                block_in_place(&*self.context.env.clock, QUICKLY_MEASURED_ROWS < built.rows, || built.decoded())
+            }
+        }
+    }
+
+    /// The response to a write that was applied. Its error must not tell the client that nothing was done.
+    pub(super) async fn built_for_write<A>(&self, found: Found, asker: &Asker) -> Result<Responded<A>, RequestError> {
+        // Boxed, so that writes with small responses stay small.
+        match Box::pin(self.built(found, asker)).await {
+            Err(RequestError::ExceedsMemoryBudget) => Err(RequestError::NoMemoryForResponse),
+            built => built.map(Responded::Built),
+        }
+    }
+
+    pub(super) async fn built(&self, found: Found, asker: &Asker) -> Result<Built, RequestError> {
+        let (Found { response, header, values, mut memory }, outlet) = (found, &asker.outlet);
+        let (count, succeeded) = match response {
+            Applied::Range(ref result) => (result.count, true),
+            Applied::DeleteRange { deleted, .. } => (deleted, true),
+            Applied::Txn { succeeded, .. } => (0, succeeded),
+            _ => (0, true),
+        };
+        let is_long = QUICKLY_MEASURED_ROWS * size_of::<Row>() < memory.bytes();
+        let layout = block_in_place(&*self.context.env.clock, is_long, || Layout::of(response, header));
+        let Layout { spans, rows: groups, len } = layout;
+        let rows = groups.iter().map(|(_, rows)| rows.len()).sum();
+        memory.resize(groups.iter().map(|(_, rows)| rows.capacity() * size_of::<Row>()).sum());
+        let body = match values {
+            Values::Pinned(pin)
+                if asker.takes_parts && 1 < rows && self.context.config.limits.whole_list_bytes < len =>
+            {
+                let turn = outlet.streaming_turn(&self.context).await?;
+                Body::Parts(self.in_parts(spans, Source::Rows { rows: groups, _memory: memory }, pin, turn, asker))
+            }
+            _ => {
+                let reservation = outlet.response(&self.context, len, building_bytes(len)).await?;
+                Body::Whole(self.encoded_whole(spans, &groups, len).await?, reservation)
+            }
+        };
+        Ok(Built { count, rows, succeeded, len, body })
+    }
+
+    async fn encoded_whole(
+        &self,
+        spans: Vec<Span>,
+        groups: &[(u8, Vec<Row>)],
+        len: usize,
+    ) -> Result<Bytes, RequestError> {
+        let (mut bytes, mut groups) = (self.shared.buffers().take(len), groups.iter());
+        for span in spans {
+            if let Span::Fields(fields) = span {
+                bytes.extend_from_slice(&fields);
+                continue;
+            }
+            let (field, all) = groups.next().expect("each span of rows has its rows");
+            for (turn, some) in all.chunks(rows::ROWS_PER_TURN).enumerate() {
+                if 0 < turn {
+                    tokio::task::yield_now().await;
+                }
+                let some = Vec::from_iter(some.iter().map(Row::borrowed));
+                rows::encode_as(*field, &some, &mut bytes, &self.shared).await?;
+            }
+        }
+        Ok(self.shared.buffers().lend(bytes))
+    }
+}
