@@ -37,7 +37,7 @@ impl Cluster {
         program: &Path,
         data: &Path,
         size: usize,
-        &Options { port, tls, ref users, .. }: &Options,
+        &Options { port, tls, ref users, ref siege, memory, .. }: &Options,
     ) -> Result<Cluster, Failure> {
         std::fs::create_dir_all(data)?;
         let scheme = if tls { "https" } else { "http" };
@@ -71,6 +71,12 @@ impl Cluster {
                 "jwt" => format!("--auth-token=jwt,sign-method=RS256,priv-key={}", file("jwt.pem")),
                 kind => format!("--auth-token={kind}"),
             }));
+            if !siege.is_empty() {
+                // What a member derives from a cgroup with this limit. As variables, because etcd ignores those it does not know.
+                command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((memory << 20) / 4).to_string());
+                command.env("ETCD_MAX_WATCH_STREAMS", (memory * 32).to_string());
+                command.env("ETCD_MAX_WATCHERS", (memory * 128).to_string());
+            }
             command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
             cluster.children.push(command.spawn().map_err(|error| format!("{}: {error}", program.display()))?);
             cluster.commands.push(command);

@@ -24,10 +24,10 @@ const CONNECTIONS: usize = 10;
 const UNREAD_CALLS: u32 = 100;
 /// A little more than 1 MiB of them.
 const KEYS: u64 = 4_000;
-const COMES_BACK_AFTER: Duration = Duration::from_millis(100);
+pub const COMES_BACK_AFTER: Duration = Duration::from_millis(100);
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(5);
 /// For the bystanders' last answers.
-const PATIENCE: Duration = Duration::from_secs(20);
+pub const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
 pub enum Kind {
@@ -85,7 +85,8 @@ async fn row(cluster: &Cluster, kind: Kind, duration: Duration) -> Result<String
     let seen = timeout(duration + PATIENCE, stand_by(cluster, began + duration)).await;
     let ended = ended.load(Ordering::Relaxed);
     apart.shutdown_background();
-    let seen = seen.unwrap_or_else(|late| Err(late.into())).unwrap_or_else(|error| format!("failed: {error} | |"));
+    let seen = seen.unwrap_or_else(|late| Err(late.into())).map(|waits| waits.map(quantiles).join(" | "));
+    let seen = seen.unwrap_or_else(|error| format!("failed: {error} | |"));
     let cores = (cluster.cpu_micros()? - cpu) / began.elapsed().as_micros() as f64;
     Ok(format!("{seen} | {ended} | {cores:.2} | {memory}, {} MiB", cluster.mebibytes("VmHWM")?))
 }
@@ -119,7 +120,7 @@ async fn misbehave(mut socket: TcpStream, kind: Kind) -> std::io::Result<()> {
 }
 
 /// What the server answers is read, so that nothing but its limits slows the flood.
-async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
+pub async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
     let ((mut from, mut to), mut nowhere) = (socket.split(), tokio::io::sink());
     let write = async {
         for turn in 0.. {
@@ -136,7 +137,7 @@ async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
 }
 
 /// The waits of the three, each on a connection of its own. Fails if a call does, or an event is missing.
-async fn stand_by(cluster: &Cluster, end: Instant) -> Result<String, Failure> {
+pub async fn stand_by(cluster: &Cluster, end: Instant) -> Result<[Vec<Duration>; 3], Failure> {
     let (mut reader, mut writer) = (KvClient::new(cluster.channel().await?), KvClient::new(cluster.channel().await?));
     let request = futures_util::stream::iter([create(pb::WatchCreateRequest { key: key(0), ..Default::default() })]);
     let mut watch = WatchClient::new(cluster.channel().await?).watch(request).await?.into_inner();
@@ -164,7 +165,7 @@ async fn stand_by(cluster: &Cluster, end: Instant) -> Result<String, Failure> {
     if puts.len() != events.len() {
         return Err(format!("{} events of {} puts", events.len(), puts.len()).into());
     }
-    Ok([gets, puts, events].map(quantiles).join(" | "))
+    Ok([gets, puts, events])
 }
 
 async fn repeat(
@@ -181,8 +182,12 @@ async fn repeat(
     Ok(waits)
 }
 
-fn quantiles(mut waits: Vec<Duration>) -> String {
+pub fn percentile(waits: &mut [Duration], percent: usize) -> Duration {
     waits.sort_unstable();
-    let millis = |percent: usize| waits[(waits.len() * percent).div_ceil(100) - 1].as_secs_f64() * 1e3;
-    format!("{:.1} / {:.0} / {:.0}", millis(50), millis(99), millis(100))
+    waits[(waits.len() * percent).div_ceil(100) - 1]
+}
+
+pub fn quantiles(mut waits: Vec<Duration>) -> String {
+    let [median, p99, longest] = [50, 99, 100].map(|percent| percentile(&mut waits, percent).as_secs_f64() * 1e3);
+    format!("{median:.1} / {p99:.0} / {longest:.0}")
 }

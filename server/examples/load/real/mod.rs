@@ -7,8 +7,10 @@ mod crowd;
 mod figures;
 mod floods;
 mod frames;
+mod hogs;
 mod link;
 mod measure;
+mod siege;
 mod standard;
 mod steady;
 mod table;
@@ -28,7 +30,8 @@ usage: load --ours PROGRAM [--reference PROGRAM|none] [--before PROGRAM] --data 
             [--rounds 3] [--seconds 4] [--members 1,3] [--clients 64,1000] [--port 24000] [--keys 10000]
             [--operations put,get,streams,watchers] [--ahead 16] [--tls false] [--users simple|jwt]
             [--table [small,three,large] [--large 1000000] [--write PAGE]] [--steady PUTS]
-            [--backup VERSIONS | --crowd COUNT [--phases keys,watchers,streams,leases] | --floods [KIND,...]]";
+            [--backup VERSIONS | --crowd COUNT [--phases keys,watchers,streams,leases] | --floods [KIND,...]
+             | --siege [KIND,...] [--connections 200] [--memory 512]]";
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -65,6 +68,10 @@ struct Options {
     phases: Vec<(&'static str, crowd::Phase)>,
     /// Or what connections that misbehave do to one.
     floods: Vec<(&'static str, floods::Kind)>,
+    /// Or what so many connections of each kind do to a member with so many MiB of memory.
+    siege: Vec<(&'static str, &'static [siege::Kind])>,
+    connections: usize,
+    memory: u64,
 }
 
 impl Options {
@@ -92,12 +99,19 @@ impl Options {
             crowd: None,
             phases: crowd::PHASES.to_vec(),
             floods: Vec::new(),
+            siege: Vec::new(),
+            connections: 200,
+            memory: 512,
         };
         let mut arguments = std::env::args().skip(1).peekable();
         while let Some(name) = arguments.next() {
             let value = arguments.next_if(|value| !value.starts_with("--"));
             if name == "--floods" && value.is_none() {
                 options.floods = floods::KINDS.to_vec();
+                continue;
+            }
+            if name == "--siege" && value.is_none() {
+                options.siege = siege::rows();
                 continue;
             }
             if name == "--table" && value.is_none() {
@@ -125,6 +139,9 @@ impl Options {
                 "--crowd" => options.crowd = Some(value.parse()?),
                 "--phases" => options.phases = chosen(&crowd::PHASES, &value)?,
                 "--floods" => options.floods = chosen(&floods::KINDS, &value)?,
+                "--siege" => options.siege = chosen(&siege::rows(), &value)?,
+                "--connections" => options.connections = value.parse()?,
+                "--memory" => options.memory = value.parse()?,
                 "--port" => options.port = value.parse()?,
                 "--keys" => options.keys = value.parse::<u64>()?.max(PAGE_KEYS),
                 "--operations" => options.operations = chosen(&LOADS, &value)?,
@@ -181,6 +198,9 @@ async fn bench(options: &Options) -> Result<(), Failure> {
     }
     if !options.floods.is_empty() {
         return floods::bench(options).await;
+    }
+    if !options.siege.is_empty() {
+        return siege::bench(options).await;
     }
     if let Some(puts) = options.steady {
         return steady::bench(options, puts).await;
