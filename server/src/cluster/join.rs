@@ -206,7 +206,7 @@ pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), Serv
                     Err(reason) => not_replaced(found.ids.member, &reason),
                 }
             }
-            Ok(found) if wants_replacement && found.start != Start::Never => {
+            Ok(found) if wants_replacement && found.needs_replacement() && found.start != Start::Never => {
                 // The others may be unable to elect a leader until each of them knows that this member's log is gone.
                 let requests = others(config).map(|url| replace(config, env, found.ids, std::slice::from_ref(url)));
                 tokio::select! {
@@ -249,9 +249,10 @@ enum Start {
 }
 
 impl Found {
-    /// An unused learner is not replaced: it may be the successor that an earlier start asked for.
+    /// A learner is replaced only when it is known to have started. Otherwise it may be the successor that an earlier
+    /// process asked for. The next process may start under its ID, and a request that is still pending would remove it.
     fn needs_replacement(&self) -> bool {
-        self.start != Start::Never || !self.cluster.is_learner(self.ids.member)
+        self.start == Start::Known || !self.cluster.is_learner(self.ids.member)
     }
 }
 

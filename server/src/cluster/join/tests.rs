@@ -414,3 +414,14 @@ fn a_machine_that_is_a_member_under_a_later_id_is_not_told_that_it_was_removed()
     assert!(told(Some(listed(203, "n3"))).contains("member cb has already been bootstrapped"));
     assert!(told(Some(listed(203, ""))).contains("expects member cb"));
 }
+
+#[test]
+fn a_learner_is_replaced_only_when_it_is_known_to_have_started() {
+    let needs = |is_learner, start| {
+        let members = [MemberInfo::from_proto(pb::Member { is_learner, ..listed(103, "") })].into();
+        Found { ids: OURS, cluster: Cluster { members, ..Cluster::default() }, start }.needs_replacement()
+    };
+    let starts = [Start::Never, Start::InDoubt, Start::Known];
+    assert_eq!(starts.map(|start| needs(true, start)), [false, false, true]);
+    assert_eq!(starts.map(|start| needs(false, start)), [true; 3]);
+}
