@@ -162,7 +162,10 @@ pub(super) fn timed_verbs(steps: &[Table]) -> Vec<&str> {
         step.get_text("do") == Some("transfer")
             || whom.into_iter().any(|whom| ROLES.iter().any(|role| whom.contains(role)))
     };
-    let timed = steps.iter().filter(|step| step.get("at").is_some() && !of_a_role(step));
+    // After a removal the first side of a link may be the whole cluster, and then there are no others.
+    let shrinks = steps.iter().any(|step| step.get_text("change") == Some("remove"));
+    let needs_others = |step: &Table| shrinks && step.get("link").is_some_and(|link| link.contains("others"));
+    let timed = steps.iter().filter(|step| step.get("at").is_some() && !of_a_role(step) && !needs_others(step));
     let mut verbs: Vec<&str> = timed.filter_map(|step| step.get_text("do")).collect();
     verbs.sort_unstable();
     verbs.dedup();

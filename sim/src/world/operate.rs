@@ -13,7 +13,7 @@ use evenkeel::release::Release;
 use evenkeel_disk_model::Crash;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
-use evenkeel_raft::quorum::majority;
+use evenkeel_raft::quorum::{is_quorum, majority};
 use evenkeel_scenario::step::Step;
 use evenkeel_scenario::verb::{self, Action, DowngradeAction, MemberChange, Order, Wait};
 use evenkeel_scenario::{Event, Value, Word};
@@ -376,7 +376,11 @@ impl Stage {
     async fn replace(&self, number: u64) -> Result<(), String> {
         let voters = self.cluster.names.voters();
         let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).has_data();
-        if voters.iter().filter(has_data).count() < majority(voters.len()) {
+        // A voter that was replaced earlier still counts until its successor is promoted, and it has no data.
+        let names = &self.cluster.names;
+        let keeps_data = |id: NodeId| names.id(names.number(id.0)) == id.0 && has_data(&&names.number(id.0));
+        let quorum_stays = super::cluster::FROM_OUTSIDE || is_quorum(&names.configuration(), keeps_data);
+        if voters.iter().filter(has_data).count() < majority(voters.len()) || !quorum_stays {
             return Err("without this disk no majority would have the data".into());
         }
         self.trouble();
