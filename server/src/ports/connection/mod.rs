@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use futures_core::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
@@ -45,6 +45,8 @@ const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 1 << 20;
 /// One read takes between these, as the last ones suggest.
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
+/// While the member is overloaded, a turn reads about this much.
+const SHORT_READ_BYTES: usize = 8 << 10;
 /// What a connection is taken to cost beside its buffers: its task, its tables of headers, and its TLS session.
 const CONNECTION_BYTES: usize = 16 << 10;
 
@@ -152,11 +154,13 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         if has_rest {
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
         }
-        while read < READ_BYTES.1 && self.calls.wants_input() && !self.calls.has_inflated_enough() {
+        let most = if self.site.is_overloaded() { SHORT_READ_BYTES } else { READ_BYTES.1 };
+        while read < most && self.calls.wants_input() && !self.calls.has_inflated_enough() {
             if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
                 self.input.reserve(self.read_bytes);
             }
-            let outcome = pin!(self.io.read_buf(&mut self.input)).poll(cx);
+            let mut room = (&mut self.input).limit(most);
+            let outcome = pin!(self.io.read_buf(&mut room)).poll(cx);
             self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
             match outcome {
                 Poll::Pending => return Ok(self.calls.has_inflated_enough()),
@@ -164,7 +168,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
                 Poll::Ready(Ok(bytes)) => {
                     read += bytes.max(READ_BYTES.0);
                     self.calls.read_bytes += bytes;
-                    self.read_bytes = (4 * bytes).max(self.read_bytes / 2).clamp(READ_BYTES.0, READ_BYTES.1);
+                    self.read_bytes = (4 * bytes).max(self.read_bytes / 2).clamp(READ_BYTES.0, most);
                 }
             }
         }
