@@ -112,7 +112,8 @@ fn responses_larger_than_the_budget_are_sent_whole() {
     let deleted = client.call("KV/DeleteRange", &[], &delete).message::<pb::DeleteRangeResponse>().unwrap().0;
     assert!(deleted.deleted == keys && deleted.prev_kvs == listed);
     let growth = peak_mebibytes(&cluster) - before;
-    assert!(growth < 60, "{growth} MiB, where one response that is built at once takes 80");
+    // The budget, the cache of values and the free buffers are 88 MiB. Responses that are built at once take over 150.
+    assert!(growth < 100, "{growth} MiB");
 }
 
 #[test]
