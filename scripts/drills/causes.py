@@ -7,9 +7,10 @@ import contextlib
 import mmap
 import secrets
 import signal
+import subprocess
 
 from cluster import LEASES_MAX, QUOTA_BYTES, repeated
-from processes import wait
+from processes import program, wait
 
 CAUSES = {}
 CANNOT_FIRE = {"etcdDatabaseHighFragmentationRatio": "there are no free pages: the size in use is the whole size"}
@@ -145,6 +146,23 @@ def backups_stop(cluster):
     cluster.takes_backups = False
     yield
     cluster.takes_backups = True
+
+
+@cause("EvenkeelCertificateExpiring")
+def certificate_expires(cluster):
+    def issue(days):
+        request = [program("openssl", "apt install openssl"), "req", "-x509", "-newkey", "ed25519", "-nodes"]
+        files = ["-keyout", key, "-out", certificate]
+        subprocess.run([*request, "-subj", "/CN=drill", "-days", str(days), *files], check=True, capture_output=True)
+
+    member = cluster.follower()
+    certificate, key = member.data.with_suffix(".crt"), member.data.with_suffix(".key")
+    issue(1)
+    member.stop()
+    member.start(f"--cert-file={certificate}", f"--key-file={key}")
+    member.wait_ready()
+    yield
+    issue(365)
 
 
 @cause("EvenkeelLoginsFailing")

@@ -34,6 +34,7 @@ pub struct Listeners {
     http: Vec<Port>,
     metrics: Vec<Port>,
     browsers: Arc<Browsers>,
+    tls: Option<Tls>,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
 }
@@ -49,6 +50,7 @@ pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
         http: take(&config.listen_client_http_urls, "listen-client-http-urls")?,
         browsers: Arc::new(Browsers::of(config)),
         metrics: take(&config.listen_metrics_urls, "listen-metrics-urls")?,
+        tls,
         stop: watch::Sender::new(false),
         serving: JoinSet::new(),
     })
@@ -58,6 +60,7 @@ impl Listeners {
     /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().show_process();
+        self.tls.iter().for_each(|tls| tls.show_in(inspect.metrics(), "client"));
         let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
         site.budget = Budget::new(METRICS_BUDGET_BYTES, None);
         let site = Arc::new(site);

@@ -3,7 +3,7 @@
 //! Paths, bodies and codes are etcd's, down to the quoted `"true"` in `/health`: probes, load balancers and
 //! dashboards parse them. Of its methods one differs: `HEAD` asks for health as `GET` does, for load balancers do so.
 
-use evenkeel_proto::etcdserverpb::AlarmType;
+use evenkeel_proto::etcdserverpb::{AlarmMember, AlarmType};
 use serde_json::json;
 
 use crate::env::metrics::facts::Facts;
@@ -36,6 +36,7 @@ pub struct Reply {
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const DISK_FULL: &str = "this member's disk is full; make room on the file system of its data directory";
+const DAMAGED: &str = "this member has found corruption in its data, so reads and backups may fail; see its log";
 /// Prometheus' text format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
@@ -130,13 +131,20 @@ fn members(facts: &Facts) -> Reply {
 }
 
 /// `/health`: alarms, then this member's disk, then the leader, then a read. Who asks for no word of lack of space, as a
-/// probe that restarts members does, gets none of either kind.
+/// probe that restarts members does, gets none of either kind. Liveness probes also pass `serializable=true`, which ignores
+/// corruption of this member's own data: a restart does not repair it.
 async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
     let serializable = query.get("serializable") == Some("true");
     let facts = inspect.facts();
-    let alarm = facts.alarms.iter().map(|active| alarm_name(active.alarm)).find(|name| !query.excludes(name));
+    let is_own_damage = |active: &&AlarmMember| {
+        facts.damaged && active.member_id == facts.member_id && active.alarm() == AlarmType::Corrupt
+    };
+    let alarms = facts.alarms.iter().filter(|active| !(serializable && is_own_damage(active)));
+    let alarm = alarms.map(|active| alarm_name(active.alarm)).find(|name| !query.excludes(name));
     let reason = if let Some(alarm) = alarm {
         format!("ALARM {alarm}")
+    } else if facts.damaged && !serializable && !query.excludes(alarm_name(AlarmType::Corrupt as i32)) {
+        format!("CORRUPT DATA: {DAMAGED}")
     } else if facts.room != Room::Enough && !query.excludes(alarm_name(AlarmType::Nospace as i32)) {
         format!("DISK FULL: {DISK_FULL}")
     } else if !serializable && facts.leader == 0 {
@@ -194,6 +202,7 @@ impl Check {
             Check::DataCorruption if inspect.facts().alarms.iter().any(|one| one.alarm() == AlarmType::Corrupt) => {
                 Err("alarm activated: CORRUPT".into())
             }
+            Check::DataCorruption if inspect.facts().damaged => Err(DAMAGED.into()),
             Check::NonLearner if inspect.facts().is_learner => Err("not supported for learner".into()),
             // Until then it does all that is asked of it. If all members' disks are full, somebody has to answer.
             Check::DiskSpace if inspect.facts().room == Room::None => Err(DISK_FULL.into()),

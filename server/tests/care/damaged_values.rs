@@ -61,6 +61,7 @@ async fn without_repair_a_leader_hands_over_and_sends_its_clients_away() {
     assert!(rpc(node).ok("Maintenance/Status", "").await.contains("alarm:CORRUPT"));
     assert!(http(node, "/health").contains("ALARM CORRUPT"));
     assert!(http(node, "/readyz").contains("[-]data_corruption") && http(node, "/livez").contains(" 200 "));
+    assert!(http(node, "/health?serializable=true").contains(" 200 "), "a restart would not help");
     until("it hands over", async || metric(node, "etcd_server_is_leader") == 0.0).await;
     until("it passes writes on", async || rpc(node).call("KV/Put", "key: 'relayed'").await.is_ok()).await;
     assert!(rpc(node).ok("KV/Range", "key: 'a'").await.contains(&value("a")), "the leader answers for it");
@@ -81,6 +82,22 @@ async fn the_only_member_says_so_and_serves_the_rest() {
     let before = checks();
     until("it has given up mending", async || before + 5.0 <= checks()).await;
     assert_eq!((metric(node, "evenkeel_damaged"), has(node, "b").await), (1.0, Ok(true)));
+}
+
+#[tokio::test]
+async fn a_single_member_with_a_corrupt_value_is_alive_but_not_healthy_until_the_value_is_compacted() {
+    let mut cluster = filled(1, "--corrupt-check-time=300ms").await;
+    let node = &mut cluster.nodes[0];
+    spoil(node, "a");
+    node.logged("found damaged values");
+    assert!(http(node, "/health").contains("CORRUPT DATA"));
+    assert!(http(node, "/readyz").contains("[-]data_corruption failed"));
+    for path in ["/livez", "/health?serializable=true", "/readyz?exclude=data_corruption"] {
+        assert!(http(node, path).contains(" 200 "), "{path}");
+    }
+    rpc(node).script("KV/Put key: 'a' value: 'written again'\nKV/Compact revision: 6").await;
+    until("it is healthy again", async || http(node, "/health").contains(" 200 ")).await;
+    assert!(http(node, "/readyz").contains(" 200 "));
 }
 
 #[tokio::test]

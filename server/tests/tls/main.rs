@@ -3,6 +3,7 @@
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 
 mod clients;
+mod expiry;
 mod members;
 mod pki;
 #[path = "../support/mod.rs"]
