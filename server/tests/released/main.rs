@@ -63,6 +63,10 @@ async fn opens_from(case: &Case, kept: &Path) {
     cluster.start();
     let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
     assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
+    // Only the first release had no roles.
+    if !kept.parent().unwrap().ends_with("db28b96") {
+        support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleGet", "role: 'recorded'").await;
+    }
 
     writes_on(case, &mut cluster, kept).await;
     // A role raises the data format.

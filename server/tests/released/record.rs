@@ -7,6 +7,7 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, LeaseGrantOptions, MemberAddOptions, PutOptions, Txn, TxnOp,
 };
 
+use crate::support::rpc::Rpc;
 use crate::support::{Node, READY, run};
 use crate::{Case, SNAPSHOT_COUNT, contents, tar};
 
@@ -34,6 +35,8 @@ pub async fn record(case: &Case, program: &Path, folder: &Path) {
         learner.start();
         learner.logged(READY);
     }
+    // A role raises the data format to 2.
+    Rpc::to(&voters[0].endpoint).ok("Auth/RoleAdd", "name: 'recorded'").await;
     for number in 0..SNAPSHOT_COUNT {
         client.put(format!("many/{}", number % 7), number.to_string(), None).await.unwrap();
     }
