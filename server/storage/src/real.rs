@@ -1,7 +1,7 @@
 //! The real disk: a data directory on the file system. The only file that names `std::fs`.
 //!
-//! One thread per disk does all writes and syncs, in the order in which they were asked for. A few others read, and do
-//! what concerns names: see `real/pool.rs`. The caller's thread never waits for the medium; it only looks whether the page cache
+//! One thread per disk does all writes and syncs, in the order in which they were asked for. A few others read, write the
+//! WAL's end file, and do what concerns names: see `real/pool.rs`. The caller's thread never waits for the medium; it only looks whether the page cache
 //! has what it asks for ([`file`]).
 //!
 //! Directories get mode 0700, files 0600. A lock on the file `lock` keeps a second process out.
@@ -19,7 +19,7 @@ use std::{fmt, io, thread};
 use futures_channel::oneshot;
 
 use crate::disk::{Disk, File, OpenMode, Pending};
-use crate::wal::WAL_DIR;
+use crate::wal::{END_FILE, WAL_DIR};
 
 mod file;
 mod log_dir;
@@ -249,12 +249,13 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
+        let is_independent = path == END_FILE;
         let (disk, path) = self.find(path);
         let shared = disk.clone();
         disk.apart(move |_| {
             let (writable, create) = (mode != OpenMode::Read, mode == OpenMode::Create);
             let file = OpenOptions::new().read(true).write(writable).create(create).mode(0o600).open(path)?;
-            Ok(Arc::new(RealFile::new(shared, file)) as Arc<dyn File>)
+            Ok(Arc::new(RealFile::new(shared, file, is_independent)) as Arc<dyn File>)
         })
     }
 

@@ -34,6 +34,9 @@ const QUICK: Duration = Duration::from_micros(200);
 pub(super) struct RealFile {
     shared: Arc<Shared>,
     inner: Arc<Inner>,
+    /// Its changes are made by a thread of the pool, so that they neither wait for other files nor delay them. The caller must
+    /// have only one in flight, because nothing keeps them in order.
+    is_independent: bool,
 }
 
 struct Inner {
@@ -101,8 +104,9 @@ fn buffer(range: &Range<u64>) -> io::Result<BytesMut> {
 }
 
 impl RealFile {
-    pub(super) fn new(shared: Arc<Shared>, file: fs::File) -> RealFile {
-        RealFile { shared, inner: Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() }) }
+    pub(super) fn new(shared: Arc<Shared>, file: fs::File, is_independent: bool) -> RealFile {
+        let inner = Arc::new(Inner { file, queued: Mutex::default(), written: Condvar::new() });
+        RealFile { shared, inner, is_independent }
     }
 
     fn change(
@@ -113,12 +117,13 @@ impl RealFile {
     ) -> Pending {
         self.inner.queued().push(range.clone());
         let (shared, inner) = (self.shared.clone(), self.inner.clone());
-        self.shared.submit(move || {
+        let job = move || {
             let result = work(&inner.file);
             inner.done(&range);
             result?;
             if sync { shared.sync(&inner.file) } else { Ok(()) }
-        })
+        };
+        if self.is_independent { self.shared.apart(move |_| job()) } else { self.shared.submit(job) }
     }
 
     fn write(&self, offset: u64, data: Bytes, sync: bool) -> Pending {
