@@ -3,7 +3,8 @@
 /// It must hold for a member of a cluster and for one alone, whose directory is the only copy of everything: nobody may
 /// be told to remove that. (`docs/recovery.md` has the steps.)
 pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not delete them. If the other members of its \
-     cluster run, move the data directory aside and start it with --initial-cluster-state existing --replace; if it is \
+     cluster have a quorum, move the data directory aside and start it with --initial-cluster-state existing --replace; if \
+     they have their data but no quorum, start the one with the newest data with --force-new-cluster; if it is \
      the only member, restore a backup, or put back a copy of the directory that was made while it was stopped. \
      `evenkeel util check --data-dir DIR` says what is lost, and `evenkeel util accept-loss --data-dir DIR` gives up lost \
      WAL entries so that the member can start without them";

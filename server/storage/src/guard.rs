@@ -11,7 +11,7 @@ use crate::wal::is_out_of_space;
 
 /// The empty file in the place of etcd's snapshot directory.
 pub const GUARD: &str = "snap";
-/// The empty file in a separate `--wal-dir`, which etcd may be given together with another data directory. etcd takes it for
+/// The file in a separate `--wal-dir`, which etcd may be given together with another data directory. etcd takes it for
 /// a WAL that it cannot read.
 pub(crate) const WAL_GUARD: &str = ".evenkeel.wal";
 

@@ -133,6 +133,30 @@ fn a_missing_newest_segment_is_refused_even_before_the_end_file_names_it() {
 }
 
 #[test]
+fn older_builds_are_fenced_off_until_missing_entries_are_back() {
+    let Killed { disk, entries, .. } = killed(3, true);
+    let has_fence = || run(disk.shared().list("wal")).unwrap().contains(&"0000000000000000.seg".to_owned());
+    flip(&disk, entries[2].1);
+    for _ in 0..2 {
+        run(survey(&disk).open()).unwrap();
+        disk.crash(Keep::Some, &mut Chance::new(0));
+        assert!(has_fence());
+    }
+    let (mut wal, _) = open(&disk).unwrap();
+    run(wal.commit(Batch { entries: &[entries[2].0.clone()], ..Batch::default() })).unwrap();
+    run(wal.update_end_file()).unwrap();
+    assert!(!has_fence());
+}
+
+#[test]
+fn a_lost_end_file_is_noticed() {
+    let Killed { disk, .. } = killed(3, true);
+    assert!(!survey(&disk).has_lost_end_file());
+    disk.remove_quietly(END_FILE);
+    assert!(survey(&disk).has_lost_end_file());
+}
+
+#[test]
 fn missing_entries_are_remembered_across_power_losses_until_they_are_back() {
     for (is_certain, changes) in [false, true].into_iter().flat_map(|certain| (0..12).map(move |n| (certain, n))) {
         let Killed { disk, entries, .. } = killed(3, is_certain);

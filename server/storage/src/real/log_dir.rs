@@ -4,6 +4,7 @@
 //! Nothing is moved and no link of a member with data is changed here, for an old copy of a log looks like the log. Whose log it
 //! is, its segments say when they are opened.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
@@ -83,13 +84,41 @@ impl RealDisk {
             let linked = std::os::unix::fs::symlink(&wanted, &inside);
             linked.and_then(|()| fs::File::open(root)?.sync_all()).map_err(unusable(&inside))?;
         }
-        match fs::File::create(wanted.join(WAL_GUARD)) {
+        match fs::write(wanted.join(WAL_GUARD), owner_mark(root)?) {
             Err(error) if !is_out_of_space(&error) => return Err(unusable(&wanted)(error)),
             _ => {}
         }
         self.log = Some(Box::new(log));
         Ok(())
     }
+
+    /// For a tool that changes the log of a stopped member: locks a separate WAL directory, and fails if it belongs to another
+    /// data directory. A copy of a data directory still links to the WAL of the original.
+    pub fn claim_log(&mut self) -> Result<(), LogDirError> {
+        let inside = self.shared.root.join(WAL_DIR);
+        let Some(place) = inside.canonicalize().ok().filter(|_| inside.is_symlink() && inside.join(LOCK).exists())
+        else {
+            return Ok(());
+        };
+        let guard = place.join(WAL_GUARD);
+        let owner = fs::read_to_string(&guard).unwrap_or_default();
+        if !owner.is_empty() && owner != owner_mark(&self.shared.root)? {
+            return Err(LogDirError::Refused(format!(
+                "the WAL in {} was last used with another data directory. If this one is a copy, run the command on the \
+                 original; if it was moved, empty the file {}",
+                place.display(),
+                guard.display()
+            )));
+        }
+        let log = RealDisk::open(&place, false).map_err(|error| LogDirError::Refused(error.to_string()))?;
+        self.log = Some(Box::new(log));
+        Ok(())
+    }
+}
+
+/// What the guard of a separate WAL says about its data directory. An inode number, unlike a path, is the same in a container.
+fn owner_mark(root: &Path) -> Result<String, LogDirError> {
+    Ok(format!("{}\n", root.metadata().map_err(unusable(root))?.ino()))
 }
 
 /// Whether the flag says what the data say.

@@ -214,6 +214,9 @@ impl Wal {
     pub async fn update_end_file(&mut self) -> Result<(), WalError> {
         let Some(file) = self.end_file.file.clone() else { return self.sync_end_file().await };
         self.begin()?;
+        if let Err(error) = self.update_fence().await {
+            return self.end(Err(error));
+        }
         let earlier = match &mut self.end_file.in_flight {
             Some(earlier) => earlier.as_mut().poll(&mut Context::from_waker(Waker::noop())),
             None => Poll::Ready(Ok(())),
@@ -226,6 +229,7 @@ impl Wal {
     }
 
     pub(super) async fn write_end_file(&mut self) -> Result<(), WalError> {
+        self.update_fence().await?;
         let record = self.end_record();
         self.end_file.write(&*self.disk, self.options.identity, record).await
     }

@@ -55,7 +55,7 @@ pub(crate) const RECORD_HEADER: u32 = 8;
 /// Bytes of an entry record's body before the payload.
 pub(crate) const ENTRY_HEADER: u32 = 16;
 
-const SEGMENT_MAGIC: [u8; 8] = *b"EKWALSEG";
+pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"EKWALSEG";
 const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"EKwb");
 const FORMAT_VERSION: u32 = 1;
 const FLAG_RECYCLED: u32 = 1;

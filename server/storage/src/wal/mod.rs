@@ -21,6 +21,7 @@ mod config_bytes;
 mod dump;
 mod end;
 mod error;
+mod fence;
 pub(crate) mod format;
 mod loss;
 mod recovery;
@@ -186,6 +187,8 @@ pub struct Wal {
     end_file: end::EndFile,
     /// It counts only until the log reaches it: see [`Wal::missing_entries`].
     missing: Option<MissingEntries>,
+    /// See `fence.rs`.
+    has_fence: bool,
     /// See [`Wal::set_only_member`].
     is_only_member: bool,
 }

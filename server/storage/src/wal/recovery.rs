@@ -33,12 +33,14 @@ impl Wal {
             return Err(WalError::Exists);
         }
         if EndRecord::read(&*disk, options.identity).await?.is_some_and(|end| end.hard_state != HardState::default()) {
-            let what = "the WAL and the checkpoint are missing, although this member has stored data".to_owned();
-            return Err(WalError::Damaged { file: END_FILE.to_owned(), offset: 0, what });
+            let what =
+                format!("the WAL and the checkpoint are missing, but {END_FILE} shows that this member had data");
+            return Err(WalError::Damaged { file: WAL_DIR.to_owned(), offset: 0, what });
         }
         segment::remove_spares(&*disk, &listing).await?;
         disk.sync_dir("").await.map_err(WalError::io(WAL_DIR, "syncing the parent directory"))?;
         let mut wal = Wal::create_at(disk, options, LogStart::BEGINNING, HardState::default()).await?;
+        wal.has_fence = listing.has_fence;
         wal.write_end_file().await?;
         Ok(wal)
     }
@@ -105,6 +107,7 @@ impl Wal {
             unsynced: false,
             end_file: EndFile::default(),
             missing: None,
+            has_fence: false,
             is_only_member: false,
         }
     }
@@ -135,6 +138,8 @@ impl Survey {
         let current = Current { file, name, segment, seed, file_bytes, end: reader.offset(), chain: reader.chain() };
         let mut wal = Wal::new(disk, options, values, Spares::new(options.segment_bytes), current);
         (wal.hard_state, wal.last, wal.missing) = (log.hard_state, self.last_logged, missing);
+        wal.has_fence = listing.has_fence;
+        wal.update_fence().await?;
         // The end records may be the only copies of the vote and of the loss, so their replacements repeat both.
         let record = EndRecord { hard_state, ..wal.end_record() };
         wal.end_file.write(&*wal.disk, options.identity, record).await?;

@@ -120,6 +120,7 @@ impl Salvage {
             previous_bytes = make_readable(&**disk, header).await?;
         }
         let mut wal = Wal::create_at(disk.clone(), options, start, self.hard_state).await?;
+        wal.has_fence = listing.has_fence;
         wal.commit(Batch { entries: &self.entries, ..Batch::default() }).await?;
         wal.sync_end_file().await?;
         Ok(start)

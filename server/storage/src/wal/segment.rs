@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::fence::FENCE;
 use super::format::{SECTOR, SegmentHeader};
 use super::{Identity, WAL_DIR, WalError};
 use crate::advice::BadHeader;
@@ -14,6 +15,8 @@ pub(crate) struct Listing {
     pub segments: Vec<u32>,
     /// Files that are not in use, by path.
     pub spares: Vec<String>,
+    /// See `fence.rs`.
+    pub has_fence: bool,
 }
 
 /// The name of a segment's file.
@@ -38,6 +41,7 @@ pub(crate) async fn list(disk: &dyn Disk) -> Result<Listing, WalError> {
             listing.spares.push(format!("{WAL_DIR}/{name}"));
         } else if let Some(hex) = name.strip_suffix(".seg") {
             match u32::from_str_radix(hex, 16) {
+                Ok(FENCE) => listing.has_fence = true,
                 Ok(segment) if format!("{segment:016x}") == hex => listing.segments.push(segment),
                 _ => {}
             }

@@ -39,6 +39,7 @@ pub struct Survey {
     pub(super) missing: Option<MissingEntries>,
     pub(super) loss: Option<Loss>,
     has_end_file: bool,
+    has_trailer: bool,
     has_partial_batch: bool,
 }
 
@@ -72,6 +73,7 @@ impl Wal {
             missing: None,
             loss: None,
             has_end_file: false,
+            has_trailer: false,
             has_partial_batch: false,
         };
         let unreadable = match survey.read_segments().await {
@@ -114,6 +116,11 @@ impl Survey {
     /// Whether the end file is intact. A directory of an older build has none.
     pub fn has_end_file(&self) -> bool {
         self.has_end_file
+    }
+
+    /// Whether the end file is missing or corrupt, although a trailer shows that a build which writes it has run here.
+    pub fn has_lost_end_file(&self) -> bool {
+        self.has_trailer && !self.has_end_file
     }
 
     /// Whether the header of an unreadable batch lies at the readable end, as after a torn write.
@@ -185,7 +192,7 @@ impl Survey {
         if self.options.mutants.on(Mutant::TailCorruptionAsTorn) || self.options.mutants.on(Mutant::MidlogAsTorn) {
             (trailer, end_file) = (None, None);
         }
-        self.has_end_file = end_file.is_some();
+        (self.has_end_file, self.has_trailer) = (end_file.is_some(), trailer.is_some());
         self.loss = Loss::find(end, self.last().index.next(), (trailer, end_file), unreadable);
         self.hard_state = self.log.hard_state;
         for record in trailer.iter().chain(&end_file) {
