@@ -526,7 +526,13 @@ async fn a_machine_whose_addition_was_dropped_stops_and_can_be_added_again() {
     [first, second].iter().for_each(|other| cluster.nodes[*other].kill());
     let urls = [peer.clone()];
     let adding = tokio::spawn(async move { ctl.member_add(urls, as_learner()).await.map(|_| ()) });
-    cluster.nodes[old].logged(PROPOSED);
+    let segment = cluster.nodes[old].data().join("member/wal/0000000000000001.seg");
+    let has_entry = async || {
+        let mut start = vec![0; 64 << 10];
+        std::io::Read::read_exact(&mut std::fs::File::open(&segment).unwrap(), &mut start).unwrap();
+        start.windows(peer.len()).any(|bytes| bytes == peer.as_bytes())
+    };
+    support::until("the entry is in the leader's WAL", has_entry).await;
     cluster.nodes[old].kill();
     adding.await.unwrap().expect_err("it is not committed");
     // Neither of these two campaigns, so the entry stays where it is while the new machine takes its ID from it.

@@ -90,6 +90,7 @@ const TEETH: &[Tooth] = &[
     Tooth { scenario: "corrupt-tail-on-single-member", change: Plant("tail-corruption-as-torn"), first: 0 },
     Tooth { scenario: "corrupt-tail-on-bare-majority", change: Plant("votes-after-loss"), first: 0 },
     Tooth { scenario: "follower-disk-rolled-back", change: Plant("lost-entries-ignored"), first: 0 },
+    Tooth { scenario: "full-disk-misses-auth-enable", change: Plant("stale-auth-serves"), first: 0 },
     Tooth { scenario: "power-loss-at-points", change: Plant("ack-before-fsync"), first: 0 },
     Tooth { scenario: "leader-loses-unsynced-tail", change: Plant("ack-before-fsync"), first: 0 },
     Tooth { scenario: "power-loss-of-all", change: Plant("ack-before-fsync"), first: 0 },

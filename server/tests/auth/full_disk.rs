@@ -119,7 +119,9 @@ async fn a_full_member_serves_users_until_they_change_and_remembers_that_without
 /// Runs if `EVENKEEL_TEST_OLD` names a build from before the leader authorized forwarded requests.
 #[tokio::test]
 async fn old_and_new_builds_together_let_nobody_in() {
-    let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from) else { return };
+    let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from) else {
+        return eprintln!("not tested: scripts/check-long runs this with an old build");
+    };
     for is_full_member_old in [true, false] {
         let (disk, mut cluster) = with_small_disk();
         let old_ones = if is_full_member_old { 2..3 } else { 0..2 };

@@ -72,12 +72,14 @@ async fn a_follower_that_is_rolled_back_is_repaired_and_both_sides_say_so() {
     let mut cluster = filled(3, "--election-timeout=5000").await;
     let (leader, copy) = (leader(&cluster), cluster.directory().join("copy"));
     cluster.nodes.swap(0, leader);
-    let [leader, follower, _] = &mut cluster.nodes[..] else { unreachable!() };
+    let [leader, follower, other] = &mut cluster.nodes[..] else { unreachable!() };
     follower.terminate();
     assert!(support::run(Command::new("cp").arg("-a").arg(follower.data()).arg(&copy)).status.success());
     start(follower);
+    // Without the third member, the put succeeds only after the follower has acknowledged it.
+    other.kill();
     rpc(follower).ok("KV/Put", &format!("key: 'new' value: '{}'", value("new"))).await;
-    rpc(follower).ok("KV/Range", "key: 'new'").await;
+    start(other);
     follower.terminate();
     follower.wipe();
     std::fs::rename(copy, follower.data()).unwrap();

@@ -260,9 +260,7 @@ mod tests {
         }
         let children: Vec<Draft> = (100..400).filter_map(|number| corpus.child(number, &fresh(number))).collect();
         assert!(children.len() > 200, "{} of 300 are scenarios", children.len());
-        let replaced =
-            |draft: &Draft| draft.steps.iter().filter(|step| step.get_text("change") == Some("replace")).count();
-        assert!(children.iter().all(|child| replaced(child) <= 1));
+        assert!(children.iter().all(|child| child.replaced_voters() <= 1));
         assert!(children.iter().all(|child| child.steps.iter().filter(|step| is_quiesce(step)).count() == 1));
     }
 }

@@ -103,3 +103,17 @@ impl Draft {
         out
     }
 }
+
+#[cfg(test)]
+impl Draft {
+    /// The number of machines that lose their disk, not counting the learner that an operator adds.
+    pub(super) fn replaced_voters(&self) -> usize {
+        let learner = format!("n{}", self.cluster.get("nodes").unwrap().parse::<u64>().unwrap() + 1);
+        let replaced = self.steps.iter().filter(|step| step.get_text("change") == Some("replace"));
+        let mut nodes: Vec<_> =
+            replaced.filter_map(|step| step.get_text("node")).filter(|node| *node != learner).collect();
+        // Only a name selects the same machine twice.
+        nodes.dedup_by(|one, other| one == other && one.starts_with('n'));
+        nodes.len()
+    }
+}

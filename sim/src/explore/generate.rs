@@ -271,8 +271,8 @@ mod tests {
                 let changes =
                     |change: &str| draft.steps.iter().filter(|step| step.get_text("change") == Some(change)).count();
                 assert!(draft.steps.iter().all(|step| step.get("wiped").is_none()));
-                assert!(changes("replace") <= usize::from(nodes >= 3));
-                assert!(changes("replace") == 0 || changes("remove") == 0);
+                assert!(draft.replaced_voters() <= usize::from(nodes >= 3));
+                assert!(draft.replaced_voters() == 0 || changes("remove") == 0);
             }
         }
     }
