@@ -10,7 +10,7 @@ use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
-use evenkeel_storage::wal::{Identity, LossKind, Options, Repair};
+use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
 use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, without_advice};
 
 use crate::cluster::join::{self, Others};
@@ -194,6 +194,12 @@ async fn open_wal(
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&known.configuration, ids.member);
     if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
         return Err(damaged(config, refusal));
+    }
+    if survey.has_lost_end_file() {
+        tracing::warn!(
+            "{END_FILE} is missing or corrupt, and is written again. Without it, an outdated copy of the newest WAL segment goes \
+             unnoticed. Check the disk"
+        );
     }
     let has_loss = survey.loss().is_some();
     if let Some(loss) = survey.loss() {

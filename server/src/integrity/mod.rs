@@ -104,7 +104,9 @@ impl Integrity {
     fn repaired(&self) {
         self.context.metrics.repairs.inc();
         self.context.observe(Event::Repaired);
-        tracing::warn!("repaired the data of this member from the others; next: check this machine's disk and memory");
+        tracing::warn!(
+            "repaired the data of this member, by fetching or compacting what was corrupt; check this machine's disk and memory"
+        );
     }
 
     /// Never, without a time.

@@ -50,7 +50,9 @@ impl Plan {
         urls.sort_unstable();
         urls.dedup();
         let Some(answer) = confirmed_members(config, env, ids, &urls).await else {
-            tracing::error!(asked = ?urls, "{STAYS}: nobody whom its data or --initial-cluster name has a leader");
+            if !urls.is_empty() {
+                tracing::error!(asked = ?urls, "{STAYS}: none of the other members has a leader");
+            }
             return None;
         };
         // A copy that was started somewhere else replaces nobody. A learner is removed as soon as its successor is added,

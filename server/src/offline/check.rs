@@ -38,6 +38,8 @@ pub struct Report {
     pub problems: Vec<String>,
     /// The first and the last of the entries that are known to be lost.
     pub lost_entries: Option<(u64, u64)>,
+    /// The member votes only for candidates that have entries which it may have lost.
+    pub awaits_entries: bool,
     /// The number of values in use that cannot be read.
     pub lost_values: u64,
     /// The keys and revisions of the first of these.
@@ -92,14 +94,17 @@ impl Directory {
                 }
                 None => {}
             }
+            report.awaits_entries = self.has_other_voters()
+                && (survey.missing_entries().is_some()
+                    || survey.loss().is_some_and(|loss| Some(survey.last()) < loss.last));
             if let Some(missing) = survey.missing_entries() {
                 let verdict = if missing.is_certain { Verdict::Degraded } else { Verdict::Intact };
                 report.found(verdict, format!("the member is still waiting for entries up to {}", missing.last.index));
             }
-            if !survey.has_end_file() && self.disk.open(END_FILE, OpenMode::Read).await.is_ok() {
+            if survey.has_lost_end_file() {
                 report.found(
                     Verdict::Harmless,
-                    format!("{END_FILE}: the file is corrupt; the next start writes it again"),
+                    format!("{END_FILE}: the file is missing or corrupt; the next start writes it again"),
                 );
             }
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use evenkeel_mvcc::Store;
 use evenkeel_raft::{Entry, Index, Mutants, Position};
 use evenkeel_storage::checkpoint::stored_identity;
-use evenkeel_storage::wal::{Identity, Salvage, Survey};
+use evenkeel_storage::wal::{Dump, Identity, Salvage, Survey};
 use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, guard};
 
 use crate::cluster::apply::logged;
@@ -18,6 +18,10 @@ use crate::integrity::wal::{has_other_voters, refusal};
 use crate::state::replay::replay;
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State};
+
+/// The advice for a directory that [lacks its WAL](Directory::lacks_wal).
+pub const NO_WAL: &str =
+    "member/wal has no segment at all. If the WAL is on a disk of its own (--wal-dir), mount that disk.";
 
 /// A directory whose checkpoint has been read.
 pub struct Directory {
@@ -60,6 +64,24 @@ impl Directory {
         has_other_voters(&self.cluster().configuration, self.ids.member)
     }
 
+    /// Whether the cluster has any other member. A learner cannot repair this one, but may have what it has lost.
+    pub fn has_other_members(&self) -> bool {
+        self.cluster().configuration.members().iter().any(|id| id.0 != self.ids.member)
+    }
+
+    /// Whether no WAL segment is there at all, as when the disk of `--wal-dir` is not mounted.
+    pub async fn lacks_wal(&self) -> bool {
+        Dump::open(self.disk.clone(), 0).await.is_ok_and(|dump| dump.segments_left() == 0)
+    }
+
+    /// The newest entry that can be read. That includes intact entries beyond a corruption, which accepting the loss keeps.
+    pub async fn last(&self) -> Result<Position, String> {
+        match &self.wal {
+            Ok(survey) if survey.loss().is_none() => Ok(survey.last()),
+            _ => Ok(self.salvage().await?.last()),
+        }
+    }
+
     /// The state after all readable entries, committed or not.
     pub async fn replay(&self) -> Result<State, String> {
         let (survey, mut state) = (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.clone());
@@ -81,7 +103,7 @@ impl Directory {
     }
 
     /// Gives up what cannot be read, so that a member starts from the rest. `None` if nothing has to be given up. Unless `force`
-    /// is set, it fails for a member with other voters, which can get its entries back from them.
+    /// is set, it fails when the entries may exist elsewhere: on other members, or on a disk that is not mounted.
     pub async fn accept_loss(self, force: bool) -> Result<Option<Accepted>, String> {
         let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
         match &self.wal {
@@ -93,10 +115,13 @@ impl Directory {
         }
         let salvage = self.salvage().await?;
         let configuration = self.cluster_after(salvage.entries().iter()).configuration;
-        if !force && (self.has_other_voters() || has_other_voters(&configuration, self.ids.member)) {
-            return Err("this member has other voters, and accepting its loss can lose acknowledged writes of the whole cluster. \
-                        If they still have their data, start them and then this member, which repairs itself or says how to \
-                        replace it. If they do not, repeat this command with --force"
+        if !force && self.lacks_wal().await {
+            return Err(format!("{NO_WAL} If the whole WAL is permanently lost, repeat this command with --force"));
+        }
+        if !force && (self.has_other_members() || configuration.members().iter().any(|id| id.0 != self.ids.member)) {
+            return Err("the cluster has other members, and accepting this loss can lose acknowledged writes that they still have. \
+                        `evenkeel util check` says how to recover from them. If they have lost their data too, repeat this \
+                        command with --force"
                 .into());
         }
         let accepted = Accepted { last: salvage.last(), highest: salvage.highest() };

@@ -41,6 +41,8 @@ async fn the_newest_directory_is_named_offline_and_by_a_member_without_a_quorum(
     names.sort_unstable();
     assert_eq!(names, ["n1", "n2", "n3"]);
     assert!(util(&["status", dir(lagging), dir(newest)], 0).0.ends_with(&format!("Newest: {}\n", dir(newest))));
+    let both: Value = serde_json::from_str(&util(&["status", "-w", "json", dir(lagging), dir(newest)], 0).0).unwrap();
+    assert_eq!((&both[0]["isNewest"], &both[1]["isNewest"]), (&false.into(), &true.into()));
 
     let metrics = format!("http://127.0.0.1:{}", support::free_port());
     newest.add(&format!("--listen-metrics-urls={metrics}"));
@@ -63,7 +65,9 @@ async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
     node.terminate();
     let intact = json(node, &["check"], 0);
     assert!(intact["verdict"] == "intact" && intact["valuesChecked"].as_u64() > Some(0), "{intact}");
+    let last_index = json(node, &["status"], 0)["lastIndex"].clone();
     spoil(node, "a");
+    assert_eq!(json(node, &["status"], 0)["lastIndex"], last_index, "entries beyond the corruption count");
     let report = json(node, &["check"], 1);
     assert!(report["verdict"] == "cannot start" && report["lostEntries"].is_null(), "{report}");
     assert_eq!(report["lostKeys"], serde_json::json!([{"key": "a", "revision": 2}]));
@@ -86,6 +90,68 @@ async fn a_member_with_other_voters_accepts_a_loss_only_by_force() {
     node.add("--force-new-cluster");
     start(node);
     assert_eq!((has(node, "b").await, has(node, "c").await), (Ok(true), Ok(false)));
+}
+
+#[tokio::test]
+async fn a_loss_is_not_accepted_for_an_unmounted_wal_or_through_a_copy() {
+    let elsewhere = tempfile::tempdir().unwrap();
+    let [wal, unmounted, copy] = ["wal", "unmounted", "copy"].map(|name| elsewhere.path().join(name));
+    let mut cluster = filled(1, &format!("--wal-dir={}", wal.display())).await;
+    let node = &mut cluster.nodes[0];
+    node.terminate();
+    std::fs::rename(&wal, &unmounted).unwrap();
+    std::fs::create_dir(&wal).unwrap();
+    assert!(util(&["check", dir(node)], 1).0.contains("mount that disk"));
+    assert!(util(&["accept-loss", dir(node)], 1).1.contains("mount that disk"));
+    std::fs::remove_dir(&wal).expect("nothing was written into the mount point");
+    std::fs::rename(&unmounted, &wal).unwrap();
+    assert_eq!(json(node, &["check"], 0)["verdict"], "intact");
+
+    spoil(node, "last");
+    assert!(std::process::Command::new("cp").arg("-a").args([node.data(), &copy]).status().unwrap().success());
+    assert!(util(&["accept-loss", "--force", copy.to_str().unwrap()], 1).1.contains("run the command on the original"));
+    assert_eq!(json(node, &["accept-loss"], 0)["revision"], 4);
+    start(node);
+    assert_eq!(has(node, "c").await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_loss_that_a_learner_may_not_share_is_accepted_only_by_force() {
+    let mut cluster = filled(1, "").await;
+    let node = &mut cluster.nodes[0];
+    let learner = format!("peerURLs: 'http://127.0.0.1:{}' isLearner: true", support::free_port());
+    rpc(node).ok("Cluster/MemberAdd", &learner).await;
+    rpc(node).ok("KV/Put", &format!("key: 'd' value: '{}'", value("d"))).await;
+    node.terminate();
+    spoil(node, "d");
+    assert!(util(&["check", dir(node)], 1).0.contains("A learner may have"));
+    assert!(util(&["accept-loss", dir(node)], 1).1.contains("--force"));
+}
+
+#[tokio::test]
+async fn members_that_have_all_lost_an_entry_say_how_to_go_on() {
+    let mut cluster = filled(2, "--election-timeout=500").await;
+    // A clean shutdown could add a batch, with the vote of a leadership transfer.
+    for node in &cluster.nodes {
+        let modified = |path: &PathBuf| path.metadata().unwrap().modified().unwrap();
+        let (segment, end_file) = (&files(node, "wal", ".seg")[0], node.data().join("member/wal-end"));
+        until("the end file is updated", async || modified(segment) < modified(&end_file)).await;
+    }
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut cluster.nodes {
+        spoil(node, "last");
+        assert!(util(&["check", dir(node)], 1).0.contains("on every member that waits"));
+        node.start();
+    }
+    cluster.nodes.iter_mut().for_each(|node| _ = node.logged("all voters respond, but no leader is elected"));
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    for node in &mut cluster.nodes {
+        assert_eq!(json(node, &["accept-loss", "--force"], 0)["revision"], 4);
+        assert!(!node.data().join("member/wal/0000000000000000.seg").exists(), "older builds may start again");
+        node.start();
+    }
+    cluster.nodes[0].logged(READY);
+    assert_eq!(has(&cluster.nodes[0], "c").await, Ok(true));
 }
 
 #[tokio::test]

@@ -27,7 +27,9 @@ use crate::env::{Context, address};
 
 /// A voter that does not respond within this many election timeouts is asked again.
 const QUERY_ELECTIONS: u32 = 2;
-/// The interval between two warnings about voters that do not respond.
+/// After this many inquiries without a leader, at least half an election timeout apart, an election is unlikely to succeed.
+const PATIENT_INQUIRIES: u32 = 10;
+/// The interval between two warnings about an election that cannot succeed.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The newest position in the logs of all other voters, or the voters that did not respond.
@@ -42,6 +44,8 @@ pub(super) struct Loss {
     is_repair: bool,
     inquiry: Option<oneshot::Receiver<Inquiry>>,
     next_inquiry: Duration,
+    /// The number of inquiries since this member last had a leader.
+    inquiries: u32,
     next_warning: Duration,
     /// Voters whose machines have asked to replace them. Their logs are gone, so they are not waited for.
     wiped: Vec<NodeId>,
@@ -101,6 +105,9 @@ impl Driver {
     }
 
     fn inquire(&mut self, missing: MissingEntries, now: Duration) {
+        if self.raft.standing().leader.is_some() {
+            self.loss.inquiries = 0;
+        }
         let Some(inquiry) = &mut self.loss.inquiry else {
             if self.raft.standing().leader.is_none() && self.loss.next_inquiry <= now {
                 let (reply, inquiry) = oneshot::channel();
@@ -112,6 +119,7 @@ impl Driver {
         };
         let Ok(outcome) = inquiry.try_recv() else { return };
         (self.loss.inquiry, self.loss.next_inquiry) = (None, now + self.context.config.election_timeout / 2);
+        self.loss.inquiries = self.loss.inquiries.saturating_add(1);
         match outcome {
             Ok(reached) if reached < missing.last => {
                 tracing::warn!(
@@ -127,8 +135,17 @@ impl Driver {
                     missing_index = missing.last.index.0,
                     unreachable = ?silent.iter().map(ToString::to_string).collect::<Vec<_>>(),
                     "this member may have lost acknowledged entries, and votes only for a member that has them. If no leader is \
-                     elected, start the unreachable voters; if they are gone permanently, stop this member and run `evenkeel \
-                     util accept-loss --force`"
+                     elected, start the unreachable voters; if they are gone permanently, stop every member that logs this and run \
+                     `evenkeel util accept-loss --force` on its directory"
+                );
+            }
+            Ok(_) if self.loss.next_warning <= now && PATIENT_INQUIRIES <= self.loss.inquiries => {
+                self.loss.next_warning = now + WARNING_INTERVAL;
+                tracing::error!(
+                    missing_index = missing.last.index.0,
+                    "all voters respond, but no leader is elected; probably every member that had these entries has lost them. To \
+                     go on without them, stop every member that logs this and run `evenkeel util accept-loss --force` on its \
+                     directory"
                 );
             }
             _ => {}

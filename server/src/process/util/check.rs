@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use evenkeel::offline::Directory;
 use evenkeel::offline::check::{Report, Verdict};
+use evenkeel::offline::{Directory, NO_WAL};
 use evenkeel_storage::without_advice;
 use serde_json::json;
 
@@ -18,6 +18,10 @@ const REPLACE: &str =
     "move the data directory aside and start the member with --initial-cluster-state existing --replace";
 const RESTORE: &str =
     "restore a backup, or put back a copy of the directory that was made while the member was stopped";
+const FORCE_NEW: &str =
+    "find the newest directory with `evenkeel util status`, and start its member with --force-new-cluster";
+/// `-L` follows the link to a separate `--wal-dir`.
+const COPY: &str = "copy the directory with `cp -aL`";
 
 /// Prints the report. Fails if anything is corrupt.
 pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
@@ -31,7 +35,7 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
                 }
             };
             let report = directory.check(progress).await.map_err(|why| format!("{}: {why}", dir.display()))?;
-            let advice = advice(&report, directory.has_other_voters());
+            let advice = advice(&report, &directory).await;
             (report, advice)
         }
         Err(why) => {
@@ -70,27 +74,52 @@ pub async fn run(dir: &Path, format: Format) -> Result<(), String> {
     if report.verdict == Verdict::Intact { Ok(()) } else { Err(format!("{}: {verdict}", dir.display())) }
 }
 
-fn advice(report: &Report, has_other_voters: bool) -> String {
-    let keys = "To be rid of a lost value, overwrite or delete its key and then compact.";
-    let keys = if 0 < report.lost_values { format!(" {keys}") } else { String::new() };
-    match report.verdict {
+async fn advice(report: &Report, directory: &Directory) -> String {
+    let has_other_voters = directory.has_other_voters();
+    let main = match report.verdict {
+        Verdict::Intact if report.awaits_entries => "Start the member.".to_owned(),
         Verdict::Intact => "Nothing has to be done.".to_owned(),
         Verdict::Harmless => "Nothing that the member needs is affected. Check the disk.".to_owned(),
         Verdict::Degraded if has_other_voters => {
             "Start the member, which gets what it has lost from the other members. Check the disk.".to_owned()
         }
         Verdict::Degraded => {
-            format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.{keys}")
+            format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.")
         }
         Verdict::Unusable if has_other_voters => format!(
-            "If the other members have a quorum, {REPLACE}. If they have lost their data too, copy the directory, run `evenkeel \
-             util accept-loss --force` on it, and start the member with --force-new-cluster."
+            "If the other members have a quorum, {REPLACE}. If they have their data but no quorum, {FORCE_NEW}. If they have \
+             lost their data too, {COPY}, run `evenkeel util accept-loss --force` on the original, and start the member with \
+             --force-new-cluster."
+        ),
+        Verdict::Unusable if directory.has_other_members() => format!(
+            "A learner may have what this member has lost: {FORCE_NEW}. Otherwise {COPY}, run `evenkeel util accept-loss \
+             --force` on the original, and replace the learners."
         ),
         Verdict::Unusable => format!(
-            "To get the data back, {RESTORE}. To go on without what is lost, copy the directory and run `evenkeel util \
-             accept-loss` on it.{keys}"
+            "To get the data back, {RESTORE}. To go on without what is lost, {COPY}, and run `evenkeel util accept-loss` on the \
+             original."
         ),
-    }
+    };
+    let is_unusable = report.verdict == Verdict::Unusable;
+    let lacks_wal = directory.lacks_wal().await;
+    let sentences = [
+        (lacks_wal, NO_WAL),
+        (true, &main),
+        (
+            is_unusable && !lacks_wal && report.lost_entries.is_none(),
+            "Accepting the loss keeps the entries beyond the corruption, as far as they are intact.",
+        ),
+        (
+            report.awaits_entries && !is_unusable,
+            "If no leader is elected, start all voters. If some are permanently gone or have lost the same entries, run \
+             `evenkeel util accept-loss --force` on every member that waits for entries.",
+        ),
+        (
+            0 < report.lost_values && !has_other_voters,
+            "To be rid of a lost value, overwrite or delete its key and then compact.",
+        ),
+    ];
+    sentences.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect::<Vec<_>>().join(" ")
 }
 
 fn text(report: &Report, verdict: &str, advice: &str) -> String {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use evenkeel::offline::{Accepted, Directory};
+use evenkeel_raft::Position;
 use evenkeel_storage::real::{OpenError, RealDisk};
 use evenkeel_storage::{Disk, without_advice};
 use serde_json::{Value, json};
@@ -45,6 +46,10 @@ pub fn open(dir: &Path, to_write: bool) -> Result<Arc<dyn Disk>, String> {
         Err(error) => return Err(format!("cannot read {}: {error}", member.display())),
     }
     match if to_write { RealDisk::open(&member, false) } else { RealDisk::open_to_read(&member) } {
+        Ok(mut disk) if to_write => {
+            disk.claim_log().map_err(|error| format!("{shown}: {error}"))?;
+            Ok(Arc::new(disk))
+        }
         Ok(disk) => Ok(Arc::new(disk)),
         Err(OpenError::Locked { .. }) => Err(format!("{shown} is in use by another process; stop the member first")),
         Err(error) => Err(error.to_string()),
@@ -59,6 +64,14 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
         let directory = read.map_err(|why| format!("{}: {}", dir.display(), without_advice(&why)))?;
         all.push(describe(dir, &directory).await);
     }
+    let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
+    let newest = all.iter().map(position).max();
+    if 1 < all.len() {
+        let is_one_cluster = all.iter().all(|status| status["clusterId"] == all[0]["clusterId"]);
+        for status in &mut all {
+            status["isNewest"] = json!(is_one_cluster.then(|| Some(position(status)) == newest));
+        }
+    }
     let text = match (format, &all[..]) {
         (Format::Json, [one]) => one.to_string(),
         (Format::Json, _) => Value::from(all).to_string(),
@@ -70,7 +83,7 @@ pub async fn status(dirs: &[PathBuf], format: Format) -> Result<(), String> {
 
 async fn describe(dir: &Path, directory: &Directory) -> Value {
     let (start, survey) = (directory.checkpoint.start, directory.wal.as_ref().ok());
-    let (last_term, last_index) = survey.map_or((start.term, start.index), |it| (it.last().term, it.last().index));
+    let last = directory.last().await.unwrap_or(Position { term: start.term, index: start.index });
     let hard_state = survey.map(|survey| survey.hard_state());
     let cluster = directory.cluster();
     let member = |(id, info): (&u64, &evenkeel::state::MemberInfo)| json!({"id": format!("{id:x}"), "name": info.name, "peerURLs": info.peer_urls, "isLearner": info.is_learner});
@@ -79,15 +92,19 @@ async fn describe(dir: &Path, directory: &Directory) -> Value {
     let problem = directory.refusal().or(loss).or(replayed.as_ref().err().cloned());
     let state = replayed.as_ref().unwrap_or(&directory.checkpoint.state);
     let members = if replayed.is_ok() { &state.cluster().members } else { &cluster.members };
+    // The revision of entries beyond a corruption is not known.
+    let is_replayed = survey.is_some_and(|survey| survey.last() == last);
+    let revision = replayed.as_ref().ok().filter(|_| is_replayed).map(|state| state.store.revision().0);
     json!({
         "dataDir": dir.to_string_lossy(),
+        "walDir": fs::read_link(dir.join("member/wal")).ok().map(|link| link.to_string_lossy().into_owned()),
         "clusterId": format!("{:x}", directory.ids.cluster),
         "memberId": format!("{:x}", directory.ids.member),
         "term": hard_state.map(|state| state.term.0),
         "vote": hard_state.and_then(|state| state.vote).map(|vote| vote.to_string()),
-        "lastTerm": last_term.0,
-        "lastIndex": last_index.0,
-        "revision": replayed.as_ref().ok().map(|state| state.store.revision().0),
+        "lastTerm": last.term.0,
+        "lastIndex": last.index.0,
+        "revision": revision,
         "checkpointIndex": start.index.0,
         "dataFormat": state.format(),
         "members": members.iter().map(member).collect::<Vec<_>>(),
@@ -102,7 +119,7 @@ pub fn fields(object: &Value) -> String {
 }
 
 fn side_by_side(all: &[Value]) -> String {
-    const ROWS: [(&str, &str); 9] = [
+    const ROWS: [(&str, &str); 10] = [
         ("cluster ID", "clusterId"),
         ("member ID", "memberId"),
         ("term", "term"),
@@ -112,6 +129,7 @@ fn side_by_side(all: &[Value]) -> String {
         ("revision", "revision"),
         ("checkpoint index", "checkpointIndex"),
         ("data format", "dataFormat"),
+        ("separate WAL", "walDir"),
     ];
     let cell = |value: &Value| match value {
         Value::Null => "-".to_owned(),
@@ -137,11 +155,10 @@ fn side_by_side(all: &[Value]) -> String {
         let (dir, problem) = (cell(&status["dataDir"]), cell(&status["problem"]));
         lines.push(format!("{dir}: {problem}. Run `evenkeel util check` on it."));
     }
-    let position = |status: &Value| (status["lastTerm"].as_u64(), status["lastIndex"].as_u64());
-    if all.iter().any(|status| status["clusterId"] != all[0]["clusterId"]) {
+    if 1 < all.len() && all[0]["isNewest"].is_null() {
         lines.push("These directories belong to different clusters, so their logs cannot be compared.".to_owned());
     } else if 1 < all.len() {
-        let newest = all.iter().filter(|status| Some(position(status)) == all.iter().map(position).max());
+        let newest = all.iter().filter(|status| status["isNewest"] == true);
         lines.push(format!("Newest: {}", newest.map(|status| cell(&status["dataDir"])).collect::<Vec<_>>().join(", ")));
     }
     lines.join("\n")
@@ -164,6 +181,7 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
         "revision": revision,
     });
     let given_up = match lost {
+        Some((first, last)) if first == last => format!("Entry {first} and any later ones were given up."),
         Some((first, last)) => format!("Entries {first} to {last} and any later ones were given up."),
         None => "The unreadable part of the WAL was given up. No entry is known to be lost.".to_owned(),
     };

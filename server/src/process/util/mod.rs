@@ -66,7 +66,7 @@ enum Command {
     AcceptLoss {
         #[command(flatten)]
         dir: directory::DataDir,
-        /// Do it even if the cluster has other voters. That can lose acknowledged writes which they still have.
+        /// Do it even if the cluster has other members, or the whole WAL is missing. That can lose writes which still exist.
         #[arg(long)]
         force: bool,
     },

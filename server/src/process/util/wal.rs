@@ -39,6 +39,9 @@ impl DumpArgs {
     pub async fn run(&self, format: Format) -> Result<(), String> {
         let dir = self.dir.path();
         let named = |why: &dyn std::fmt::Display| format!("{}: {why}", dir.display());
+        if self.start_index.zip(self.end_index).is_some_and(|(start, end)| end < start) {
+            return Err("--start-index is greater than --end-index".to_owned());
+        }
         let mut dump = Dump::open(open(dir, false)?, 0).await.map_err(|error| named(&error))?;
         if dump.segments_left() == 0 {
             return Err(named(&"there is no WAL segment in member/wal"));
