@@ -192,7 +192,7 @@ fn a_log_is_not_created_over_the_end_file_of_one_that_is_gone() {
     let Killed { disk, .. } = killed(1, true);
     disk.remove_quietly(&segment_path(1));
     let error = run(Wal::create(disk.shared(), options(SEGMENT_BYTES))).map(|_| ()).unwrap_err();
-    assert!(matches!(&error, WalError::Damaged { file, .. } if file == END_FILE), "{error}");
+    assert!(matches!(&error, WalError::Damaged { what, .. } if what.contains(END_FILE)), "{error}");
 }
 
 #[test]

@@ -119,7 +119,7 @@ async fn a_loss_is_not_accepted_for_an_unmounted_wal_or_through_a_copy() {
 async fn a_loss_that_a_learner_may_not_share_is_accepted_only_by_force() {
     let mut cluster = filled(1, "").await;
     let node = &mut cluster.nodes[0];
-    let learner = format!("peerURLs: 'http://127.0.0.1:{}' isLearner: true", support::free_port());
+    let learner = format!("peer_urls: 'http://127.0.0.1:{}' isLearner: true", support::free_port());
     rpc(node).ok("Cluster/MemberAdd", &learner).await;
     rpc(node).ok("KV/Put", &format!("key: 'd' value: '{}'", value("d"))).await;
     node.terminate();

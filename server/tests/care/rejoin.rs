@@ -73,7 +73,7 @@ async fn without_a_majority_of_others_nothing_is_touched() {
     let node = &mut cluster.nodes[1];
     node.kill();
     spoil(node, "a");
-    assert!(is_refused(node).contains("does not come back by itself: nobody"));
+    assert!(is_refused(node).contains("does not come back by itself: none of the other"));
     assert!(files(node, "wal", ".damaged").is_empty());
 }
 
