@@ -9,7 +9,7 @@ pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not dele
      `evenkeel util check --data-dir DIR` says what is lost, and `evenkeel util accept-loss --data-dir DIR` gives up lost \
      WAL entries so that the member can start without them";
 
-/// A message without [`DAMAGED`], for a report that gives its own advice.
+/// A message without the general advice about corruption, for a report that gives its own.
 pub fn without_advice(message: &impl std::fmt::Display) -> String {
     let message = message.to_string();
     message.strip_suffix(DAMAGED).and_then(|rest| rest.strip_suffix(". ")).unwrap_or(&message).to_owned()
