@@ -3,6 +3,7 @@
 //!
 //! There is a machine for every member there will ever be; who is one at present, [`Names`] knows.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -76,6 +77,8 @@ pub struct Machine {
     life: Mutex<Option<Life>>,
     /// When its last pause ended; none while it is paused.
     resumed: Mutex<Option<Duration>>,
+    /// A step has changed the speed of its clock, so the durations that it measures cannot be predicted.
+    pub has_drifted: AtomicBool,
 }
 
 /// One process life.
@@ -215,7 +218,10 @@ impl Cluster {
         let has_run = |number| {
             let machine = self.machine(number);
             let is_steady = machine.resumed.lock().expect("one thread").is_some_and(|until| until <= steady_since);
-            is_steady && machine.is_up() && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
+            is_steady
+                && !machine.has_drifted.load(Ordering::Relaxed)
+                && machine.is_up()
+                && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
         };
         let own = NodeId(self.names.id(leader));
         let counts = |id: &&NodeId| {
@@ -310,7 +316,7 @@ impl Cluster {
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
         let config = machine.config();
-        let (look, had_data) = (machine.look.clone(), machine.has_data());
+        let (look, was_bootstrapped) = (machine.look.clone(), machine.has_checkpoint());
         // A machine that was killed has a new handle: the old one's tasks never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let net = self.net.clone();
@@ -342,7 +348,7 @@ impl Cluster {
                     match &error {
                         // Without room nobody can begin a log.
                         ServeError::Data(reason) | ServeError::Damaged(reason)
-                            if !had_data && is_out_of_space(reason) => {}
+                            if !was_bootstrapped && is_out_of_space(reason) => {}
                         ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
@@ -541,6 +547,7 @@ impl Machine {
             roll: Mutex::default(),
             life: Mutex::default(),
             resumed: Mutex::new(Some(Duration::ZERO)),
+            has_drifted: AtomicBool::new(false),
         };
         machine.reset_drift();
         machine.reset_disk();
@@ -572,6 +579,11 @@ impl Machine {
     /// It has begun a log: its member has founded the cluster, or joined it.
     pub fn has_data(&self) -> bool {
         self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
+    }
+
+    /// It has finished its bootstrap. A WAL without a checkpoint is left from an interrupted one, which begins again.
+    fn has_checkpoint(&self) -> bool {
+        self.disk.files().iter().any(|(path, _)| path.ends_with(".ckpt"))
     }
 
     /// Syncs of its disk.

@@ -72,6 +72,7 @@ impl Stage {
                     }
                     if let Some(drift) = clock.drift {
                         machine.clock.set_drift((drift * 1e6) as i32);
+                        machine.has_drifted.store(true, std::sync::atomic::Ordering::Relaxed);
                     }
                 }
                 if let (Some(hold), Some(_)) = (hold, clock.drift) {

@@ -77,6 +77,13 @@ fn is_refusal(status: &tonic::Status) -> bool {
     KNOWN_ENDS.iter().any(|end| status.message().contains(end)) || !in_doubt.contains(&status.code())
 }
 
+/// Whether a refusal shows that a change of membership is in force. After a try without a response, that try has made it.
+fn is_already_done(reason: &str) -> bool {
+    reason.contains("member not found")
+        || reason.contains("Peer URLs already exists")
+        || reason.contains("can only promote a learner member") && !reason.contains("sync")
+}
+
 impl Stage {
     /// Notes how a step's request ended, for expressions: `STEP.done`, `STEP.refused('why')`.
     pub(super) fn ended(&self, id: &str, refused: Option<&str>) {
@@ -124,7 +131,9 @@ impl Stage {
             if let Some(number) = asked {
                 match self.bounded(request(self.connections[number as usize - 1].clone())).await {
                     Told::Done(answer) => return (Ok(answer), silent),
-                    Told::Refused(reason) if !insist => return (Err(reason), silent),
+                    Told::Refused(reason) if !insist || silent && is_already_done(&reason) => {
+                        return (Err(reason), silent);
+                    }
                     Told::Refused(reason) => last = reason,
                     Told::Silence => silent = true,
                 }
@@ -310,9 +319,7 @@ impl Stage {
             |connection: Connection| async move { connection.member_promote(pb::MemberPromoteRequest { id }).await };
         match self.ask(insist, ask).await {
             (Ok(_), _) => Ok(()),
-            (Err(reason), true) if reason.contains("can only promote a learner member") && !reason.contains("sync") => {
-                Ok(())
-            }
+            (Err(reason), true) if reason.contains("can only promote") && is_already_done(&reason) => Ok(()),
             (Err(reason), _) => Err(reason),
         }
     }

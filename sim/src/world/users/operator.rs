@@ -1,5 +1,7 @@
 //! The step `users`: an operator adds the users, turns authentication on, and then changes what they may, again and again.
 
+use std::time::Duration;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use evenkeel_check::access::{Change, Right};
 use evenkeel_check::history::KeyRange;
@@ -15,18 +17,26 @@ use crate::world::steps::Stage;
 const ROLES: [&str; 3] = ["red", "green", "blue"];
 /// Permissions begin and end at so many places among a user's keys, so that they touch, overlap and are met again.
 const PLACES: u64 = 4;
+/// Once all faults have ended, a request is repeated after this long. Clients are expected to be served soon, and their user may
+/// just have been deleted, to be added again.
+const CALM_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks until the outcome is known, and all members have agreed to have users. Whatever else is refused was done before, or need
-/// not be: the oracle goes by what is applied.
+/// Asks until the outcome is known, the member has room for the request, and all members have agreed to have users. Whatever else
+/// is refused was done before, or need not be: the oracle goes by what is applied.
 macro_rules! ask {
     ($stage:expr, $call:ident, $request:expr) => {{
         let call = |connection: crate::world::connection::Connection| {
             let request = $request;
             async move {
-                match connection.$call(request).await {
+                let outcome = tokio::select! {
+                    biased;
+                    outcome = connection.$call(request) => outcome,
+                    () = $stage.overdue() => Err(tonic::Status::deadline_exceeded("no response although all faults have ended")),
+                };
+                match outcome {
                     Err(status)
                         if !status.message().starts_with("etcdserver: ")
-                            || status.code() == tonic::Code::Unavailable =>
+                            || matches!(status.code(), tonic::Code::Unavailable | tonic::Code::ResourceExhausted) =>
                     {
                         Err(status)
                     }
@@ -51,6 +61,14 @@ impl Stage {
             Ok::<_, String>(())
         };
         self.ended(id, outcome.await.err().as_deref());
+    }
+
+    /// Resolves when a request that was sent now should be repeated.
+    async fn overdue(&self) {
+        while !self.is_calm() {
+            self.run_log.time().sleep(CALM_PATIENCE).await;
+        }
+        self.run_log.time().sleep(CALM_PATIENCE).await;
     }
 
     async fn set_up(&self, id: &str) -> Result<(), String> {
