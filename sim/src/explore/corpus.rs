@@ -131,7 +131,7 @@ impl Corpus {
         let idle = child.expects.iter_mut().find(|expect| expect.get_text("id") == Some(IDLE))?;
         let within = idle.get("within")?.to_owned();
         let until_ms = until_ms(&child.steps).unwrap_or_default();
-        *idle = load::minimum(&child.clients, &timed_verbs(&child.steps), until_ms, &within);
+        *idle = load::minimum(&child.clients, &child.cluster, &timed_verbs(&child.steps), until_ms, &within);
         reconcile(&mut child);
         Scenario::parse(&child.text(), &child.name).ok().map(|_| child)
     }

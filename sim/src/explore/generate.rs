@@ -76,7 +76,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
     let joins_ms = if frame.has(Family::Membership) { JOIN_MS } else { 0.0 };
     let mut run = Table::new().with("for", ms(frame.until_ms + rolls_ms + calm_ms + joins_ms));
     let calm_within = ms(calm_ms + joins_ms - 1_000.0);
-    let mut expects = vec![load::minimum(&clients, &timed_verbs(&steps), frame.until_ms, &calm_within)];
+    let mut expects = vec![load::minimum(&clients, &cluster, &timed_verbs(&steps), frame.until_ms, &calm_within)];
     steps.push(quiesce(&frame, &steps));
     if frame.has(Family::Membership) {
         for (id, that) in [("converged", "converged"), ("heals", "all(served)")] {

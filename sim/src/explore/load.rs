@@ -163,8 +163,12 @@ pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
 /// What a run must have done at least, or it says nothing: operations answered, in proportion to those that its clients
 /// ask for, and an elected leader. Faults begin to end at `until_ms`. The calm phase goes on until it has, or is over: so
 /// what faults keep from the clients can be made up for, and what does not work at all cannot.
-pub(super) fn minimum(clients: &[Table], verbs: &[&str], until_ms: f64, within: &str) -> Table {
-    let rates = clients.iter().filter_map(|client| client.get("rate")?.parse::<f64>().ok());
+pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_ms: f64, within: &str) -> Table {
+    // A client waits for each response, so it cannot send more than one request per round trip, whatever its rate.
+    let per_client = least_latency_ms(cluster).map_or(f64::INFINITY, |latency| 1_000.0 / (2.0 * latency));
+    let number = |client: &Table, key: &str| client.get(key)?.parse::<f64>().ok();
+    let rate = |client| Some(number(client, "rate")?.min(number(client, "count").unwrap_or(1.0) * per_client));
+    let rates = clients.iter().filter_map(rate);
     let worth_ms = ACKS_CALM_MS + ACKS_SHARE_MIN * until_ms;
     let acks_min = (rates.sum::<f64>() * worth_ms / 1_000.0).max(ACKS_MIN).round();
     let acks: Vec<String> =
@@ -179,15 +183,22 @@ pub(super) fn minimum(clients: &[Table], verbs: &[&str], until_ms: f64, within: 
     table.with("within", within).text("that", format!("({}) in 0s..{RUN_MAX}", parts.join(" && ")))
 }
 
+/// `None` if it is less than a millisecond.
+fn least_latency_ms(cluster: &Table) -> Option<f64> {
+    let (_, latency) = cluster.get("net")?.split_once("latency = \"")?;
+    super::generate::millis(latency.split('"').next()?.split("..").next()?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_run_that_did_nothing_is_named() {
-        for (rate, acks) in [(2.0, 15), (50.0, 100)] {
+        let cluster = Table::new().with("net", r#"{ latency = "8ms..31ms", loss = 0.01 }"#);
+        for (rate, acks) in [(2.0, 15), (50.0, 100), (500.0, 125)] {
             let client = Table::new().text("id", "w").with("rate", rate);
-            let expect = minimum(&[client], &["cut", "restart"], 10_000.0, "\"8s\"");
+            let expect = minimum(&[client], &cluster, &["cut", "restart"], 10_000.0, "\"8s\"");
             let faults = "count(elected) >= 1 && count(cut) + count(restart) >= 1";
             assert_eq!(expect.get_text("that"), Some(&*format!("(acks(w) >= {acks} && {faults}) in 0s..3600s")));
         }
