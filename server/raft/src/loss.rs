@@ -9,7 +9,7 @@
 //! The floor has two sources. The caller sets it when the WAL shows a loss at startup. The core raises it when a heartbeat
 //! names a commit index beyond the end of the log, because a leader only names entries that this member has acknowledged.
 //!
-//! The leader notices the loss by itself, from rejections of entries that the follower had acknowledged (`progress.rs`).
+//! The leader detects the loss from rejections of entries that the follower had acknowledged (`progress.rs`).
 
 use alloc::vec::Vec;
 

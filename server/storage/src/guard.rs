@@ -9,7 +9,7 @@ use std::io;
 use crate::disk::{Disk, OpenMode};
 use crate::wal::is_out_of_space;
 
-/// The empty file in the place of etcd's snapshot directory.
+/// The empty file with the name of etcd's snapshot directory.
 pub const GUARD: &str = "snap";
 /// The file in a separate `--wal-dir`, which etcd may be given together with another data directory. etcd takes it for
 /// a WAL that it cannot read.

@@ -186,7 +186,7 @@ fn smaller_responses_pass_the_unread_ones_of_a_shared_connection() {
         ("KV/RangeStream", "key: 's' range_end: 't'"),
         ("KV/Range", "key: 'big/' range_end: 'big0' limit: 2"),
     ] {
-        // Only this stream has a window, so the next data are its own.
+        // Only this stream has a window, so the next data is its own.
         let stream = ask(&mut proxy, name, &request(name, text));
         proxy.send(&frame(frames::WINDOW_UPDATE, 0, stream, &100_u32.to_be_bytes()));
         proxy.until(DATA);

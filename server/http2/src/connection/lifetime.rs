@@ -87,7 +87,7 @@ impl Connection {
         error
     }
 
-    /// The memory of the buffers for headers and output. Queued data are not included.
+    /// The memory of the buffers for headers and output. Queued data is not included.
     pub fn buffer_bytes(&self) -> usize {
         self.output.capacity() + self.headers.capacity() + self.unfinished_header_bytes()
     }

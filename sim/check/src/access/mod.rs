@@ -2,7 +2,7 @@
 //!
 //! Changes of users and roles divide a run into *eras*. A change is told when it is first applied, with the revision of that
 //! moment: nobody outside could place one whose answer was lost. An operation is judged by the eras between its call and its
-//! return; what a member may answer by itself, by earlier ones too. Lease renewals are not among those: the leader authorizes them.
+//! return; what a member may answer locally, by earlier ones too. Lease renewals are not among those: the leader authorizes them.
 //!
 //! | Outcome | Needs |
 //! |---|---|

@@ -19,7 +19,7 @@ const ROLES: [&str; 3] = ["red", "green", "blue"];
 const PLACES: u64 = 4;
 /// Once all faults have ended, a request is repeated after this long. Clients are expected to be served soon, and their user may
 /// just have been deleted, to be added again.
-const CALM_PATIENCE: Duration = Duration::from_secs(1);
+const CALM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Asks until the outcome is known, the member has room for the request, and all members have agreed to have users. Whatever else
 /// is refused was done before, or need not be: the oracle goes by what is applied.
@@ -66,9 +66,9 @@ impl Stage {
     /// Resolves when a request that was sent now should be repeated.
     async fn overdue(&self) {
         while !self.is_calm() {
-            self.run_log.time().sleep(CALM_PATIENCE).await;
+            self.run_log.time().sleep(CALM_TIMEOUT).await;
         }
-        self.run_log.time().sleep(CALM_PATIENCE).await;
+        self.run_log.time().sleep(CALM_TIMEOUT).await;
     }
 
     async fn set_up(&self, id: &str) -> Result<(), String> {
