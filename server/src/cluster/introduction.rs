@@ -201,11 +201,7 @@ impl Task {
 async fn report(context: &Context, url: String, is_long: bool) -> (String, bool, Result<QueryAnswer, String>) {
     let question = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     let timeout = if is_long { QUERY_TIMEOUT } else { context.config.election_timeout };
-    let response = tokio::select! {
-        biased;
-        response = query::ask(&*context.env.network, &url, &question) => response,
-        () = context.timer(timeout) => Err(format!("no response within {timeout:?}")),
-    };
+    let response = query::ask_within(&context.env, &url, &question, timeout).await;
     (url, is_long, response)
 }
 

@@ -13,13 +13,15 @@
 //!
 //! The overlap holds as long as the voters are the same when the start is recorded and when it is looked for. So a leader
 //! changes no voters while a voter that runs has no name ([`rules::unpublished_voter`](super::rules::unpublished_voter)).
-//! A committed name reaches every later voter with the log.
+//! A committed name reaches every later voter with the log, and the record of a member that died without a name is passed on
+//! to all members ([`super::started`]).
 //!
 //! Three cases remain in which a used ID is taken again:
 //!
 //! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty logs.
 //!   This cannot be told from the first start of a cluster whose other members come later.
-//! - The voters changed before the name was committed, and no member that has the record responds.
+//! - The voters changed before the name was committed, and the members that have the record could neither pass it on nor
+//!   respond.
 //! - The lost disk, or the voters that were told, ran a build that does not record starts, and the name was not committed.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,13 +142,7 @@ pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, S
         return Ok(Others::Silent);
     }
     let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(who_is_there()) };
-    let ask = async |url: &String| {
-        tokio::select! {
-            biased;
-            answer = query::ask(&*env.network, url, &question) => answer.ok(),
-            () = env.clock.sleep(FOUNDING_PATIENCE) => None,
-        }
-    };
+    let ask = async |url: &String| query::ask_within(env, url, &question, FOUNDING_PATIENCE).await.ok();
     for round in 0..ROUNDS {
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;
@@ -270,14 +266,7 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
     point!(env, "membership.before_ask");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
-        queries.push(async move {
-            let answer = tokio::select! {
-                biased;
-                answer = query::ask(&*env.network, &url, question) => answer,
-                () = env.clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
-            };
-            (answer, url)
-        });
+        queries.push(async move { (query::ask_within(env, &url, question, timeout).await, url) });
     }
     let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
     let mut reason = "--initial-cluster names no other member".to_owned();

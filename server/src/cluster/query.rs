@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use super::change::Membership;
 use super::{Change, apply, member_id, rules, sorted, started, urls_are_valid};
-use crate::env::{Ids, Network, address};
+use crate::env::{Env, Ids, Network, address};
 use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
 
@@ -31,6 +31,15 @@ pub async fn ask(network: &dyn Network, url: &str, query: &Query) -> Result<Quer
         answer.cluster_version = std::mem::take(&mut answer.true_cluster_version);
     }
     if answer.error.is_empty() { Ok(answer) } else { Err(answer.error) }
+}
+
+/// Like [`ask`], but gives up after `timeout`.
+pub async fn ask_within(env: &Env, url: &str, query: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
+    tokio::select! {
+        biased;
+        response = ask(&*env.network, url, query) => response,
+        () = env.clock.sleep(timeout) => Err(format!("no response within {timeout:?}")),
+    }
 }
 
 /// What the log says, the entries behind the applied ones included: they may be committed, and without a leader, as after

@@ -5,14 +5,20 @@
 //! start ([`super::introduction`]), and each recipient creates the empty file `started-ID` before it responds. The file is
 //! outside the Raft log: it needs no leader, and no leader can truncate it. It is removed once the name or the removal of
 //! the member is applied.
+//!
+//! If the member dies before it has published its name, the voters may change while the record is still needed. So each
+//! holder of a record passes it on to every member, including those that are added later.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_proto::peer::Query;
 use evenkeel_raft::Mutant;
 use evenkeel_storage::OpenMode;
+use futures_util::future::join_all;
 
+use super::query;
 use crate::env::Context;
 use crate::state::Cluster;
 use crate::state::shared::Shared;
@@ -49,7 +55,7 @@ pub async fn record(context: &Arc<Context>, shared: &Arc<Shared>, id: u64, is_li
             return Err(io::Error::other(format!("there are already {FILES_MAX} files named {PREFIX}*")));
         }
         disk.open(&file(id), OpenMode::Create).await?;
-        tokio::spawn(remove_once_applied(context.clone(), shared.clone(), id));
+        tokio::spawn(keep_until_applied(context.clone(), shared.clone(), id));
     }
     // An existing file may come from a request that is still waiting for its own sync.
     disk.sync_dir("").await.inspect_err(|error| {
@@ -62,14 +68,34 @@ pub async fn record(context: &Arc<Context>, shared: &Arc<Shared>, id: u64, is_li
 /// Takes over the files that an earlier process left, and removes each when it is no longer needed.
 pub async fn clean_up(context: Arc<Context>, shared: Arc<Shared>) {
     for id in recorded(&context).await.unwrap_or_default() {
-        tokio::spawn(remove_once_applied(context.clone(), shared.clone(), id));
+        tokio::spawn(keep_until_applied(context.clone(), shared.clone(), id));
     }
 }
 
-async fn remove_once_applied(context: Arc<Context>, shared: Arc<Shared>, id: u64) {
+/// Passes the record on until the name or the removal of the member is applied, and then removes it.
+async fn keep_until_applied(context: Arc<Context>, shared: Arc<Shared>, id: u64) {
+    let mut holders = BTreeSet::from([context.ids.member, id]);
     while !is_applied(shared.state().cluster(), id) {
         let Ok(()) = context.sleep(context.config.election_timeout).await else { return };
+        let urls = urls_without_record(shared.state().cluster(), id, &holders);
+        holders.extend(join_all(urls.iter().map(|url| pass_on(&context, url, id))).await.into_iter().flatten());
     }
     // A file that stays does no harm, and the next process tries again.
     let _ = context.env.disk.remove(&file(id)).await;
+}
+
+/// The URLs of the members that still need the record of `id`. Nobody needs the record of an ID that was never added.
+fn urls_without_record(cluster: &Cluster, id: u64, holders: &BTreeSet<u64>) -> Vec<String> {
+    if is_applied(cluster, id) || !cluster.members.contains_key(&id) {
+        return Vec::new();
+    }
+    let others = cluster.members.iter().filter(|(member, _)| !holders.contains(member));
+    others.flat_map(|(_, info)| info.peer_urls.clone()).collect()
+}
+
+/// Reports the start of `id` to the member at `url`, and returns the ID of the member that has recorded it.
+async fn pass_on(context: &Context, url: &str, id: u64) -> Option<u64> {
+    let report = Query { cluster_id: context.ids.cluster, from: id, question: None };
+    let response = query::ask_within(&context.env, url, &report, context.config.election_timeout).await;
+    response.ok().map(|response| response.from)
 }
