@@ -61,7 +61,10 @@ impl Driver {
                 // Its proposer learns nothing when there is no room, and times out.
                 let _ = self.parking.park(data, Parked::Forwarded(term), now);
             }
-            message::Content::Raft(message) => self.raft.step(RaftInput::Message { from, message }),
+            message::Content::Raft(message) => {
+                self.raft.step(RaftInput::Message { from, message });
+                self.report_revealed_loss();
+            }
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
             message::Content::Ask(question) => (self.answer)(from, question),

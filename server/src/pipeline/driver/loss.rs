@@ -28,7 +28,7 @@ use crate::env::{Context, address};
 /// A voter that does not respond within this many election timeouts is asked again.
 const QUERY_ELECTIONS: u32 = 2;
 /// After this many inquiries without a leader, at least half an election timeout apart, an election is unlikely to succeed.
-const PATIENT_INQUIRIES: u32 = 10;
+const FUTILE_INQUIRIES: u32 = 10;
 /// The interval between two warnings about an election that cannot succeed.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -40,6 +40,8 @@ type Inquiry = Result<Position, Vec<NodeId>>;
 pub(super) struct Loss {
     /// The highest position that the WAL has been told is missing.
     recorded: Option<Position>,
+    /// The highest position that was known to be missing, at startup or later.
+    reported: Option<Position>,
     /// The entries had been durable, so getting them back counts as a repair.
     is_repair: bool,
     inquiry: Option<oneshot::Receiver<Inquiry>>,
@@ -54,7 +56,8 @@ pub(super) struct Loss {
 impl Loss {
     pub(super) fn at_start(missing: Option<MissingEntries>) -> Loss {
         let is_repair = missing.is_some_and(|missing| missing.is_certain);
-        Loss { recorded: missing.map(|missing| missing.last), is_repair, ..Loss::default() }
+        let last = missing.map(|missing| missing.last);
+        Loss { recorded: last, reported: last, is_repair, ..Loss::default() }
     }
 }
 
@@ -70,25 +73,33 @@ impl Driver {
             );
         }
         self.context.metrics.missing_entries.set(self.raft.missing_entries().is_some().into());
-        let Some(missing) = self.raft.missing_entries() else {
-            if self.loss.recorded.is_some() {
+        match self.raft.missing_entries() {
+            Some(missing) => {
+                if self.loss.recorded < Some(missing.last) && self.log.try_note_missing(missing) {
+                    self.loss.recorded = Some(missing.last);
+                }
+                self.inquire(missing, now);
+            }
+            None if self.loss.reported.is_some() => {
                 tracing::info!("this member lacks no committed entry any more, and takes part in elections as usual");
                 self.context.metrics.repairs.inc_by(std::mem::take(&mut self.loss).is_repair.into());
             }
-            return;
-        };
-        if self.loss.recorded < Some(missing.last) && self.log.try_note_missing(missing) {
-            if self.loss.recorded.replace(missing.last).is_none() {
-                tracing::error!(
-                    last_index = self.raft.last_index().0,
-                    acknowledged_index = missing.last.index.0,
-                    "this member has lost entries that it had acknowledged; its machine or data directory was probably rolled \
-                     back. The leader sends them again; a leader of an older build does so only after a leadership transfer"
-                );
-            }
-            self.loss.is_repair = true;
+            None => {}
         }
-        self.inquire(missing, now);
+    }
+
+    /// Runs after every message, because a leader may reveal and repair a loss between two ticks.
+    pub(super) fn report_revealed_loss(&mut self) {
+        let Some(missing) = self.raft.missing_entries().filter(|it| self.loss.reported < Some(it.last)) else { return };
+        if self.loss.reported.replace(missing.last).is_none() {
+            tracing::error!(
+                last_index = self.raft.last_index().0,
+                acknowledged_index = missing.last.index.0,
+                "this member has lost entries that it had acknowledged; its machine or data directory was probably rolled \
+                 back. The leader sends them again; a leader of an older build does so only after a leadership transfer"
+            );
+        }
+        self.loss.is_repair = true;
     }
 
     /// Notes a voter that has lost its data, when `query` is its machine's request to replace it.
@@ -139,7 +150,7 @@ impl Driver {
                      `evenkeel util accept-loss --force` on its directory"
                 );
             }
-            Ok(_) if self.loss.next_warning <= now && PATIENT_INQUIRIES <= self.loss.inquiries => {
+            Ok(_) if self.loss.next_warning <= now && FUTILE_INQUIRIES <= self.loss.inquiries => {
                 self.loss.next_warning = now + WARNING_INTERVAL;
                 tracing::error!(
                     missing_index = missing.last.index.0,
@@ -179,15 +190,16 @@ async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>
 async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<Position> {
     let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     for url in &voters[&voter] {
-        let response = tokio::select! {
-            biased;
-            response = query::ask(&*context.env.network, url, &query) => response,
-            () = context.timer(QUERY_ELECTIONS * context.config.election_timeout) => continue,
-        };
-        let Ok(response) = response else { continue };
+        let timeout = QUERY_ELECTIONS * context.config.election_timeout;
+        let Ok(response) = query::ask_within(&context.env, url, &query, timeout).await else { continue };
         // A member that is installing a snapshot gives neither its id nor its position.
         let is_other_voter = |id| id != voter.0 && (id == context.ids.member || voters.contains_key(&NodeId(id)));
         if response.log_is_empty && response.from == 0 || response.from != 0 && !is_other_voter(response.from) {
+            // A successor that is still a learner cannot be elected, and its entries have counted towards no quorum.
+            let is_learner = response.members.iter().any(|member| member.id == response.from && member.is_learner);
+            if response.from != voter.0 && is_learner {
+                return Some(Position::default());
+            }
             return Some(Position { term: Term(response.last_term), index: Index(response.last_index) });
         }
     }
