@@ -1,13 +1,13 @@
-//! The follower's half of replication: where do the logs agree, what is new, what must go.
+//! Log replication on the follower: finds where the logs match, appends new entries and truncates conflicting ones.
 //!
-//! - Entries are compared one by one, and the log is cut only at the first that *conflicts*: a late or repeated append
-//!   that tells nothing new takes nothing away, so an acceptance never becomes untrue.
-//! - A committed entry is never cut. An append that asks for it comes from a broken leader and is ignored.
-//! - The commit index follows the leader's, but never past the last entry this very append has shown to agree.
-//! - An append that only brings a commit index is not answered when it agrees: what the follower holds it has said, or
-//!   says once its disk has it, and an acceptance that was lost is asked for after the next heartbeat. With one write at a
-//!   time, these would be two of eight messages.
-//! - A refusal names the newest position that can agree, so that a leader skips whole terms at a time.
+//! - Entries are compared one by one, and the log is truncated only at the first *conflict*. A delayed or duplicate
+//!   append therefore removes nothing and cannot invalidate an earlier acknowledgement.
+//! - A committed entry is never truncated. An append that would do so comes from a faulty leader and is ignored.
+//! - The commit index follows the leader's, but never passes the last entry that the current append proves to match.
+//! - An append that only updates the commit index gets no response if it matches. The follower has already acknowledged
+//!   its entries, or will when they are durable, and the leader recovers a lost acknowledgement after the next
+//!   heartbeat. With one write at a time, these responses would be two of every eight messages.
+//! - A rejection contains the newest position that can match, so that the leader skips a whole term at a time.
 
 use alloc::vec::Vec;
 
@@ -26,13 +26,13 @@ impl Raft {
         quiet: bool,
     ) {
         if self.configuration().voters.is_empty() {
-            // It joins: what the cluster was founded with is in no entry.
+            // This member is joining. It needs a snapshot, because the cluster's bootstrap state is not in any entry.
             let (hint_index, hint_term) = (self.log.base(), Term(0));
             return self.send(leader, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: true });
         }
         let last_new = Index(prev_index.0 + entries.len() as u64);
         if prev_index < self.log.base() {
-            // What a checkpoint covers is committed, so it agrees. Go on from the base.
+            // Entries covered by a checkpoint are committed, so they match. Continue from the base.
             if last_new <= self.log.base() {
                 return self.accept(leader, self.committed);
             }
@@ -82,7 +82,7 @@ impl Raft {
         self.send(leader, Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false });
     }
 
-    /// The leader says that everything up to `index` is committed.
+    /// Raises the commit index to `index`, which the leader reports as committed.
     fn commit_upto(&mut self, index: Index) {
         if self.committed < index {
             self.committed = index;
@@ -90,7 +90,7 @@ impl Raft {
         }
     }
 
-    /// Tells the leader what we hold, once it is durable.
+    /// Acknowledges the entries up to `matched` to the leader, once they are durable.
     pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
         let body = Body::AppendAccepted { matched };
         if self.config.mutants.bites(Mutant::AckBeforeFsync, || self.hand_overs.persisted() < matched) {
@@ -102,12 +102,13 @@ impl Raft {
 
     pub(crate) fn heartbeat(&mut self, leader: NodeId, commit: Index, round: Round) {
         if self.log.last() < commit {
-            // A leader names only entries that this member has acknowledged, so they are lost.
+            // A heartbeat commits only entries that this member has acknowledged, so it has lost them.
             self.loss_revealed(leader, commit);
             self.reject(leader, commit, self.hard_state.term);
         } else if self.log.term_at(commit) == Some(self.hard_state.term) {
-            // After a loss, the log may hold another entry at this index than the one that was acknowledged. Only an entry
-            // of the leader's own term proves that the logs agree. Appends carry the commit index of older entries.
+            // After a loss, the log may hold a different entry at this index than the one that was acknowledged. Only
+            // an entry of the leader's own term proves that the logs match. Appends deliver the commit index for older
+            // entries.
             self.commit_upto(commit);
         }
         self.send(leader, Body::HeartbeatResponse { round });

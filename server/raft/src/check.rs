@@ -1,10 +1,11 @@
-//! What must always hold, checked after every step, in production too. Cheap: nothing here walks the log.
+//! Invariants that are checked after every step, also in production. No check iterates over the log.
 //!
 //! ```text
 //!   base <= applied <= delivered <= committed <= last
 //!                      delivered <= persisted <= handed over <= last
 //! ```
-//! A snapshot that is being installed stands for everything up to the base, before the disk has confirmed it.
+//! "Handed over" is the last index that was submitted to the disk. A snapshot that is being installed counts as durable
+//! up to the base, even before the disk has confirmed it.
 
 use crate::Raft;
 use crate::mutant::Mutant;
@@ -26,20 +27,20 @@ impl Raft {
         assert!(self.log.last_term() <= term, "an entry of term {} in term {term}", self.log.last_term());
         match &self.stand {
             Stand::Follower(following) => {
-                assert_ne!(following.leader, Some(self.config.id), "follows itself");
+                assert_ne!(following.leader, Some(self.config.id), "a follower has itself as its leader");
                 assert!(following.forwarded.len() <= self.config.max_waiting_reads);
             }
             Stand::PreCandidate(_) => {}
             Stand::Candidate(_) => assert_eq!(self.hard_state.vote, Some(self.config.id)),
             Stand::Leader(leading) => {
                 assert_eq!(self.hard_state.vote, Some(self.config.id));
-                assert_eq!(self.log.last_term(), term, "a leader's log ends in its term");
+                assert_eq!(self.log.last_term(), term, "a leader's last entry must be from its own term");
                 assert!(leading.waiting.len() <= self.config.max_waiting_reads);
                 assert!(leading.own_term_start <= last);
                 let others = leading.progress.keys().filter(|&&member| self.configuration().contains(member));
-                assert_eq!(others.count(), leading.progress.len(), "replicates to a stranger");
+                assert_eq!(others.count(), leading.progress.len(), "the leader replicates to a non-member");
                 if self.committed == last {
-                    assert_eq!(leading.uncommitted_bytes, 0, "all is committed");
+                    assert_eq!(leading.uncommitted_bytes, 0, "uncommitted bytes remain in a fully committed log");
                 }
             }
         }

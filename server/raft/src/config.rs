@@ -1,4 +1,4 @@
-//! What a member is told at its start: its limits, and what its disk remembers.
+//! The inputs for starting a member: its configuration and the state restored from disk.
 
 use alloc::vec::Vec;
 
@@ -8,37 +8,40 @@ use crate::types::{Entry, HardState, Index, NodeId, SnapshotMeta, Term};
 /// A member's identity and limits.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Who it is.
+    /// The ID of this member. Must not be 0.
     pub id: NodeId,
-    /// Without a leader's sign for this long, up to twice as long by chance, a voter campaigns.
+    /// The election timeout in ticks. A voter campaigns after hearing from no leader for a random time between this
+    /// value and twice this value.
     pub election_ticks: u32,
-    /// A leader shows life this often.
+    /// The heartbeat interval in ticks.
     pub heartbeat_ticks: u32,
-    /// Ask before campaigning, so that a member that cannot win disturbs nobody. Dissertation 9.6.
+    /// Enables pre-vote, so that a member that cannot win does not disrupt the cluster (Raft dissertation, 9.6).
     pub pre_vote: bool,
-    /// A leader that does not hear from a quorum steps down; voters that hear a leader refuse others. Dissertation 6.2.
+    /// Enables check-quorum: a leader steps down if it does not hear from a quorum, and voters that hear from a leader
+    /// reject other candidates (Raft dissertation, 6.2).
     pub check_quorum: bool,
-    /// Payload bytes in one append; one entry always goes.
+    /// The maximum payload bytes in one append. A single larger entry is still sent.
     pub max_message_bytes: usize,
-    /// Appends with entries in flight to one follower.
+    /// The maximum number of non-empty appends in flight to one follower.
     pub max_inflight_messages: usize,
-    /// Their payload bytes.
+    /// The maximum payload bytes in flight to one follower.
     pub max_inflight_bytes: usize,
-    /// Payload bytes a leader holds uncommitted; beyond, proposals are [`Busy`](crate::ProposeError::Busy). One
-    /// proposal is always taken when nothing is uncommitted.
+    /// The maximum uncommitted payload bytes on a leader. Proposals beyond it fail with
+    /// [`Busy`](crate::ProposeError::Busy). A proposal of any size is accepted when nothing is uncommitted.
     pub max_uncommitted_bytes: usize,
-    /// Payload bytes of committed entries in one [`Ready`](crate::Ready); one entry always goes.
+    /// The maximum payload bytes of committed entries in one [`Ready`](crate::Ready). A single larger entry is still
+    /// delivered.
     pub max_committed_batch_bytes: usize,
-    /// Batches of reads waiting for a read index.
+    /// The maximum number of read batches that wait for a read index.
     pub max_waiting_reads: usize,
-    /// For the election timeouts. Give every member another one.
+    /// The seed for randomized election timeouts. Give each member a different one.
     pub seed: u64,
-    /// Planted bugs.
+    /// The enabled mutants.
     pub mutants: Mutants,
 }
 
 impl Config {
-    /// etcd's settings, with bounds where etcd has none.
+    /// Returns etcd's default settings, with limits added where etcd has none.
     pub fn new(id: NodeId, seed: u64) -> Config {
         Config {
             id,
@@ -58,26 +61,26 @@ impl Config {
     }
 
     pub(crate) fn check(&self) {
-        assert_ne!(self.id, NodeId(0), "0 is nobody");
-        assert!(0 < self.heartbeat_ticks, "a leader must show life");
-        assert!(self.heartbeat_ticks < self.election_ticks, "followers would campaign between two heartbeats");
+        assert_ne!(self.id, NodeId(0), "the member ID must not be 0");
+        assert!(0 < self.heartbeat_ticks, "heartbeat_ticks must be positive");
+        assert!(self.heartbeat_ticks < self.election_ticks, "heartbeat_ticks must be less than election_ticks");
         assert!(0 < self.max_inflight_messages);
         assert!(0 < self.max_inflight_bytes);
         assert!(0 < self.max_waiting_reads);
     }
 }
 
-/// What the disk remembers.
+/// The state that a member restores from disk at startup.
 #[derive(Clone, Debug, Default)]
 pub struct Restored {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The newest checkpoint. Index 0, term 0 and the first configuration for a new cluster.
+    /// The newest checkpoint. For a new cluster it has index 0, term 0 and the initial configuration.
     pub snapshot: SnapshotMeta,
-    /// Durable entries, in order without gaps. They may begin anywhere up to just after the snapshot.
+    /// The durable entries, in order and without gaps. The first index must be at most the snapshot's index plus one.
     pub entries: Vec<Entry>,
-    /// The term of the entry before the first of `entries`; without meaning when there are none.
+    /// The term of the entry before the first of `entries`. Ignored if `entries` is empty.
     pub first_prev_term: Term,
-    /// What the state machine holds: the snapshot's index.
+    /// The applied index of the state machine. Must equal the snapshot's index.
     pub applied: Index,
 }

@@ -1,24 +1,27 @@
-//! Who takes part, and how that changes.
+//! Cluster membership and configuration changes.
 //!
-//! - A configuration is **in force once its entry is in the log**, committed or not (dissertation 4.1); an entry that
-//!   is cut away takes it along. So a member always acts on the newest configuration in its log, and what it restarts
-//!   with follows from its log alone. (Putting it in force when it is *applied*, as etcd does, needs a durable commit
-//!   index: after a restart a member would campaign with a configuration that is long past.)
-//! - A change of one voter is one entry: majorities of neighbouring configurations meet. A change of several goes
-//!   through a *joint* configuration (Raft paper, section 6), which the leader leaves by itself once it is committed;
-//!   a new leader finds it in its log and leaves it as well.
-//! - An entry that changes the configuration is committed by a quorum of the configuration *before* it (without those it
-//!   takes the vote from), or of its own;
-//!   what follows it by a quorum of its own only. Either decides: a later leader without the entry would have to be
-//!   elected by the configuration before it. So a lone voter adds a second one that has not started yet.
-//! - Elections go by the newest configuration alone. By the one before it, a member whose newest is {1, 2} could be elected
-//!   by {1}, while {2, 3} decide in a {1, 2, 3} that it does not know: these have nobody in common.
-//! - One change at a time, and none before an entry of the leader's own term is committed: otherwise two leaders could
-//!   each change from a configuration that the other does not know (Ongaro, raft-dev, 2015).
-//! - A leader that is not a voter any more works on, without counting itself, until that is committed; then it hands
-//!   over and steps down.
-//! - A member that its newest configuration leaves out may still campaign while that configuration is not known to be
-//!   committed: the others may depend on its log (dissertation 4.2.2).
+//! - A configuration **takes effect when its entry is appended to the log**, whether or not it is committed (Raft
+//!   dissertation, 4.1). Truncating the entry reverts the configuration. A member therefore always uses the newest
+//!   configuration in its log, and can recover it from the log alone. etcd instead activates a configuration when it is
+//!   *applied*. That requires a durable commit index, or a restarted member could campaign with an obsolete
+//!   configuration.
+//! - Adding or removing one voter takes one entry, because the majorities of the two configurations overlap. Changing
+//!   several voters goes through a *joint* configuration (Raft paper, section 6). The leader leaves it automatically
+//!   once it is committed, and so does a new leader that finds it in its log.
+//! - A configuration entry is committed by a quorum of either the new configuration or the *previous* one, in which the
+//!   voters that the entry removes or demotes are not counted. Later entries need a quorum of the new configuration.
+//!   This is safe because a later leader without the entry would have to be elected by the previous configuration. It
+//!   lets a single voter add a second one that has not started yet.
+//! - Elections use only the newest configuration. If the previous one counted too, a member whose newest configuration
+//!   is {1, 2} could be elected by {1}, while {2, 3} form a quorum of a configuration {1, 2, 3} that it has not seen.
+//!   Those two quorums do not overlap.
+//! - Only one change is in progress at a time, and none starts before the leader has committed an entry of its own
+//!   term. Otherwise two leaders could each start from a configuration that the other has not seen (Ongaro, raft-dev,
+//!   2015).
+//! - A leader that is no longer a voter keeps leading, without counting itself, until the change is committed. It then
+//!   transfers leadership and steps down.
+//! - A member that is not in its newest configuration may still campaign until it knows that this configuration is
+//!   committed, because the cluster may need its log (Raft dissertation, 4.2.2).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -34,39 +37,39 @@ use crate::ready::Data;
 use crate::stand::Stand;
 use crate::types::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload};
 
-/// One wish about who takes part.
+/// A requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum MemberChange {
-    /// A new voter, or a learner that becomes one.
+    /// Adds a voter, or promotes a learner.
     AddVoter(NodeId),
-    /// A new learner, or a voter that becomes one.
+    /// Adds a learner, or demotes a voter.
     AddLearner(NodeId),
-    /// Takes part no more.
+    /// Removes a member.
     Remove(NodeId),
 }
 
-/// Why a change was not taken. Nothing has happened to the state.
+/// The reason why a membership change was rejected. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChangeError {
-    /// This member does not lead. Ask the hinted one.
+    /// This member is not the leader. Retry on the member in `hint`.
     NotLeader {
         /// The leader, when known.
         hint: Option<NodeId>,
     },
-    /// A leader's first entry is not committed yet. Try again soon.
+    /// The leader's first entry is not committed yet. Retry shortly.
     TooEarly,
-    /// Another change is under way. Try again when it is committed.
+    /// Another change is in progress. Retry when it is committed.
     InProgress,
-    /// The leader is handing over. Ask the next one.
+    /// A leadership transfer is in progress. Retry on the next leader.
     Transferring,
-    /// Nobody would vote, or the wish names nobody.
+    /// The change would leave no voter, or would add member ID 0.
     Impossible,
-    /// It is so already.
+    /// The change would not alter the configuration.
     NoChange,
 }
 
 impl Configuration {
-    /// This configuration with `changes` made, joint when more than one voter comes or goes.
+    /// Returns this configuration with `changes` applied. The result is joint if more than one voter changes.
     fn changed(&self, changes: &[MemberChange]) -> Result<Configuration, ChangeError> {
         let (mut voters, mut learners) = (self.voters.clone(), self.learners.clone());
         for &change in changes {
@@ -91,12 +94,12 @@ impl Configuration {
     }
 }
 
-/// The configurations that a truncation could still bring back: the newest committed one, and all after it.
+/// The configurations that a truncation could still restore: the newest committed one and all later ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Configurations {
-    /// By the index of their entries, oldest first; never empty.
+    /// Each configuration with the index of its entry, oldest first. Never empty.
     stack: Vec<(Index, Configuration)>,
-    /// The newest is not the one the world knows.
+    /// The newest configuration has not been reported in a `Ready` yet.
     is_news: bool,
 }
 
@@ -106,10 +109,10 @@ impl Configurations {
     }
 
     pub(crate) fn newest(&self) -> &(Index, Configuration) {
-        self.stack.last().expect("there is always one")
+        self.stack.last().expect("the configuration stack is never empty")
     }
 
-    /// The one before the newest, while a truncation could bring it back.
+    /// Returns the configuration before the newest, as long as a truncation could restore it.
     fn previous(&self) -> Option<&Configuration> {
         let before = self.stack.len().checked_sub(2)?;
         Some(&self.stack[before].1)
@@ -126,20 +129,21 @@ impl Configurations {
         let before = self.stack.len();
         self.stack.retain(|(index, _)| *index <= keep);
         self.is_news |= self.stack.len() < before;
-        assert!(!self.stack.is_empty(), "the committed configuration was cut away at {keep}");
+        assert!(!self.stack.is_empty(), "the committed configuration was truncated at {keep}");
     }
 
-    /// The newest entry that a quorum holds, `matched` being what each voter holds.
+    /// Returns the highest index that is stored on a quorum. `matched` gives each voter's match index.
     ///
-    /// An entry that changes the configuration, and those before it, are decided by the configuration before as well as
-    /// by the new one: whoever lacks the entry can only be elected by the former, whoever has it does not threaten it.
-    /// (So a lone voter can add a second that is not up yet, and of two voters one can remove the other that is down.)
+    /// A configuration entry, and the entries before it, can be committed by either the previous or the new
+    /// configuration. A candidate that lacks the entry can only be elected by the previous configuration, and a
+    /// candidate that has it will not overwrite it. A single voter can therefore add a second one that is not running
+    /// yet, and one of two voters can remove the other while it is down.
     pub(crate) fn held(&self, committed: Index, matched: impl Fn(NodeId) -> Index) -> Index {
         let (index, newest) = self.newest();
         let by_newest = quorum::agreed(newest, &matched);
         match self.previous().filter(|_| committed < *index) {
             Some(previous) => {
-                // Whoever the entry takes the vote from may be gone as soon as it is committed.
+                // A voter that the entry removes or demotes is not counted: it may be gone once the entry commits.
                 let stays = |voter| if newest.is_voter(voter) { matched(voter) } else { Index(0) };
                 by_newest.max(quorum::agreed(previous, stays).min(*index))
             }
@@ -147,9 +151,10 @@ impl Configurations {
         }
     }
 
-    /// Whether these can still decide something. As in [`Configurations::held`], the configuration before counts while the
-    /// newest is not committed, and is of this leader's term: a lone leader that adds a second member need not hear it to
-    /// commit that. (Nothing of an earlier term is committed by counting.)
+    /// Returns whether the members selected by `is_in` can commit an entry. As in [`Configurations::held`], the
+    /// previous configuration also counts while the newest is uncommitted and from this leader's term. (Entries of
+    /// earlier terms are never committed by counting replicas.) A single leader that adds a second member can therefore
+    /// commit the change without hearing from it.
     pub(crate) fn can_decide(&self, committed: Index, own_term_start: Index, is_in: impl Fn(NodeId) -> bool) -> bool {
         let (index, newest) = self.newest();
         let by_previous = |previous| quorum::is_quorum(previous, |voter| newest.is_voter(voter) && is_in(voter));
@@ -157,7 +162,7 @@ impl Configurations {
         quorum::is_quorum(newest, &is_in) || self.previous().filter(|_| is_open).is_some_and(by_previous)
     }
 
-    /// Whether the world is to be told of the newest.
+    /// Returns whether the newest configuration still has to be reported, and clears that flag.
     pub(crate) fn take_news(&mut self) -> bool {
         core::mem::take(&mut self.is_news)
     }
@@ -169,19 +174,21 @@ impl Configurations {
 }
 
 impl Raft {
-    /// Who takes part: the newest configuration in the log.
+    /// Returns the current membership, which is the newest configuration in the log.
     pub fn configuration(&self) -> &Configuration {
         &self.configurations.newest().1
     }
 
-    /// The entry that put [`Raft::configuration`] in force, or the start or snapshot it came with.
+    /// Returns the index of the entry or snapshot that [`Raft::configuration`] comes from.
     pub fn configuration_index(&self) -> Index {
         self.configurations.newest().0
     }
 
-    /// Changes who takes part, as the leader; no changes at all say again what is in force, for the sake of `data`. `data` goes to the state machine with the entry, whose index is returned.
-    /// The change is in force at once; it is done when the entry (and after a joint one the next configuration, which
-    /// follows by itself) is committed.
+    /// Proposes a membership change on the leader and returns the index of its entry. The entry passes `data` to the
+    /// state machine. An empty `changes` repeats the current configuration, which is a way to replicate only `data`.
+    ///
+    /// The change takes effect immediately and is complete when the entry is committed. A joint change is complete when
+    /// the final configuration, which the leader appends automatically, is committed too.
     pub fn propose_change(&mut self, changes: &[MemberChange], data: Data) -> Result<Index, ChangeError> {
         let Stand::Leader(leading) = &self.stand else { return Err(ChangeError::NotLeader { hint: self.leader() }) };
         if leading.transfer.is_some() {
@@ -203,7 +210,7 @@ impl Raft {
         Ok(self.log.last())
     }
 
-    /// Whether this member may ask for votes.
+    /// Returns whether this member may request votes.
     pub(crate) fn may_campaign(&self) -> bool {
         let (index, newest) = self.configurations.newest();
         let was_voter = || self.configurations.previous().is_some_and(|previous| previous.is_voter(self.config.id));
@@ -212,7 +219,7 @@ impl Raft {
             && (newest.is_voter(self.config.id) || (self.committed < *index && was_voter()))
     }
 
-    /// Another configuration may be in force: a leader sends to those who take part, and counts them.
+    /// Updates the leader's set of followers after the configuration may have changed.
     pub(crate) fn reconfigure(&mut self) {
         let Raft { config, configurations, stand: Stand::Leader(leading), log, .. } = self else { return };
         let mut members = configurations.newest().1.members();
@@ -220,7 +227,7 @@ impl Raft {
         let mut progress: BTreeMap<NodeId, Progress> = core::mem::take(&mut leading.progress);
         progress.retain(|member, _| members.contains(member));
         for member in members {
-            // It has had no time to show life yet: the next count of the quorum is none of its.
+            // A new member has had no time to respond, so it counts as active in the next quorum check.
             progress
                 .entry(member)
                 .or_insert_with(|| Progress { active: true, ..Progress::new(log.last().next(), config.mutants) });
@@ -231,12 +238,13 @@ impl Raft {
         {
             leading.transfer = None;
         }
-        // A quorum may be smaller now.
+        // The quorum may be smaller now.
         self.advance_commit();
         self.answer_reads();
     }
 
-    /// The commit index moved: leaves a committed joint configuration, and leadership when it is not ours any more.
+    /// Handles a new commit index. The leader leaves a committed joint configuration, or steps down if the committed
+    /// configuration does not have it as a voter.
     pub(crate) fn configuration_committed(&mut self) {
         self.configurations.committed(self.committed);
         let Stand::Leader(leading) = &self.stand else { return };
@@ -256,14 +264,14 @@ impl Raft {
         }
     }
 
-    /// Steps down for good, and has the voter with the longest log campaign at once.
+    /// Steps down, and tells the voter with the longest log to campaign immediately. Active voters are preferred.
     fn retire(&mut self) {
         let Stand::Leader(leading) = &self.stand else { return };
         let voters = &self.configurations.newest().1.voters;
         let followers = leading.progress.iter().filter(|(member, _)| voters.contains(member));
         let heir = followers.max_by_key(|(_, progress)| (progress.active, progress.matched)).map(|(&member, _)| member);
         if let Some(heir) = heir {
-            self.broadcast(); // What it lacks, and the commit index, first.
+            self.broadcast(); // Send the missing entries and the commit index first.
             self.send(heir, Body::TimeoutNow);
         }
         self.become_follower(self.hard_state.term);

@@ -1,23 +1,24 @@
-//! Elections: whose time is up, who may ask, and who gets a vote.
+//! Leader election: timeouts, pre-vote, voting and check-quorum.
 //!
-//! - **Timeouts** are drawn from `election_ticks..2 * election_ticks`, anew at each campaign and change of role.
-//! - **Pre-vote** asks "would you vote for me in the next term?" and changes nothing on either side. A granted answer
-//!   carries the term asked about; a refusal carries the voter's own term, so that an asker who is behind catches up.
-//!   Of two that ask each other at once, one gives way: the shorter log, among equal ones the smaller id. Otherwise each
-//!   would vote for itself, and of two that are left neither could win before the next time-out. Only a pre-candidate can
-//!   give way: a pre-vote promises nothing, but a vote is durable.
-//! - **Everybody asked may vote**, whatever its own configuration says of itself and the asker: it may be behind, and the
-//!   asker counts only those that vote in *its* configuration.
-//! - **Lease**: with check-quorum, a member that heard a leader within `election_ticks` grants nothing to anybody else,
-//!   and does not take over the asker's term, unless the request is forced.
-//! - **A vote is durable before it counts**, the candidate's own included: the requests of a candidate are promises
-//!   (see `handover`), and its own vote is counted when the hand-over that holds it completes. So no term ever has two
-//!   leaders, even if each candidate crashes in between; the price is one sync before the requests leave, which a
-//!   quick election would overlap with the voters' syncs. A lone voter takes the same path.
-//! - **Check-quorum**: a leader that heard from no quorum during `election_ticks` steps down.
+//! - **Timeouts** are chosen at random from `election_ticks..2 * election_ticks` at each campaign and change of role.
+//! - **Pre-vote** asks whether a member would grant its vote in the next term, and changes no term or vote. A granted
+//!   response has the requested term. A rejection has the voter's own term, so that an outdated candidate catches up.
+//!   When two pre-candidates ask each other at the same time, the one with the older log withdraws, or the one with the
+//!   smaller ID if the logs are equal. Otherwise each would vote for itself, and if they were the only two members
+//!   left, neither could win before the next timeout. Only a pre-candidate can withdraw, because a real vote is
+//!   durable.
+//! - **Any member may vote**, even if its configuration does not list it or the candidate as a voter. Its configuration
+//!   may be outdated, and the candidate counts only the voters of its own configuration.
+//! - **Leader lease.** With check-quorum, a member that has heard from a leader within `election_ticks` neither votes
+//!   for another candidate nor adopts its term, unless the request is forced.
+//! - **A vote counts only when it is durable**, including the candidate's own. Vote requests wait for the write that
+//!   holds the candidate's vote (see `handover`), and that vote is counted when the write completes. No term can
+//!   therefore have two leaders, even if candidates crash during the election. The cost is one fsync before the
+//!   requests are sent, which could otherwise overlap with the voters' fsyncs. A single voter follows the same steps.
+//! - **Check-quorum.** A leader steps down if it has not heard from a quorum for `election_ticks`.
 //!
-//! Learners, and members outside the configuration, do not campaign. Whether one that may does so at once, after the
-//! others had their chance, or not at all, is up to its shell ([`Candidacy`]).
+//! Learners and non-members do not campaign. The caller decides whether an eligible member campaigns normally, after a
+//! back-off, or not at all ([`Candidacy`]).
 
 use crate::Raft;
 use crate::message::{Body, Message};
@@ -27,7 +28,7 @@ use crate::quorum::{self, Tally};
 use crate::stand::{Stand, Votes};
 use crate::types::{Configuration, Index, NodeId, Position, Term};
 
-/// What a candidate says of itself.
+/// The fields of a vote request.
 pub(crate) struct Ballot {
     pub(crate) pre_vote: bool,
     pub(crate) last_index: Index,
@@ -35,32 +36,32 @@ pub(crate) struct Ballot {
     pub(crate) force: bool,
 }
 
-/// So many election time-outs longer does a leader wait that heard no quorum, before it campaigns.
+/// The extra election timeouts that a leader waits before it campaigns, after it stepped down for lack of a quorum.
 const DEAF_TIMEOUTS: u32 = 2;
-/// So many longer does a reluctant member wait, always: whoever is willing has won by then.
+/// The extra election timeouts that a reluctant member always waits, so that a willing member wins first.
 const RELUCTANT_TIMEOUTS: u32 = 2;
 
-/// Whether a member should lead. It votes, and takes entries, all the same.
+/// Whether a member should try to become leader. It votes and accepts entries in every case.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Candidacy {
-    /// Like anybody.
+    /// The member campaigns after a normal election timeout.
     #[default]
     Willing,
-    /// Only when nobody else does. It takes leadership when it is handed over.
+    /// The member campaigns only after a back-off, so that others win first. It still accepts a leadership transfer.
     Reluctant,
-    /// It could not make its own vote durable.
+    /// The member never campaigns, because it could not make its own vote durable.
     Unable,
 }
 
 impl Raft {
-    /// Says whether this member should lead from now on. A leader stays one.
+    /// Sets whether this member should try to become leader. A current leader does not step down.
     pub fn set_candidacy(&mut self, candidacy: Candidacy) {
         let before = self.reluctance_ticks();
         self.candidacy = candidacy;
         self.ticks.timeout = self.ticks.timeout.saturating_sub(before).saturating_add(self.reluctance_ticks());
     }
 
-    /// What its election time-outs are longer by.
+    /// Returns the election back-off: the ticks that are added to each election timeout.
     pub(crate) fn reluctance_ticks(&self) -> u32 {
         if self.candidacy == Candidacy::Willing { 0 } else { RELUCTANT_TIMEOUTS * self.config.election_ticks }
     }
@@ -93,7 +94,7 @@ impl Raft {
         }
     }
 
-    /// Steps down unless enough to decide something showed life since the last count.
+    /// Check-quorum: steps down unless a quorum has been active since the previous check.
     fn count_quorum(&mut self) {
         let Stand::Leader(leading) = &mut self.stand else { return };
         let id = self.config.id;
@@ -102,12 +103,13 @@ impl Raft {
         leading.progress.values_mut().for_each(|progress| progress.active = false);
         if alone && self.config.check_quorum {
             self.become_follower(self.hard_state.term);
-            // Whoever hears nobody cannot win, but its campaigns are heard and set the others back: they go first.
+            // A member that receives nothing cannot win, but its requests would delay other candidates. Let them go
+            // first.
             self.ticks.timeout = self.ticks.timeout.saturating_add(DEAF_TIMEOUTS * self.config.election_ticks);
         }
     }
 
-    /// Begins an election, if this member may.
+    /// Starts an election if this member is eligible.
     pub(crate) fn campaign(&mut self) {
         if matches!(self.stand, Stand::Leader(_)) {
             return;
@@ -146,7 +148,7 @@ impl Raft {
         voters.union(outgoing).copied().filter(|&voter| voter != self.config.id).collect()
     }
 
-    /// Our vote for ourselves in `term` is durable.
+    /// Counts this member's vote for itself in `term`, which has become durable.
     pub(crate) fn own_vote_persisted(&mut self, term: Term) {
         if let Stand::Candidate(votes) = &mut self.stand
             && term == self.hard_state.term
@@ -156,7 +158,7 @@ impl Raft {
         }
     }
 
-    /// An answer to the campaign we are in; any other is late and says nothing.
+    /// Records a vote response for the current campaign. Responses to other campaigns are ignored.
     pub(crate) fn voted(&mut self, from: NodeId, pre_vote: bool, granted: bool) {
         if !self.configuration().is_voter(from) {
             return;
@@ -180,13 +182,13 @@ impl Raft {
             Tally::Open => {}
             Tally::Lost => self.become_follower(self.hard_state.term),
             Tally::Won if matches!(self.stand, Stand::PreCandidate(_)) => self.ask_for_votes(false),
-            // The others' votes may be enough; still nobody leads in a term it could forget.
+            // The other votes may be a quorum, but a member must not lead in a term that a crash could make it forget.
             Tally::Won if !votes.contains_key(&self.config.id) => {}
             Tally::Won => self.become_leader(),
         }
     }
 
-    /// Somebody asks for a vote in `term`.
+    /// Handles a vote or pre-vote request for `term`.
     pub(crate) fn vote_requested(&mut self, from: NodeId, term: Term, ballot: &Ballot) {
         let leased = self.config.check_quorum
             && self.leader().is_some_and(|leader| leader != from)
@@ -213,7 +215,7 @@ impl Raft {
             }
             let (before, led) = (self.ticks.clone(), matches!(self.stand, Stand::Leader(_)));
             self.become_follower(term);
-            // Who lacks entries cannot win here, and must not keep back those who can: our clock goes on.
+            // A candidate with an outdated log must not delay members that can win, so keep the election timer running.
             if !up_to_date && !led {
                 (self.ticks.elapsed, self.ticks.timeout) = (before.elapsed, before.timeout);
             }
@@ -225,12 +227,12 @@ impl Raft {
         let granted = term == self.hard_state.term && free && up_to_date;
         let body = Body::VoteResponse { pre_vote: false, granted };
         if !granted {
-            // A refusal promises nothing, and teaches an asker who is behind our term.
+            // A rejection needs no durability. It also tells an outdated candidate the current term.
             self.send(from, body);
             return;
         }
         self.hard_state.vote = Some(from);
-        self.ticks.suspicion = 0; // Somebody is on it.
+        self.ticks.suspicion = 0; // An election is already in progress.
         self.restart_election_clock();
         if self.config.mutants.on(Mutant::VoteNotDurable) { self.send(from, body) } else { self.promise(from, body) }
     }

@@ -1,9 +1,9 @@
-//! Equal hashes, equal futures: what tells one member's state from another's, for whoever explores states.
+//! The state hash that the model checker uses to recognize states that it has already explored.
 //!
-//! Left out are a member's limits and its candidacy (they do not change there), what the world was told, chance, and the
-//! clocks as far as chance decides about them. So two states with equal hashes do the same for the same inputs, as long as a follower's time
-//! passes in two ways only: past its lease, or past its timeout ([`Raft::advance_election_clock`] by a great number,
-//! then a tick for a campaign).
+//! The hash omits the member's limits and candidacy, which are constant in a model, as well as the last reported soft
+//! state, the RNG and the randomized parts of the timers. Two states with equal hashes behave the same on the same
+//! inputs, provided that a follower's time advances in only two ways: past its leader lease, or past its election
+//! timeout ([`Raft::advance_election_clock`] with a large value, then a tick to start the campaign).
 
 use core::hash::{Hash, Hasher};
 

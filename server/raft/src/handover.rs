@@ -1,26 +1,28 @@
-//! What was handed to the disk, and what the disk has confirmed.
+//! Tracks pending writes: what was submitted to the disk, and what the disk has confirmed as durable.
 //!
-//! Each [`Write`] brings the disk from one state of memory to a later one, and the disk performs them in order. A
-//! *promise* is a message whose truth rests on the state of memory when it was made (an acceptance, a granted vote, a
-//! candidate's request, which tells of its vote for itself): it travels inside the first `Write` made after it, so it
-//! leaves only when that state, or a later one, is durable. A crash therefore always returns to a state at least as
-//! new as every promise sent: seen from outside, each step was atomic and durable, and only the network was slow.
+//! Each [`Write`] advances the disk from one in-memory state to a later one, and the disk performs writes in order.
+//! Some messages require durability: an append acknowledgement, a granted vote, and a vote request, which implies the
+//! candidate's vote for itself. The code calls such a message a *promise*. It is attached to the next `Write`, so it is
+//! sent only when the state that produced it, or a later one, is durable. After a crash, the member's state is
+//! therefore at least as new as every promise it sent. To its peers, each step appears atomic and durable, and only the
+//! network appears slow.
 //!
-//! Everything else leaves at once, even while this member's term is not durable yet: refusals, pre-votes, answers to
-//! heartbeats, requests for reads, forwarded proposals, and the empty acceptance that tells an old leader of a newer term.
-//! After forgetting its term the member could contradict none of them: who refused has not voted, and who answered a
-//! heartbeat elected nobody by that. What leaders send need not wait, either: their term is durable with their own vote,
-//! which counts only then.
+//! All other messages are sent immediately, even if the member's term is not durable yet: rejections, pre-votes,
+//! heartbeat responses, read requests, forwarded proposals, and the empty acknowledgement that tells an old leader
+//! about a newer term. A member that forgets its term cannot contradict any of them, because none of them grants a
+//! vote. A leader's messages need not wait either: its term became durable together with its own vote, before that vote
+//! counted.
 //!
-//! A completion names a hand-over by number, never by (index, term). Each hand-over in flight remembers the last index
-//! it covers, and truncating the log clamps all of them: a completion can never attest bytes that are being overwritten
-//! (the ABA of asynchronous appends), and none is ever ignored, so nothing waits for an answer that came too early.
-//! A term would not tell them apart: while a hand-over that brings only a new term is in flight, an append of that same term
-//! may replace entries that it covers.
+//! A completion identifies a write by its sequence number, never by (index, term). Each pending write records the last
+//! index that it covers, and truncating the log lowers that index in all of them. A completion therefore never confirms
+//! entries that are being overwritten (the ABA problem of asynchronous appends). No completion has to be ignored, so
+//! the member never waits for one that has already arrived. The term would not be enough to distinguish writes: while a
+//! write with only a new term is pending, an append in that same term may replace entries that the write covers.
 //!
-//! Bounded: at most [`WRITES_IN_FLIGHT_MAX`] hand-overs; beyond that work gathers in memory and goes as one. (A new term
-//! or vote may go all the same: the disk may have room for that when it has none for entries.) Promises are at most one of
-//! each kind per peer: a newer one replaces an older one, which is then merely a lost message.
+//! At most [`WRITES_IN_FLIGHT_MAX`] writes are pending. Further work accumulates in memory and is submitted as one
+//! write. A new term or vote may exceed that limit, because the disk may have space for it when it has none for
+//! entries. At most one promise of each kind per peer waits for the next write. A newer one replaces the older one,
+//! which is equivalent to losing a message.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -32,26 +34,26 @@ use crate::message::{Body, Message};
 use crate::ready::{Write, WriteSeq};
 use crate::types::{HardState, Index, NodeId, SnapshotMeta, Term};
 
-/// Hand-overs the disk may have before it; past it they are joined.
+/// The maximum number of pending writes. Further work is merged into one later write.
 pub const WRITES_IN_FLIGHT_MAX: usize = 64;
-/// And so many more, each with a new term or vote.
+/// The number of additional pending writes that are allowed if each has a new term or vote.
 const VOTES_IN_FLIGHT_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
 struct InFlight {
     seq: WriteSeq,
-    /// Once this one is durable, so is our log up to here.
+    /// When this write is durable, the log is durable up to this index.
     covers: Index,
-    /// The term in which this member's durable vote is then its own.
+    /// The term in which this member has voted for itself, as of this write.
     own_vote: Option<Term>,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct HandOvers {
     last_seq: WriteSeq,
-    /// Entries up to here were handed over.
+    /// The last index submitted to the disk.
     handed: Index,
-    /// Entries up to here are durable.
+    /// The last durable index.
     persisted: Index,
     hard_state: HardState,
     snapshot: Option<SnapshotMeta>,
@@ -59,7 +61,7 @@ pub(crate) struct HandOvers {
     in_flight: VecDeque<InFlight>,
 }
 
-/// Numbers tell hand-overs apart, nothing else: only how old one is plays a part.
+/// Sequence numbers only identify writes, so the hash uses the age of each write instead of its number.
 impl Hash for HandOvers {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         let HandOvers { last_seq, handed, persisted, hard_state, snapshot, promises, in_flight } = self;
@@ -72,7 +74,7 @@ impl Hash for HandOvers {
 }
 
 impl HandOvers {
-    /// Everything up to `last` and `hard_state` are on the disk already.
+    /// Creates the tracker for a disk that already holds `hard_state` and the entries up to `last`.
     pub(crate) fn new(last: Index, hard_state: HardState) -> HandOvers {
         HandOvers {
             last_seq: WriteSeq(0),
@@ -93,12 +95,12 @@ impl HandOvers {
         self.persisted
     }
 
-    /// A hand-over on its way covers entries after `keep`.
+    /// Returns whether a pending write covers entries after `keep`.
     pub(crate) fn attests_after(&self, keep: Index) -> bool {
         self.in_flight.iter().any(|hand_over| keep < hand_over.covers)
     }
 
-    /// The log was cut after `keep`. Not to `clamp` what is in flight is a planted bug.
+    /// Records that the log was truncated after `keep`. Only a mutant passes `clamp = false`.
     pub(crate) fn truncated(&mut self, keep: Index, clamp: bool) {
         self.handed = self.handed.min(keep);
         if clamp {
@@ -108,11 +110,12 @@ impl HandOvers {
         }
     }
 
-    /// The log was replaced by a snapshot; of the old one only `common` and before is known to be part of the new.
+    /// Returns the snapshot that has replaced the log, until it is submitted in a write.
     pub(crate) fn pending_snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
     }
 
+    /// Records that a snapshot replaced the log. Old entries are known to be part of it only up to `common`.
     pub(crate) fn replaced(&mut self, common: Index, snapshot: SnapshotMeta) {
         self.clamp(common);
         self.handed = snapshot.index;
@@ -135,7 +138,7 @@ impl HandOvers {
         }
     }
 
-    /// Takes the work owed to the disk. Promises that need none go to `at_once`.
+    /// Returns the next write for the disk, if any. Promises whose state is already durable are moved to `at_once`.
     pub(crate) fn take(
         &mut self,
         id: NodeId,
@@ -166,12 +169,13 @@ impl HandOvers {
         })
     }
 
-    /// Everything up to `seq` is durable. Returns the newest term in which our vote for ourselves became durable.
+    /// Records that all writes up to `seq` are durable. Returns the newest term in which they hold this member's vote
+    /// for itself.
     pub(crate) fn completed(&mut self, seq: WriteSeq) -> Option<Term> {
-        assert!(seq <= self.last_seq, "completion {seq:?} was never handed over");
+        assert!(seq <= self.last_seq, "completion {seq:?} is for a write that was never submitted");
         let mut own_vote = None;
         while let Some(hand_over) = self.in_flight.pop_front_if(|hand_over| hand_over.seq <= seq) {
-            // (A hand-over never covers more than was handed over; the planted bug may.)
+            // `covers` exceeds `handed` only under a mutant.
             self.persisted = self.persisted.max(hand_over.covers.min(self.handed));
             own_vote = own_vote.max(hand_over.own_vote);
         }

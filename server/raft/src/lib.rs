@@ -1,36 +1,43 @@
-//! Raft without I/O: inputs go in, effects owed come out.
+//! The Raft consensus algorithm as a deterministic state machine without I/O.
 //!
-//! A [`Raft`] is one member. It takes one [`Input`] at a time ([`Raft::step`]) and owes effects
-//! ([`Raft::take_ready`]). It cannot wait, fail, draw chance or look at a clock: time is a tick, chance a seed, and
-//! the disk a hand-over whose completion is an input. Equal inputs give equal effects.
+//! A [`Raft`] is one member. It processes one [`Input`] at a time ([`Raft::step`]) and returns the resulting work to
+//! the caller ([`Raft::take_ready`]). It never blocks, reads a clock or uses system randomness. Time arrives as ticks,
+//! randomness comes from a seed, and the completion of a disk write is an input. The same inputs give the same outputs.
 //!
-//! # What the caller owes
+//! # What the caller must do
 //!
-//! 1. After any number of inputs, call `take_ready` until it returns `None`, and do each [`Ready`] in its own order.
-//! 2. `Ready::messages` may leave at once: the leader sends entries before its own disk has them. `Write::messages`
-//!    leave when that write is durable, not before.
-//! 3. Writes are performed in order; then [`Input::Persisted`] names the newest durable one. Several may be in flight.
-//! 4. Committed entries are applied in order, each once; then [`Input::Applied`].
-//! 5. Every [`ReadContext`] is used once, over all lives of the process: begin the numbers somewhere new each time.
-//! 6. A member that cannot make a write durable must stop, unless it can later: nothing rests on when.
-//! 7. A member that may have lost durable entries says so before the first input ([`Raft::set_missing_entries`]).
+//! 1. After any number of inputs, call `take_ready` until it returns `None`. Process the fields of each [`Ready`] in
+//!    order.
+//! 2. `Ready::messages` may be sent immediately, so a leader sends entries before they are on its own disk. Send
+//!    `Write::messages` only when that write is durable.
+//! 3. Perform writes in order, and report the newest durable one with [`Input::Persisted`]. Several may be in flight.
+//! 4. Apply committed entries in order and exactly once, then report them with [`Input::Applied`].
+//! 5. Never reuse a [`ReadContext`], even after a restart. Start the numbering at a new value in each process
+//!    incarnation.
+//! 6. Stop the member if a write cannot be made durable. A write may be delayed for any length of time.
+//! 7. If the member may have lost durable entries, call [`Raft::set_missing_entries`] before the first input.
 //!
-//! Messages may be lost, repeated, delayed and reordered. No message a peer can send makes a step panic; what no
-//! correct member would send is dropped. Assertions fail only when the caller breaks the above, or the core is wrong.
+//! Messages may be lost, duplicated, delayed and reordered. No message from a peer makes a step panic: a message that
+//! no correct member would send is dropped. An assertion fails only if the caller breaks these rules or this crate has
+//! a bug.
 //!
-//! # What it promises
+//! # Guarantees
 //!
-//! At most one leader in a term; an entry handed out as committed is in the log of every later leader and is the same
-//! everywhere; a read index covers every entry handed out anywhere before the read began.
+//! - Each term has at most one leader.
+//! - An entry delivered as committed is the same on every member and is in the log of every later leader.
+//! - A read index covers every entry that was delivered on any member before the read began.
 //!
-//! # Words
+//! # Terms
 //!
-//! *persisted*: on this member's disk, confirmed. *committed*: decided for ever. *delivered*: handed out in
-//! [`Ready::committed`]. *applied*: confirmed by the caller. *base*: the last entry forgotten, covered by a checkpoint.
+//! - *Persisted*: confirmed as durable on this member's disk.
+//! - *Committed*: permanently decided by the cluster.
+//! - *Delivered*: returned in [`Ready::committed`].
+//! - *Applied*: confirmed by the caller as applied to the state machine.
+//! - *Base*: the last entry that was compacted from the log. A checkpoint covers it.
 //!
-//! # Not here
+//! # Not supported
 //!
-//! Reads by lease are absent on purpose: they would rest on clocks.
+//! Lease-based reads are omitted on purpose, because their safety would depend on clocks.
 #![cfg_attr(not(test), no_std)]
 extern crate alloc;
 
@@ -94,31 +101,32 @@ pub struct Raft {
     log: Log,
     hand_overs: HandOvers,
     committed: Index,
-    /// Handed out in `Ready::committed`.
+    /// The last index returned in `Ready::committed`.
     delivered: Index,
     applied: Index,
 
-    // Owed to the world.
+    // Pending output for the next `Ready`.
     messages: Vec<(NodeId, Message)>,
     read_states: Vec<ReadState>,
     snapshots_wanted: Vec<NodeId>,
-    /// The standing the world knows.
+    /// The soft state that was last reported in a `Ready`.
     told: Standing,
 }
 
 impl Raft {
-    /// Starts a member from what its disk remembers. Panics when that is not the state of a member: a gap in the log, a
-    /// term before the log's last.
+    /// Starts a member from the state restored from disk. Panics if that state is inconsistent, for example if the log
+    /// has a gap or the current term is older than the last entry's.
     pub fn new(config: Config, restored: Restored) -> Raft {
         config.check();
         let Restored { hard_state, snapshot, entries, first_prev_term, applied } = restored;
-        assert_eq!(applied, snapshot.index, "the state machine starts from the checkpoint");
+        assert_eq!(applied, snapshot.index, "the applied index must equal the checkpoint's index");
         let log = match (entries.first().map(|entry| entry.index), entries.last().map(|entry| entry.index)) {
             (Some(first), Some(last)) if snapshot.index <= last => {
                 assert!(first <= snapshot.index.next(), "a gap between checkpoint {} and log {first}", snapshot.index);
                 Log::new(first.prev(), first_prev_term, entries)
             }
-            // None, or all of them older than the checkpoint: a snapshot was installed, the old log not yet removed.
+            // There are no entries, or all precede the checkpoint: a snapshot was installed and the old log not yet
+            // removed.
             _ => Log::new(snapshot.index, snapshot.term, Vec::new()),
         };
         assert_eq!(log.term_at(applied), Some(snapshot.term), "checkpoint and log disagree at {applied}");
@@ -150,7 +158,7 @@ impl Raft {
         raft
     }
 
-    /// Takes one input. Never fails.
+    /// Processes one input. Never fails.
     pub fn step(&mut self, input: Input) {
         match input {
             Input::Tick => self.tick(),
@@ -179,7 +187,7 @@ impl Raft {
         self.check();
     }
 
-    /// Hands out what is owed; `None` when nothing is.
+    /// Returns the pending output, or `None` if there is none.
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.broadcast();
         let mut messages = mem::take(&mut self.messages);
@@ -210,9 +218,10 @@ impl Raft {
         })
     }
 
-    /// The next committed entries, none before it is durable here: what is applied must survive a crash of this member.
-    /// Otherwise a checkpoint could cover what the log lacks, and a reader could see here what this member forgets in a
-    /// crash. The price: a slow disk delays the answers of its own member. The others commit and apply without it.
+    /// Returns the next committed entries that are also durable on this member, so that applied entries survive a
+    /// crash. Otherwise a checkpoint could cover entries that the log lacks, and a client could read data that this
+    /// member then loses. The cost is that a slow disk delays the responses of its own member. The other members commit
+    /// and apply without it.
     fn deliver(&mut self) -> Vec<Entry> {
         let durable = if self.counts_unwritten() { self.log.last() } else { self.hand_overs.persisted() };
         let upto = self.committed.min(durable);
@@ -221,50 +230,50 @@ impl Raft {
         entries
     }
 
-    /// To leave at once.
+    /// Queues a message to be sent immediately.
     fn send(&mut self, to: NodeId, body: Body) {
         self.messages.push((to, Message { term: self.hard_state.term, body }));
     }
 
-    /// To leave when the state as of now is durable.
+    /// Queues a message to be sent when the current state is durable.
     fn promise(&mut self, to: NodeId, body: Body) {
         self.hand_overs.promise(to, Message { term: self.hard_state.term, body });
     }
 
-    /// Lets `ticks` go by on the election clock alone: a member that just started need not wait out a whole timeout.
-    /// A leader does not notice; a campaign begins with the next tick at the earliest.
+    /// Advances only the election timer by `ticks`, so that a member that has just started need not wait a full
+    /// timeout. Has no effect on a leader. A campaign starts at the next tick at the earliest.
     pub fn advance_election_clock(&mut self, ticks: u32) {
         if !matches!(self.stand, Stand::Leader(_)) {
             self.ticks.elapsed = self.ticks.elapsed.saturating_add(ticks);
         }
     }
 
-    /// Ticks since a leader showed life, over any number of failed campaigns; 0 for a leader.
+    /// Returns the ticks since this member last heard from a leader, across failed campaigns. Returns 0 on a leader.
     pub fn elapsed_since_leader_ticks(&self) -> u32 {
         if matches!(self.stand, Stand::Leader(_)) { 0 } else { self.ticks.leaderless }
     }
 
-    /// Decided for ever up to here.
+    /// Returns the commit index.
     pub fn committed(&self) -> Index {
         self.committed
     }
 
-    /// On this member's disk up to here.
+    /// Returns the last index that is durable on this member's disk.
     pub fn persisted(&self) -> Index {
         self.hand_overs.persisted()
     }
 
-    /// Applied by the state machine up to here.
+    /// Returns the last index that the state machine has applied.
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The newest entry.
+    /// Returns the index of the last entry.
     pub fn last_index(&self) -> Index {
         self.log.last()
     }
 
-    /// The oldest entry in memory; one past the last when there is none.
+    /// Returns the index of the oldest entry in memory, or the last index plus one if there is none.
     pub fn first_index(&self) -> Index {
         self.log.first()
     }
@@ -274,12 +283,12 @@ impl Raft {
         self.log.bytes()
     }
 
-    /// The oldest index after which the entries in memory hold at most `max_bytes`: forgetting up to there is enough.
+    /// Returns the lowest index up to which the log must be compacted so that at most `max_bytes` remain in memory.
     pub fn newest_within(&self, max_bytes: usize) -> Index {
         self.log.newest_within(max_bytes)
     }
 
-    /// The term of the entry at `index`, known from just before the first in memory to the last.
+    /// Returns the term of the entry at `index`. Terms are known from `first_index() - 1` to `last_index()`.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.log.term_at(index)
     }
@@ -289,17 +298,17 @@ impl Raft {
         self.log.get(index)
     }
 
-    /// The snapshot that replaces the log, while its write has not been handed out.
+    /// Returns the snapshot that has replaced the log, until its write is returned in a [`Ready`].
     pub fn pending_snapshot(&self) -> Option<&SnapshotMeta> {
         self.hand_overs.pending_snapshot()
     }
 
-    /// Term and vote as in memory; the disk may be one hand-over behind.
+    /// Returns the term and vote in memory. They may not be durable yet.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Payload bytes a leader waits to see committed; 0 for others.
+    /// Returns the payload bytes of the leader's uncommitted entries, or 0 if this member is not the leader.
     pub fn uncommitted_bytes(&self) -> usize {
         match &self.stand {
             Stand::Leader(leading) => leading.uncommitted_bytes,
@@ -307,7 +316,7 @@ impl Raft {
         }
     }
 
-    /// A leader's view of the others; nothing for others.
+    /// Returns the replication progress of each follower. Empty if this member is not the leader.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, ProgressView)> {
         let leading = match &self.stand {
             Stand::Leader(leading) => Some(leading),

@@ -1,18 +1,18 @@
-//! The log in memory: every entry after a base, which a checkpoint covers, and the base's term.
+//! The Raft log in memory: all entries after the base, and the base's term. A checkpoint covers the base.
 //!
 //! ```text
 //!   ...............| base | first ............................ last |
 //!    forgotten      term   entries, contiguous, terms never decrease
 //! ```
 //!
-//! This file knows positions and terms. What is durable is in `handover`, what is committed in `Raft`.
+//! This module handles only indexes and terms. `handover` tracks durability, and `Raft` tracks the commit index.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::types::{Entry, Index, Term};
 
-/// Entries in one slice, whatever their size: an empty one has none.
+/// The maximum number of entries in one slice. The byte limit alone is not enough, because entries can be empty.
 pub(crate) const SLICE_ENTRIES_MAX: usize = 16_384;
 
 #[derive(Clone, Debug, Hash)]
@@ -25,7 +25,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Panics when the entries do not continue the base: then the disk gave us something that is not a log.
+    /// Panics if the entries do not follow the base without gaps and with non-decreasing terms.
     pub(crate) fn new(base: Index, base_term: Term, entries: Vec<Entry>) -> Log {
         let mut log = Log { base, base_term, entries: VecDeque::with_capacity(entries.len()), bytes: 0 };
         for entry in entries {
@@ -65,7 +65,7 @@ impl Log {
 
     pub(crate) fn push(&mut self, entry: Entry) {
         assert_eq!(entry.index, self.last().next(), "a gap in the log");
-        assert!(self.last_term() <= entry.term, "terms go back at {}", entry.index);
+        assert!(self.last_term() <= entry.term, "the term decreases at index {}", entry.index);
         self.bytes += entry.payload.size_bytes();
         self.entries.push_back(entry);
     }
@@ -75,7 +75,7 @@ impl Log {
         self.bytes
     }
 
-    /// The oldest position after which the entries hold at most `max_bytes`.
+    /// Returns the lowest index after which the entries hold at most `max_bytes`.
     pub(crate) fn newest_within(&self, max_bytes: usize) -> Index {
         let (mut bytes, mut at) = (self.bytes, self.base);
         for entry in &self.entries {
@@ -88,14 +88,14 @@ impl Log {
         at
     }
 
-    /// Forgets everything after `keep`.
+    /// Removes all entries after `keep`.
     pub(crate) fn truncate(&mut self, keep: Index) {
-        assert!(self.base <= keep, "cannot truncate to {keep}: forgotten up to {}", self.base);
+        assert!(self.base <= keep, "cannot truncate to {keep}: the log is compacted up to {}", self.base);
         self.bytes -= self.size_bytes(keep.next(), self.last());
         self.entries.truncate((keep.0 - self.base.0) as usize);
     }
 
-    /// Forgets everything up to and including `upto`, which becomes the base.
+    /// Removes all entries up to and including `upto`, which becomes the base.
     pub(crate) fn compact(&mut self, upto: Index) {
         let Some(term) = self.term_at(upto).filter(|_| self.base < upto) else { return };
         self.bytes -= self.size_bytes(self.first(), upto);
@@ -103,13 +103,13 @@ impl Log {
         (self.base, self.base_term) = (upto, term);
     }
 
-    /// Replaces everything by a snapshot's last entry.
+    /// Removes all entries and makes a snapshot's last entry the base.
     pub(crate) fn reset(&mut self, base: Index, base_term: Term) {
         *self = Log { base, base_term, entries: VecDeque::new(), bytes: 0 };
     }
 
-    /// Copies entries from `from` up to `upto`, at most [`SLICE_ENTRIES_MAX`] and as many as fit into `max_bytes`, but
-    /// at least one, and their bytes.
+    /// Copies entries from `from..=upto` and returns them with their payload bytes. The result is limited to
+    /// [`SLICE_ENTRIES_MAX`] entries and `max_bytes`, except that the first entry may exceed `max_bytes`.
     pub(crate) fn slice(&self, from: Index, upto: Index, max_bytes: usize) -> (Vec<Entry>, usize) {
         let Some(start) = self.position(from).filter(|_| from <= upto) else { return (Vec::new(), 0) };
         let most = ((upto.0 - from.0 + 1) as usize).min(SLICE_ENTRIES_MAX);
@@ -138,8 +138,8 @@ impl Log {
         self.entries.range(start..end).map(|entry| entry.payload.size_bytes()).sum()
     }
 
-    /// The newest position, not after `index`, whose term is at most `term`: the only place where a log with an entry
-    /// of `term` at `index` can agree with this one. Term 0 stands for a position whose term is forgotten.
+    /// Returns the newest position at or before `index` whose term is at most `term`. A log that has an entry of `term`
+    /// at `index` cannot match this log at any later position. The returned term is 0 if the position was compacted.
     pub(crate) fn newest_of_term(&self, index: Index, term: Term) -> (Index, Term) {
         if index < self.base {
             return (index, Term(0));
@@ -211,7 +211,7 @@ mod tests {
         assert_eq!((log.first(), log.last(), log.term_at(Index(13))), (Index(14), Index(14), Some(Term(2))));
         assert_eq!(log.term_at(Index(12)), None);
         log.compact(Index(11));
-        assert_eq!(log.first(), Index(14), "never back");
+        assert_eq!(log.first(), Index(14), "compaction must not move the base backwards");
         log.truncate(Index(13));
         assert_eq!((log.last(), log.last_term()), (Index(13), Term(2)));
         assert_eq!(log.bytes(), 0);

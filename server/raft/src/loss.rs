@@ -1,13 +1,14 @@
-//! A member whose disk may have lost entries that it had acknowledged.
+//! Safe recovery for a member whose disk may have lost entries that it had acknowledged.
 //!
-//! Raft's election rule assumes that a voter still holds everything that it has acknowledged. A member that may not has a
-//! *vote floor*: the newest position that its log may have reached. Until its log reaches that position again, it does not
-//! campaign, and it votes only for candidates whose logs reach it. It therefore votes as it would have with the lost entries,
-//! and cannot help to elect a leader that lacks them (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
-//! Storage", FAST 2018).
+//! Raft's election rule assumes that a voter still holds everything that it has acknowledged. A member that may have
+//! lost entries has a *vote floor*: the newest position that its log may have reached. Until its log reaches that
+//! position again, it does not campaign, and it votes only for candidates whose logs reach it. It therefore votes as it
+//! would have with the lost entries, and cannot help to elect a leader that lacks them (Alagappan et al.,
+//! "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
 //!
-//! The floor has two sources. The caller sets it when the WAL shows a loss at startup. The core raises it when a heartbeat
-//! names a commit index beyond the end of the log, because a leader only names entries that this member has acknowledged.
+//! The floor has two sources. The caller sets it when the WAL shows a loss at startup. This crate raises it when a
+//! heartbeat has a commit index beyond the end of the log, because a leader caps that index at what this member has
+//! acknowledged.
 //!
 //! The leader detects the loss from rejections of entries that the follower had acknowledged (`progress.rs`).
 
@@ -29,21 +30,23 @@ impl Raft {
         self.missing
     }
 
-    /// Says which entries this member may have lost. The caller may lower their position only after proving that no entry above
-    /// it is committed, or can still be committed with an acknowledgement that this member gave before the loss.
+    /// Sets which entries this member may have lost. The caller may lower their position only after proving that no
+    /// entry above it is committed, or can still be committed with an acknowledgement that this member gave before the
+    /// loss.
     pub fn set_missing_entries(&mut self, missing: MissingEntries) {
         self.missing = Some(missing);
         self.forget_regained_entries();
     }
 
-    /// How far the log reaches, as this member reports it to a peer that has lost entries too. It includes entries that are
-    /// known to be corrupt, so that two members that lost the same entry cannot convince each other that it never existed.
+    /// Returns the last log position that this member reports to a peer that has also lost entries. It includes entries
+    /// that are known to be corrupt, so that two members that lost the same entry cannot conclude that it never
+    /// existed.
     pub fn reported_position(&self) -> Position {
         self.missing.filter(|missing| missing.is_certain).map_or(self.last_position(), |missing| missing.last)
     }
 
-    /// The followers that this leader has found to have lost entries since the last call, each with the index that it had
-    /// acknowledged. The leader is already sending the entries again.
+    /// Returns the followers in which this leader has detected lost entries since the last call, each with the index
+    /// that it had acknowledged. The leader is already sending the entries again.
     pub fn take_followers_with_loss(&mut self) -> Vec<(NodeId, Index)> {
         let Stand::Leader(leading) = &mut self.stand else { return Vec::new() };
         leading.progress.iter_mut().filter_map(|(peer, progress)| Some((*peer, progress.lost.take()?))).collect()
@@ -59,7 +62,7 @@ impl Raft {
         self.missing.filter(|_| !self.config.mutants.on(Mutant::VotesAfterLoss)).map(|missing| missing.last)
     }
 
-    /// The current leader knows that this member acknowledged entries up to `acknowledged`, but the log ends before that.
+    /// Records that the leader has this member's acknowledgement up to `acknowledged`, but the log ends earlier.
     pub(crate) fn loss_revealed(&mut self, leader: NodeId, acknowledged: Index) {
         // The entry's term is unknown, and the leader's term is an upper bound for it.
         let last = Position { term: self.hard_state.term, index: acknowledged };

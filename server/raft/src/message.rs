@@ -1,91 +1,91 @@
-//! What members say to each other. Our own enum, not protobuf: the shell translates.
+//! Raft messages between members. The caller converts them to and from the wire format.
 
 use alloc::vec::Vec;
 
 use crate::types::{Entry, Index, SnapshotMeta, Term};
 
-/// Names one batch of waiting reads. Unique per member and process life: never used twice.
+/// Identifies one batch of waiting reads. A member must never use the same value twice, even after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadContext(pub u64);
 
-/// A leader's count of heartbeat rounds; answers echo it. It grows, and is never reused within a term.
+/// The number of a leader's heartbeat round, which responses echo. It increases and is never reused within a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 
-/// One message. `term` is the sender's term, but for pre-votes, which carry the term they ask about.
+/// A Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
-    /// See the type's text.
+    /// The sender's term. A pre-vote request and a granted pre-vote have the term of the proposed election instead.
     pub term: Term,
-    /// What it says.
+    /// The content of the message.
     pub body: Body,
 }
 
 /// The kinds of message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// "Would you vote for me in `term`?" (pre-vote) or "vote for me in `term`". Raft paper, section 5.2; dissertation 9.6.
+    /// Requests a vote or a pre-vote for the message's term (Raft paper, section 5.2; dissertation, 9.6).
     VoteRequest {
-        /// A question only: neither side changes its term.
+        /// This is a pre-vote, so neither side changes its term.
         pre_vote: bool,
-        /// The candidate's last entry.
+        /// The index of the candidate's last entry.
         last_index: Index,
         /// That entry's term.
         last_term: Term,
-        /// Sent at a leader's wish: the lease of the current leader does not refuse it.
+        /// The leader requested this election, so voters ignore the leader lease.
         force: bool,
     },
-    /// The answer. A granted pre-vote carries the term asked about; a refusal carries the voter's own term.
+    /// The response to a vote request. A granted pre-vote has the requested term. A rejection has the voter's own term.
     VoteResponse {
-        /// Answers a pre-vote.
+        /// The request was a pre-vote.
         pre_vote: bool,
-        /// The vote.
+        /// Whether the vote was granted.
         granted: bool,
     },
-    /// New entries after `prev_index`; empty ones probe.
+    /// Replicates the entries after `prev_index`. Without entries, it probes the log or updates the commit index.
     AppendRequest {
-        /// The entry before the first of `entries`.
+        /// The index of the entry before the first of `entries`.
         prev_index: Index,
         /// That entry's term.
         prev_term: Term,
-        /// In index order, without gaps.
+        /// The new entries, in index order and without gaps.
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: Index,
-        /// Only the commit index is news: no acceptance is waited for. A refusal is sent all the same.
+        /// The message only updates the commit index and needs no acknowledgement. A rejection is still sent.
         quiet: bool,
     },
-    /// Sent when the entries are durable.
+    /// Acknowledges an append. Sent when the entries are durable.
     AppendAccepted {
-        /// The follower's log equals the leader's up to here, durably.
+        /// The follower's log is durable and matches the leader's up to this index.
         matched: Index,
     },
     /// The follower's log does not hold `prev_index` with `prev_term`.
     AppendRejected {
-        /// The `prev_index` refused.
+        /// The `prev_index` of the rejected request.
         prev_index: Index,
-        /// Where the leader should look next: the newest index that may match.
+        /// The newest index that may match, which the leader should try next.
         hint_index: Index,
         /// The term of the follower's entry at `hint_index`.
         hint_term: Term,
-        /// The follower has not even the state its cluster was founded with: it needs a snapshot, whatever the log holds.
+        /// The follower lacks the cluster's bootstrap state, so it needs a snapshot regardless of the leader's log.
         needs_snapshot: bool,
     },
-    /// "I still lead."
+    /// The leader's heartbeat.
     Heartbeat {
-        /// Commit index, never past what this follower is known to hold.
+        /// The commit index, capped at this follower's match index.
         commit: Index,
-        /// Echoed in the answer; confirms leadership for reads that began before this round.
+        /// Echoed in the response, which confirms leadership for reads that began before this round.
         round: Round,
     },
-    /// The answer.
+    /// The response to a heartbeat.
     HeartbeatResponse {
-        /// The round answered.
+        /// The round of the heartbeat.
         round: Round,
     },
-    /// A complete snapshot has arrived beside the log (the shell moved its bytes); take it.
+    /// Tells the follower to install a Raft snapshot, whose data the caller has already transferred in full.
     Snapshot {
-        /// Names it.
+        /// Identifies the snapshot.
         meta: SnapshotMeta,
     },
     /// A follower asks its leader for a read index.
@@ -93,14 +93,14 @@ pub enum Body {
         /// The follower's context, echoed.
         context: ReadContext,
     },
-    /// The leader's answer, given only after it confirmed its leadership.
+    /// The response to a read request. The leader sends it only after it has confirmed its leadership.
     ReadResponse {
-        /// Echoed.
+        /// The context of the request.
         context: ReadContext,
-        /// Reads of this context may be served once applied to here.
+        /// The read index. The reads may be served once this index is applied.
         index: Index,
     },
-    /// The leader hands over: campaign now, without asking first. Dissertation 3.10.
+    /// Leadership transfer: tells the recipient to campaign immediately, without pre-vote (Raft dissertation, 3.10).
     TimeoutNow,
     /// A follower forwards a proposal to the leader.
     Propose {

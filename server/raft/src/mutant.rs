@@ -1,165 +1,170 @@
-//! Bugs planted on purpose, so that the testbed can show that it finds them (`--features mutants` only).
+//! Mutants: deliberate bugs that show that the tests can detect them. Enabling one requires `--features mutants`.
 
-/// A planted bug.
+/// A deliberate bug for mutation testing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Mutant {
     /// A follower acknowledges entries, and a leader counts its own, before they are durable.
     AckBeforeFsync,
-    /// A vote is answered before it is durable.
+    /// A member grants a vote before the vote is durable.
     VoteNotDurable,
     /// A leader serves reads without confirming that it still leads.
     ReadWithoutConfirm,
-    /// A leader commits entries of earlier terms by counting copies.
+    /// A leader commits entries of earlier terms by counting replicas.
     CommitOldTerm,
-    /// Answers to a heartbeat round that began before a read arrived confirm it.
+    /// A read is confirmed by responses to a heartbeat round that began before the read arrived.
     ReadIndexReuse,
     /// A leader serves reads before an entry of its own term is committed.
     ReadIndexNoTermCommit,
-    /// A leader changes the configuration before an entry of its own term is committed, and while an earlier change is
-    /// not. (No member can campaign with an unapplied change here: a configuration is in force once it is in the log.)
+    /// A leader changes the configuration before it has committed an entry of its own term, or while an earlier change
+    /// is uncommitted. (Campaigning with an unapplied change is not a bug here, because a configuration takes effect
+    /// when it is appended.)
     ConfChangeUnapplied,
-    /// A follower cuts its log after the place an append refers to, even where the entries agree.
+    /// A follower truncates its log after an append's `prev_index`, even if the entries match.
     TruncOnStaleAppend,
-    /// Truncating the log leaves hand-overs in flight as they are, so that their completions attest what was cut.
+    /// Truncating the log does not adjust pending writes, so their completions confirm entries that were removed.
     AsyncAppendAba,
     /// A granted pre-vote carries the voter's own term.
     PreVoteTermEcho,
-    /// Whoever votes alone commits and applies entries before they are on its disk (etcd 14370).
+    /// A single voter commits and applies entries before they are on its disk (etcd issue 14370).
     SingleNodeAck,
-    /// The driver waits for its own disk before it does anything else (a bug of the shell, as all below).
+    /// The driver blocks on its own disk before it does anything else.
     SyncInDriver,
     /// No snapshot is sent to a member that lacks entries.
     NoSnapshots,
-    /// A snapshot of which a piece is lost is sent from the beginning.
+    /// A Raft snapshot transfer restarts from the beginning when a chunk is lost.
     SnapshotRestart,
-    /// A receiver of a snapshot stays with the transfer it began, whoever leads by now.
+    /// The receiver of a Raft snapshot keeps its current transfer after the leader has changed.
     SnapshotNoTakeover,
-    /// Segments are freed although a snapshot is still read from them.
+    /// WAL segments are freed while a Raft snapshot is still being read from them.
     SnapshotNoHold,
-    /// The log is forgotten although the receiver of a snapshot will need it.
+    /// The Raft log is compacted although the receiver of a snapshot will need the entries.
     SnapshotNoRetention,
-    /// What came with a snapshot that did not arrive as a whole is stored once more when the next one brings it.
+    /// Values received in an incomplete Raft snapshot are stored again when the next snapshot contains them.
     SnapshotStoredAnew,
-    /// The cluster version rises without the members that do not answer.
+    /// The cluster version is raised without waiting for members that do not respond.
     VersionWithoutAll,
-    /// What an entry does depends on the release of the member that applies it.
+    /// The effect of an entry depends on the release of the member that applies it.
     GateByRelease,
-    /// A snapshot is written at the level of its sender.
+    /// A Raft snapshot is encoded for the sender's release instead of the cluster version.
     SnapshotAtOwnLevel,
-    /// Log segments that are mostly garbage are left as they are.
+    /// WAL segments that are mostly garbage are never collected.
     NoCollection,
-    /// Segments emptied by collection are freed before a checkpoint says where their values went.
+    /// Garbage collection frees segments before a checkpoint records the new locations of their values.
     CollectWithoutCheckpoint,
     /// Linearizable reads go through the log.
     ReadThroughLog,
-    /// A watch begins now, whatever start revision was asked for.
+    /// A watch starts at the current revision and ignores the requested start revision.
     WatchFromNow,
-    /// A new leader gives leases no time: what was left unspoken counts as gone.
+    /// A new leader gives leases no grace period.
     LeaseNoGrace,
     /// Lease deadlines follow the wall clock.
     LeaseByWallClock,
-    /// A leader revokes due leases on what it last knew: it does not confirm that it still leads, and its proposal is
-    /// forwarded to whoever does (etcd 15247).
+    /// A leader revokes expired leases without confirming that it still leads, and its proposal is forwarded to the
+    /// current leader (etcd issue 15247).
     OldLeaderRevokes,
-    /// Due leases are revoked without a limit, and a new leader does not spread them.
+    /// Expired leases are revoked without a rate limit, and a new leader does not spread their deadlines.
     LeasesAllAtOnce,
-    /// A renewal that had to wait does not look again whether the lease is still there (etcd 20615). Here it waits for
-    /// the revocation of a lease past its deadline, or until a checkpoint is taken back.
+    /// A keep-alive that had to wait does not check again that the lease exists (etcd issue 20615). Here a keep-alive
+    /// waits for the revocation of an expired lease, or for a lease checkpoint to be cleared.
     RenewAfterRevoke,
-    /// After a snapshot a watcher that was up to date begins again where it was created (etcd 15271). Here cursors of
-    /// such watchers are not touched for what they do not want, so the nearest relative sets them back.
+    /// After a Raft snapshot, a synced watcher restarts from the revision at which it was created (etcd issue 15271).
+    /// Here the cursor of such a watcher is not updated for events that it does not match, so the mutant moves the
+    /// cursor back.
     WatchTimeTravel,
-    /// A snapshot lowers the start of a watch in the future to the next revision (etcd 20221).
+    /// A Raft snapshot lowers a watch's future start revision to the next revision (etcd issue 20221).
     FutureWatch,
-    /// A leader stops without handing its leadership over.
+    /// A leader shuts down without transferring leadership.
     NoHandover,
-    /// A leader whose process is gone is missed by nobody until the election timeout.
+    /// Followers wait for the election timeout even when they know that the leader's process is gone.
     NoSuspicion,
-    /// What was proposed to an earlier leader is proposed again as soon as there is a new one, lost or not.
+    /// A proposal sent to an earlier leader is proposed again to each new leader, whether or not it was lost.
     RetryInDoubt,
-    /// A request that may only be taken in one term, and waits for a transfer, is then handed to whoever leads.
+    /// A request that is valid in only one term, and that waits for a leadership transfer, is sent to the next leader.
     ParkedForgetsTerm,
-    /// Quiet watches get no bookmark unless they ask.
+    /// Idle watches get no periodic progress notifications, only those that they request.
     NoPeriodicProgress,
     /// A learner counts like a voter when entries are committed.
     LearnerCounts,
-    /// A joint configuration asks only its new half for what is committed and who leads.
+    /// A joint configuration uses only its new voters for commits and elections.
     JointOneHalf,
-    /// A joint configuration is left only by the leader that began it.
+    /// Only the leader that entered a joint configuration leaves it.
     LeaveNotReproposed,
     /// A learner is promoted however far behind it is.
     PromoteUnready,
-    /// A downgrade may go anywhere.
+    /// The target version of a downgrade is not validated.
     DowngradeUnchecked,
-    /// A transfer of leadership that does not happen is never given up.
+    /// A leadership transfer never times out.
     TransferForEver,
-    /// A member with an empty disk comes back under the id it had.
+    /// A member with an empty disk rejoins under its old ID.
     WipedDiskAccepted,
-    /// A checkpoint is named after the entry that is applied when its records are durable, not after the one whose state
-    /// it holds (etcd 13766: the consistent index ran ahead). Here both are pinned together, and a checkpoint that
-    /// disagrees with its own records is refused; so the nearest relative renames the records as well.
+    /// A checkpoint gets the index that is applied when its records become durable, instead of the index of the state
+    /// that it holds (etcd issue 13766, where the consistent index ran ahead). Here the index and the state are pinned
+    /// together, and a checkpoint that disagrees with its own records is rejected, so the mutant changes the index in
+    /// the records too.
     CiAhead,
-    /// A watcher whose cursor was passed by compaction goes on from what is left, without a word (etcd 17529). Here a
-    /// cancellation is pulled by the stream and never queued, so it cannot fail to be; the relative leaves it out.
+    /// A watcher whose cursor was compacted silently continues with the remaining events (etcd issue 17529). Here the
+    /// stream pulls cancellations instead of queuing them, so none can be lost, and the mutant omits the cancellation.
     WatchStarvedLoss,
-    /// Progress that a client asks for is told at once, before events that are still to be sent (etcd 15220).
+    /// A requested progress notification is sent immediately, ahead of pending events (etcd issue 15220).
     ProgressUnsynced,
     /// Compaction at a revision drops that revision's own tombstones (etcd 18089).
     CompactDropsTombstone,
-    /// A restart takes the newest put for the newest revision (etcd 17780). Here the revision is a record of its own, and
-    /// the newest tombstone outlives any compaction: the largest stored revision *is* the newest one. So the relative
-    /// overlooks tombstones.
+    /// A restart uses the revision of the newest put as the current revision (etcd issue 17780). Here the revision has
+    /// its own record and the newest tombstone survives every compaction, so the largest stored revision is always the
+    /// current one. The mutant therefore ignores tombstones.
     RevDecrease,
-    /// Reads within a transaction are left out by members that nobody waits at, and their errors with them (etcd 18667).
+    /// Members on which no client is waiting skip the reads in a transaction, and so miss their errors (etcd issue
+    /// 18667).
     TxnStrip,
-    /// Defragmentation stores the state, but not up to where it is applied (etcd 14685). Here there is nothing to
-    /// defragment; the relative rewrites the newest checkpoint in place, with the present state.
+    /// Defragmentation stores the state but not its applied index (etcd issue 14685). Here there is nothing to
+    /// defragment, so the mutant overwrites the newest checkpoint with the current state.
     DefragSkipsCi,
-    /// A sync that failed is tried again, and believed.
+    /// A failed fsync is retried, and its success is trusted.
     FsyncRetry,
-    /// The log is cut at the first batch that cannot be read, wherever it is.
+    /// Recovery truncates the WAL at the first unreadable batch, even in the middle of the WAL.
     MidlogAsTorn,
-    /// The log says that a snapshot is installed before its checkpoint exists (etcd 10219). Here the checkpoint's rename
-    /// alone decides; the relative swaps the two.
+    /// The WAL records a snapshot as installed before its checkpoint exists (etcd issue 10219). Here only the rename of
+    /// the checkpoint decides, and the mutant swaps the two steps.
     SnapWalOrder,
-    /// Harmless: a group commit leaves out the one hand-over that waits behind it.
+    /// Harmless: a group commit omits the one pending write that is queued behind it.
     BenignSmallBatches,
     /// Harmless: leaders begin a heartbeat round with every append.
     BenignExtraHeartbeat,
-    /// Harmless: the task that applies lets others go first.
+    /// Harmless: the apply task yields to other tasks.
     BenignYield,
-    /// Every put that is answered names the revision before its own: what no testbed may overlook.
+    /// Every put response reports the revision before its own. Any working test setup must detect this.
     Canary,
-    /// A renewal leaves in the log what a checkpoint said the lease had left, so that the next leader ends it too early.
+    /// A keep-alive does not clear the lease's checkpointed remaining TTL, so the next leader expires the lease too
+    /// early.
     RenewalKeepsRemaining,
-    /// The bytes under way to a follower are not given back when its window is emptied.
+    /// Clearing a follower's in-flight window does not reset its byte count.
     WindowKeepsBytes,
     /// A checkpoint drops the outgoing half of a joint configuration, and a member starts from it.
     CheckpointHalfJoint,
-    /// A learner's acceptance counts towards a majority that is no larger for it.
+    /// A learner's acknowledgement counts towards the quorum, without increasing the quorum's size.
     LearnerAnswers,
-    /// A write is allowed by the member that takes it, and not asked about again when it is applied.
+    /// A write is authorized by the member that receives it, but not again when it is applied.
     AuthNotAtApply,
-    /// A watcher goes on getting events after its user has lost the right to read them.
+    /// A watcher keeps receiving events after its user has lost the permission to read them.
     WatchOutlivesRight,
-    /// A backup goes on with a newer state although a compaction has taken versions out of it.
+    /// A backup continues with a newer state although a compaction has removed versions that it needs.
     BackupPassedByCompaction,
     /// A backup has no tombstones.
     BackupWithoutDeletions,
-    /// After a snapshot a member goes on judging calls by the users and roles that it had before (etcd 14571).
+    /// After a Raft snapshot, a member still authorizes requests with its previous users and roles (etcd issue 14571).
     AuthCacheStale,
-    /// A client stays with a member that is cut off from the others.
+    /// A client stays connected to a member that is partitioned from the cluster.
     ClientStaysOnPartitioned,
-    /// A client goes on calling an address from which nothing comes back.
+    /// A client keeps using an address that never responds.
     ClientKeepsBlackHole,
     /// A client's watch stays on a member without a leader.
     ClientWatchHangs,
-    /// A client sends a write again that may have happened.
+    /// A client retries a write that may already have been applied.
     ClientRepeatsWrite,
     /// A member that cannot apply the log authorizes requests by its outdated view of the users.
     StaleAuthServes,
-    /// Corruption at the end of the WAL is taken for a torn write.
+    /// Corruption at the end of the WAL is treated as a torn write.
     TailCorruptionAsTorn,
     /// A member that may have lost acknowledged entries votes and campaigns as if it had lost none.
     VotesAfterLoss,
@@ -167,7 +172,7 @@ pub enum Mutant {
     LostEntriesIgnored,
     /// A member that joined through an entry that was dropped keeps running under the ID from that entry.
     StaysAfterDroppedAdd,
-    /// The successor of a learner is promoted.
+    /// The replacement for a learner is promoted to a voter.
     ReplacedLearnerVotes,
     /// The start of a member is not recorded, so an empty disk can take its ID until its name is committed.
     StartNotRecorded,
@@ -177,7 +182,7 @@ pub enum Mutant {
     ElectionResetsContact,
 }
 
-/// The bugs switched on in one member. Without the feature there is nothing to switch: it has no size.
+/// The set of mutants enabled in one member. Without the `mutants` feature, this type has no size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Mutants {
     #[cfg(feature = "mutants")]
@@ -185,13 +190,13 @@ pub struct Mutants {
 }
 
 impl Mutants {
-    /// No bug.
+    /// The empty set.
     pub const NONE: Mutants = Mutants {
         #[cfg(feature = "mutants")]
         set: 0,
     };
 
-    /// Whether `mutant` is planted; always false, and compiled away, without the feature.
+    /// Returns whether `mutant` is enabled. Without the `mutants` feature, this is the constant `false`.
     #[inline]
     pub const fn has(self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
@@ -205,13 +210,13 @@ impl Mutants {
         }
     }
 
-    /// As [`Mutants::has`], at the place where it acts: that is counted.
+    /// Like [`Mutants::has`], and also counts that the mutant was reached. Call it where the mutant acts.
     #[inline]
     pub fn on(self, mutant: Mutant) -> bool {
         self.bites(mutant, || true)
     }
 
-    /// As [`Mutants::on`], at a place where it makes a difference only when `differs`.
+    /// Like [`Mutants::on`], but returns true only if `differs` reports that the mutant changes the behavior here.
     #[inline]
     pub fn bites(self, mutant: Mutant, differs: impl FnOnce() -> bool) -> bool {
         if !self.has(mutant) {
@@ -226,8 +231,8 @@ impl Mutants {
 
 #[cfg(feature = "mutants")]
 mod counted {
-    //! How often planted bugs were come to in this process, and how often they made a difference. Only ever read by
-    //! who planted them: nothing depends on it.
+    //! Counts how often each mutant was reached in this process, and how often it changed the behavior. The counts are
+    //! only for test reports and never affect execution.
 
     use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -242,7 +247,7 @@ mod counted {
     }
 
     impl Mutants {
-        /// With `mutant` added.
+        /// Returns this set with `mutant` added.
         #[must_use]
         pub const fn with(self, mutant: Mutant) -> Mutants {
             Mutants { set: self.set | 1 << mutant as u8 }
@@ -250,12 +255,12 @@ mod counted {
     }
 
     impl Mutant {
-        /// How often this process came to where this bug acts, with the bug on.
+        /// Returns how often this process reached this mutant's code while the mutant was enabled.
         pub fn reached(self) -> u64 {
             REACHED[self as usize].load(Relaxed)
         }
 
-        /// How often it made a difference there.
+        /// Returns how often this mutant changed the behavior.
         pub fn diverged(self) -> u64 {
             DIVERGED[self as usize].load(Relaxed)
         }

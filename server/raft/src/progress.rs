@@ -1,15 +1,15 @@
-//! The leader's view of one follower: what it holds, what was sent, and how much more may be.
+//! The leader's replication progress for one follower: what it has stored, what was sent, and flow control.
 //!
-//! | State | Meaning | Sends |
+//! | State | Meaning | The leader sends |
 //! |---|---|---|
-//! | Probe | where the logs agree is not known | one append, then waits for an answer |
-//! | Replicate | the logs agree up to `next` as far as we know | a stream, within the window |
-//! | Snapshot | it needs entries we no longer have | nothing until the transfer ends |
+//! | Probe | The last matching index is unknown. | one append, then waits for the response |
+//! | Replicate | The logs are assumed to match before `next`. | a stream of appends, limited by the window |
+//! | Snapshot | The follower needs compacted entries. | no appends until the snapshot transfer ends |
 //!
-//! Heartbeats go out in every state. Invariant: `matched < next`, and `matched` only grows within one leadership, unless the
-//! follower has lost entries. A delayed rejection looks like such a loss, so the leader concludes it only after rejections of
-//! acknowledged entries in [`LOSS_INTERVALS`] heartbeat intervals with no acknowledgement in between. A wrong conclusion would
-//! be harmless: `matched` falls, and entries are sent again.
+//! Heartbeats are sent in every state. `matched < next` always holds, and `matched` only grows within a term, unless
+//! the follower has lost entries. A delayed rejection looks like such a loss. The leader therefore assumes a loss only
+//! after the follower has rejected acknowledged entries in [`LOSS_INTERVALS`] heartbeat intervals, with no
+//! acknowledgement in between. A false positive is harmless: `matched` decreases and the entries are sent again.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -21,27 +21,27 @@ use crate::types::Index;
 /// The number of heartbeat intervals in which a follower must reject acknowledged entries before they count as lost.
 const LOSS_INTERVALS: u8 = 3;
 
-/// How a leader sends to a follower.
+/// How a leader replicates to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReplicationState {
-    /// Looks for the place where the logs agree.
+    /// The leader is searching for the last index at which the logs match.
     Probe,
-    /// Streams entries.
+    /// The leader streams entries.
     Replicate,
-    /// Waits for a snapshot to arrive.
+    /// The leader waits for a snapshot transfer to end.
     Snapshot,
 }
 
-/// What the world may know of a follower.
+/// A read-only view of a follower's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProgressView {
-    /// Durable on the follower up to here.
+    /// The match index: the follower has durably stored the entries up to this index.
     pub matched: Index,
     /// The next entry to send.
     pub next: Index,
     /// How entries are sent.
     pub state: ReplicationState,
-    /// It answered lately: since the last check of the quorum.
+    /// The leader has heard from the follower since the last quorum check.
     pub active: bool,
 }
 
@@ -51,23 +51,23 @@ pub(crate) struct Progress {
     pub(crate) next: Index,
     pub(crate) state: ReplicationState,
     pub(crate) active: bool,
-    /// The newest heartbeat round answered.
+    /// The newest heartbeat round to which the follower has responded.
     pub(crate) round: Round,
-    /// The newest commit index it can have learned from what was sent.
+    /// The highest commit index that the follower can have learned from the messages sent so far.
     pub(crate) told_commit: Index,
-    /// Probe: one is out, wait for an answer.
+    /// In the probe state: do not send another probe until the follower responds.
     pub(crate) paused: bool,
-    /// A heartbeat interval has passed since the follower last showed life. Rounds for reads come much closer to each other
-    /// than its disk confirms appends.
+    /// A heartbeat interval has passed since the last heartbeat response. This limits retries, because the heartbeat
+    /// rounds for reads can be much more frequent than the follower's disk confirms appends.
     pub(crate) due: bool,
-    /// Replicate: something sent may be lost; ask with an empty append.
+    /// In the replicate state: an append may have been lost, so send an empty append to find out.
     pub(crate) ping: bool,
     pub(crate) window: Window,
     /// The follower has rejected an acknowledged entry in the current heartbeat interval.
     pub(crate) denied: bool,
     /// The number of earlier intervals in which it did so, since it last confirmed `matched`.
     pub(crate) denials: u8,
-    /// It has lost entries that it had acknowledged up to this index, and that has not been reported yet.
+    /// The follower has lost entries that it had acknowledged up to this index, and the loss is not reported yet.
     pub(crate) lost: Option<Index>,
 }
 
@@ -94,7 +94,7 @@ impl Progress {
         ProgressView { matched: self.matched, next: self.next, state: self.state, active: self.active }
     }
 
-    /// Starts over from `next`.
+    /// Enters the probe state, starting at `next`.
     pub(crate) fn probe(&mut self, next: Index, paused: bool) {
         self.change(ReplicationState::Probe);
         self.next = next.max(self.matched.next());
@@ -112,8 +112,8 @@ impl Progress {
         self.window.clear();
     }
 
-    /// The follower holds everything up to `matched`. `base` is the newest entry that is gone from memory.
-    /// Returns whether that is news.
+    /// Records that the follower has the entries up to `matched`, and returns whether the match index advanced. `base`
+    /// is the last compacted index of the leader's log.
     pub(crate) fn accepted(&mut self, matched: Index, base: Index) -> bool {
         let news = self.matched < matched;
         if self.matched <= matched {
@@ -122,8 +122,8 @@ impl Progress {
         self.matched = self.matched.max(matched);
         self.window.free(self.matched);
         match self.state {
-            // An answer to the probe says that the follower holds at least what the probe was sent after. What says less
-            // is older, or answers a message of an older term: the probe is still open.
+            // A response to the probe acknowledges at least the probe's `prev_index`. A lower index is a stale
+            // response, possibly to a message of an older term, so the probe is still outstanding.
             ReplicationState::Probe if self.next.prev() <= matched => self.stream(),
             ReplicationState::Snapshot if base <= self.matched => self.stream(),
             _ => self.next = self.next.max(self.matched.next()),
@@ -136,7 +136,8 @@ impl Progress {
         self.next = self.matched.next();
     }
 
-    /// The follower does not hold `prev_index`; the logs may agree at `hint`. Returns false for a stale answer.
+    /// Records that the follower rejected `prev_index` and that the logs may match at `hint`. Returns false if the
+    /// response is stale.
     pub(crate) fn rejected(&mut self, prev_index: Index, hint: Index) -> bool {
         let current = match self.state {
             ReplicationState::Probe => prev_index.next() == self.next,
@@ -149,7 +150,7 @@ impl Progress {
         current
     }
 
-    /// The follower rejects an entry that it has acknowledged; the logs may agree at `hint`.
+    /// Records that the follower rejected an entry that it had acknowledged. The logs may match at `hint`.
     pub(crate) fn denied(&mut self, hint: Index) {
         self.denied = true;
         if self.denials + 1 < LOSS_INTERVALS {
@@ -169,7 +170,7 @@ impl Progress {
         self.denials += u8::from(mem::take(&mut self.denied));
     }
 
-    /// It is alive: whatever waits for an answer that may be lost tries again, once per heartbeat interval.
+    /// Handles a heartbeat response. Retries appends whose response may be lost, at most once per heartbeat interval.
     pub(crate) fn alive(&mut self) {
         if mem::take(&mut self.due) {
             self.paused = false;
@@ -177,16 +178,16 @@ impl Progress {
         }
     }
 
-    /// A message to it was lost.
+    /// Handles the report that a message to the follower was lost.
     pub(crate) fn unreachable(&mut self) {
         if self.state == ReplicationState::Replicate {
-            // Paused until it shows life: a dead link is not asked again at every turn.
+            // Pause until the follower responds, so that a dead link is not probed on every `take_ready`.
             self.probe(self.matched.next(), true);
         }
     }
 }
 
-/// Appends with entries that were sent and not yet accepted: the last index and the bytes of each.
+/// The in-flight window: the last index and the size of each non-empty append that is not acknowledged yet.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Window {
     messages: VecDeque<(Index, usize)>,
@@ -205,7 +206,7 @@ impl Window {
         self.bytes += bytes;
     }
 
-    /// Forgets every message that ends at or before `matched`.
+    /// Removes every message that ends at or before `matched`.
     pub(crate) fn free(&mut self, matched: Index) {
         while let Some(&(last, bytes)) = self.messages.front()
             && last <= matched
@@ -228,7 +229,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Against the obvious model: a list of (last, bytes), summed anew each time.
+        /// Compares the window with a simple model: a list of (last, bytes) that is summed after each step.
         #[test]
         fn window_counts_what_is_not_accepted(
             steps in prop::collection::vec((any::<bool>(), 1u64..20, 0usize..100), 0..60),
@@ -254,7 +255,8 @@ mod tests {
             prop_assert_eq!((window.messages.len(), window.bytes), (0, 0), "returns to zero");
         }
 
-        /// Whatever answers arrive, in whatever order: `matched` grows, `next` stays after it, the window is in between.
+        /// For any responses in any order, `matched` never decreases, `next` stays above it, and the window lies
+        /// between them.
         #[test]
         fn progress_never_goes_back(answers in prop::collection::vec((0u8..6, 0u64..30, 0u64..30), 0..80)) {
             let (mut progress, last, base) = (Progress::new(Index(30), Mutants::NONE), Index(40), Index(5));

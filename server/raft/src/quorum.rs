@@ -1,37 +1,37 @@
-//! What a majority of the voters agrees on: pure functions of the configuration and one value per voter.
+//! Quorum calculations: pure functions of a configuration and one value per voter.
 //!
-//! Everything that needs a quorum (votes, commit, read rounds, check-quorum) asks here and nowhere else. In a joint
-//! configuration a quorum is a majority of each half (Raft paper, section 6): the lesser of the two decides.
-//! A configuration without voters has no quorum: nothing is agreed, nobody is elected.
+//! Elections, commits, read confirmation and check-quorum all use this module. In a joint configuration, a quorum is a
+//! majority of the old voters and a majority of the new voters (Raft paper, section 6). A configuration without voters
+//! has no quorum, so it can neither commit entries nor elect a leader.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::types::{Configuration, NodeId};
 
-/// How a vote stands.
+/// The result of counting votes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tally {
-    /// A majority granted.
+    /// A quorum has granted its votes.
     Won,
-    /// So many refused that a majority cannot grant any more.
+    /// So many voters have rejected the request that a quorum is no longer possible.
     Lost,
-    /// Neither.
+    /// The result is not decided yet.
     Open,
 }
 
-/// How many of so many voters make a majority.
+/// Returns the size of a majority of `voters` voters.
 pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The greatest value that a quorum of the voters has reached; the least value when there are no voters.
+/// Returns the greatest value that a quorum of the voters has reached, or the default value if there are no voters.
 pub fn agreed<T: Ord + Copy + Default>(configuration: &Configuration, value_of: impl Fn(NodeId) -> T) -> T {
     let incoming = agreed_half(&configuration.voters, &value_of);
     if configuration.is_joint() { incoming.min(agreed_half(&configuration.outgoing, &value_of)) } else { incoming }
 }
 
-/// Planted: learners answer too, and as many answers as voters need are enough.
+/// For a mutant: counts learners too, but requires only as many members as a majority of the voters.
 pub(crate) fn agreed_with_learners<T: Ord>(configuration: &Configuration, value_of: impl Fn(NodeId) -> T) -> T {
     let mut values: Vec<T> = configuration.members().into_iter().map(value_of).collect();
     values.sort_unstable();
@@ -54,7 +54,7 @@ pub fn is_quorum(configuration: &Configuration, is_in: impl Fn(NodeId) -> bool) 
     half(&configuration.voters) && (!configuration.is_joint() || half(&configuration.outgoing))
 }
 
-/// Counts votes: `vote_of` is `None` for a voter that has not answered.
+/// Counts votes. `vote_of` returns `None` for a voter that has not responded.
 pub fn tally(configuration: &Configuration, vote_of: impl Fn(NodeId) -> Option<bool>) -> Tally {
     if is_quorum(configuration, |voter| vote_of(voter) == Some(true)) {
         Tally::Won
@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(agreed(&joint, |voter| 10 - voter.0), 6, "the slower half decides");
         assert!(!is_quorum(&joint, |voter| voter.0 <= 3));
         assert!(is_quorum(&joint, |voter| [2, 3, 4].contains(&voter.0)));
-        assert_eq!(tally(&joint, |voter| Some(![4, 5].contains(&voter.0))), Tally::Lost, "one half refuses");
+        assert_eq!(tally(&joint, |voter| Some(![4, 5].contains(&voter.0))), Tally::Lost, "one half rejects");
         assert_eq!(tally(&joint, |voter| (voter.0 <= 3).then_some(true)), Tally::Open);
     }
 }

@@ -1,6 +1,7 @@
-//! The core's own chance: election timeouts, and nothing else, drawn from a seed the shell gives.
+//! The random number generator for election timeouts, seeded by the caller.
 //!
-//! SplitMix64 (Steele, Lea, Flood 2014): eight bytes of state, equal seeds give equal draws for ever.
+//! The algorithm is SplitMix64 (Steele, Lea, Flood 2014). It has eight bytes of state, and a seed determines the
+//! sequence.
 
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
@@ -18,7 +19,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `0..bound`. The bias of the remainder is far below what a timeout can show.
+    /// Returns a number in `0..bound`. The modulo bias is negligible for timeouts.
     pub(crate) fn below(&mut self, bound: u32) -> u32 {
         (self.next() % u64::from(bound)) as u32
     }

@@ -1,19 +1,19 @@
-//! Linearizable reads that write nothing to the log (Raft dissertation, 6.4).
+//! Linearizable reads with the ReadIndex protocol, which writes nothing to the log (Raft dissertation, 6.4).
 //!
-//! A batch of reads may be served from a state machine that has applied the *read index*: the leader's commit index at
-//! or after the batch's arrival, once two things are known.
+//! A batch of reads may be served once the state machine has applied the *read index*, which is the leader's commit
+//! index at or after the batch's arrival. The leader returns it when two conditions hold.
 //!
-//! 1. An entry of the leader's own term is committed. Before, its commit index may trail the cluster's.
-//! 2. A quorum answered a heartbeat round that *began after the batch arrived*: then nobody led a newer term when it
-//!    arrived. Rounds are numbered by the leader, grow, and answers echo them. The caller's context plays no part in
-//!    this, so neither repeated answers nor repeated contexts can confirm anything (etcd's issue 20418).
-//!    A follower that asks was in the leader's term after its batch arrived, which is what its answer would say. Where
-//!    it and the leader are a quorum, as two of three voters are, nobody else has to be asked.
+//! 1. An entry of the leader's own term is committed. Until then, its commit index may be behind the cluster's.
+//! 2. A quorum has responded to a heartbeat round that *began after the batch arrived*, which proves that no newer term
+//!    had a leader at that time. The leader numbers the rounds, and responses echo the number. The caller's context is
+//!    not involved, so neither duplicate responses nor duplicate contexts can confirm a read (etcd issue 20418). A
+//!    follower's read request proves as much as its heartbeat response would: the follower was in the leader's term
+//!    after the batch arrived. If that follower and the leader form a quorum, as with three voters, no round is needed.
 //!
-//! A follower asks its leader and hands the answer back. What it asked about is remembered up to a limit, oldest
-//! forgotten first, so answers that never come cost nothing. Every local batch ends as `Confirmed` or `Dropped`,
-//! but one whose question or answer was lost ends only with a later change of leader or when newer ones push it out: the
-//! shell sets a deadline and asks again under a new context.
+//! A follower requests the read index from its leader. It remembers a limited number of requests and drops the oldest
+//! first, so lost responses do not leak memory. Every local batch ends as `Confirmed` or `Dropped`. However, if the
+//! request or response is lost, the batch ends only when the leader changes or newer batches evict it. The caller must
+//! therefore set a timeout and retry with a new context.
 
 use alloc::collections::VecDeque;
 use core::mem;
@@ -26,20 +26,20 @@ use crate::ready::ReadState;
 use crate::stand::{Following, Stand};
 use crate::types::{Index, NodeId};
 
-/// A batch of reads the leader has not answered yet.
+/// A batch of reads that waits on the leader for its read index.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct WaitingRead {
     context: ReadContext,
-    /// The follower that asked; `None` for the leader's own.
+    /// The follower that sent the request, or `None` for the leader's own reads.
     origin: Option<NodeId>,
-    /// A quorum must answer this round or a later one; 0 when nobody else has to be asked.
+    /// A quorum must respond to this round or a later one. It is 0 if no round is needed.
     round: Round,
-    /// Known once an entry of our term is committed.
+    /// The read index, which is known once an entry of the leader's term is committed.
     index: Option<Index>,
 }
 
 impl WaitingRead {
-    /// What becomes of it when the leader is none any more. A follower hears of that by itself.
+    /// Returns the result of a local batch when the leader steps down. A follower drops its own batches.
     pub(crate) fn dropped(self) -> Option<ReadState> {
         self.origin.is_none().then_some(ReadState::Dropped { context: self.context })
     }
@@ -95,18 +95,18 @@ impl Raft {
         self.answer_reads();
     }
 
-    /// The commit index moved within our term: reads that waited for that get their index.
+    /// Assigns the read index to reads that were waiting for the first commit in this term.
     pub(crate) fn index_reads(&mut self) {
         let Stand::Leader(leading) = &mut self.stand else { return };
         assert!(leading.own_term_start <= self.committed);
-        // Those without an index came first of all, before the term's first commit.
+        // Reads without an index are at the front, because they arrived before the term's first commit.
         for read in leading.waiting.iter_mut().take_while(|read| read.index.is_none()) {
             read.index = Some(self.committed);
         }
         self.answer_reads();
     }
 
-    /// Answers what a quorum has confirmed.
+    /// Completes the reads that a quorum has confirmed.
     pub(crate) fn answer_reads(&mut self) {
         let Stand::Leader(leading) = &mut self.stand else { return };
         if leading.waiting.is_empty() {
@@ -121,7 +121,7 @@ impl Raft {
         let (done, waiting): (VecDeque<_>, _) = mem::take(&mut leading.waiting).into_iter().partition(is_done);
         leading.waiting = waiting;
         for WaitingRead { context, origin, index, .. } in done {
-            self.answer_read(origin, context, index.expect("only indexed reads are done"));
+            self.answer_read(origin, context, index.expect("a completed read has a read index"));
         }
     }
 
@@ -132,7 +132,7 @@ impl Raft {
         }
     }
 
-    /// The leader answers. Only the first answer to an open question counts.
+    /// Handles the leader's response. Only the first response to an outstanding request counts.
     pub(crate) fn read_answered(&mut self, from: NodeId, context: ReadContext, index: Index) {
         let Stand::Follower(Following { leader, forwarded }) = &mut self.stand else { return };
         if *leader == Some(from)

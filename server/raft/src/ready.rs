@@ -1,4 +1,4 @@
-//! What goes into the core, and what it owes the world afterwards.
+//! The inputs and outputs of the Raft state machine.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -6,163 +6,165 @@ use alloc::vec::Vec;
 use crate::message::{Message, ReadContext};
 use crate::types::{Configuration, Entry, HardState, Index, NodeId, SnapshotMeta, Term};
 
-/// Names one hand-over of work for the disk; grows by one with each.
+/// The sequence number of a [`Write`]. It increases by one with each write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteSeq(pub u64);
 
-/// All that can happen to a member.
+/// An event for a member to process.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// One tick of the local clock went by.
+    /// One tick of the local clock has passed.
     Tick,
     /// A message arrived.
     Message {
-        /// The member it came from.
+        /// The sender.
         from: NodeId,
-        /// What it says.
+        /// The message.
         message: Message,
     },
-    /// A batch of reads waits for a read index; the answer comes in [`Ready::reads`].
+    /// Requests a read index for a batch of reads. The result is returned in [`Ready::reads`].
     Read {
-        /// Names the batch.
+        /// Identifies the batch.
         context: ReadContext,
     },
-    /// All work of [`Ready::write`]s up to and including this one is durable.
+    /// Every [`Ready::write`] up to and including this one is durable.
     Persisted {
-        /// The newest durable hand-over.
+        /// The newest durable write.
         write: WriteSeq,
     },
-    /// The state machine has applied up to here.
+    /// The state machine has applied the entries up to `index`.
     Applied {
         /// The newest applied entry.
         index: Index,
     },
-    /// Entries up to here are no longer needed in memory (a checkpoint holds their effects).
+    /// Compacts the in-memory log. A checkpoint must cover the removed entries.
     Compact {
-        /// Forget up to and including this one. Ignored past the applied index.
+        /// The last entry to remove. It is capped at the applied index.
         upto: Index,
     },
-    /// A message to this member could not be delivered (its queue was full, its link is down).
+    /// A message to `peer` could not be delivered, because its queue was full or its connection is down.
     Unreachable {
         /// The member.
         peer: NodeId,
     },
-    /// The shell's transfer of a snapshot to this member has ended, well or not: the follower is probed again.
+    /// A snapshot transfer to `peer` has succeeded or failed. The leader probes the follower again.
     SnapshotDone {
         /// The member.
         peer: NodeId,
     },
-    /// The connection to this member was refused after it had been up: its process is gone. When it led, an election
-    /// need not wait for the timeout. A wrong suspicion costs a pre-vote that fails.
+    /// A leader-down hint: `peer` was reachable and now refuses connections, so its process is gone. If it was the
+    /// leader, an election starts without waiting for the timeout. A wrong hint only costs a failed pre-vote.
     Suspect {
         /// The member.
         peer: NodeId,
     },
-    /// A leader hands its leadership to this voter as soon as that one holds the whole log; see [`crate::transfer`].
+    /// Transfers leadership to a voter as soon as that voter has the complete log. See [`crate::transfer`].
     Transfer {
         /// The next leader.
         to: NodeId,
     },
-    /// A leader whose entries nobody gets steps down, and has this voter campaign at once; see [`crate::transfer`].
+    /// Makes a leader that cannot replicate its entries step down and tell a voter to campaign immediately. See
+    /// [`crate::transfer`].
     Resign {
-        /// The next leader, as far as the old one can tell.
+        /// The voter that should campaign.
         to: NodeId,
     },
-    /// Campaign at once (a test's or an operator's wish). Asks for pre-votes first when those are on, and a live leader's
-    /// lease refuses it as any other campaign.
+    /// Starts a campaign immediately, for a test or an operator. Pre-vote and the leader lease apply as in any other
+    /// campaign.
     Campaign,
 }
 
-/// Work for the disk, in this order; then feed back [`Input::Persisted`] with `seq`.
+/// A disk write. Persist the fields in order, then report [`Input::Persisted`] with `seq`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Write {
-    /// Names this hand-over.
+    /// Identifies this write.
     pub seq: WriteSeq,
     /// Term and vote, when they changed.
     pub hard_state: Option<HardState>,
-    /// Install this snapshot before the entries: it replaces the whole log and state.
+    /// A snapshot to install before the entries. It replaces the entire log and state machine.
     pub snapshot: Option<SnapshotMeta>,
-    /// Entries to append. The first may lie inside the log: what was there and after it is replaced.
+    /// Entries to append. If the log already has the first index, that entry and all later ones are replaced.
     pub entries: Vec<Entry>,
-    /// Send only when everything above is durable.
+    /// Messages to send only when all of the above is durable.
     pub messages: Vec<(NodeId, Message)>,
 }
 
-/// The answer to an [`Input::Read`].
+/// The result of an [`Input::Read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ReadState {
-    /// Serve the batch once applied to `index`.
+    /// The batch may be served once `index` is applied.
     Confirmed {
         /// The batch.
         context: ReadContext,
-        /// Wait for this one to be applied.
+        /// The read index.
         index: Index,
     },
-    /// The batch will never be answered (no leader, or leadership was lost): ask again under a new context.
+    /// The batch was dropped, because there is no leader, the leader changed or too many batches are waiting. Retry
+    /// with a new context.
     Dropped {
         /// The batch.
         context: ReadContext,
     },
 }
 
-/// What the member is.
+/// A member's Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
     #[default]
     Follower,
-    /// Asks whether an election could be won.
+    /// Requests pre-votes, to find out whether it could win an election.
     PreCandidate,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate,
-    /// Leads.
+    /// Leads the cluster.
     Leader,
 }
 
-/// What the world may know of the member's standing.
+/// A member's term, role and leader. This corresponds to `SoftState` in etcd/raft, with the term added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// What it is in that term.
+    /// The member's role in that term.
     pub role: Role,
-    /// Whom it follows, itself when it leads.
+    /// The current leader, if known. On a leader, this is its own ID.
     pub leader: Option<NodeId>,
 }
 
-/// Everything owed. Do the fields in this order; `messages` need not wait for anything.
+/// The pending output of a member. Process the fields in order, except that `messages` may be sent at any time.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// The standing, when it changed.
+    /// The term, role and leader, if any of them changed.
     pub standing: Option<Standing>,
-    /// Who takes part, when that changed: the newest configuration in the log, committed or not.
+    /// The membership, if it changed. This is the newest configuration in the log, which may be uncommitted.
     pub configuration: Option<Configuration>,
-    /// Send at once (the leader sends entries before its own disk has them).
+    /// Messages to send immediately. A leader sends entries before they are on its own disk.
     pub messages: Vec<(NodeId, Message)>,
-    /// Work for the disk.
+    /// Data to write to the disk.
     pub write: Option<Write>,
-    /// Apply in this order: committed, and durable on this member.
+    /// Entries to apply, in order. They are committed, and durable on this member.
     pub committed: Vec<Entry>,
-    /// Answered reads.
+    /// The results of read requests.
     pub reads: Vec<ReadState>,
-    /// These followers lack entries that are gone from memory: send them a snapshot.
+    /// Followers that need a Raft snapshot, because they are joining or lack entries that were compacted.
     pub snapshots_wanted: Vec<NodeId>,
 }
 
-/// Why a proposal was not taken. Nothing has happened to the state.
+/// The reason why a proposal was rejected. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// There is no leader to give it to. Try again after an election.
+    /// No leader is known. Retry after an election.
     NoLeader,
-    /// This member does not lead and was told not to forward. Ask the hinted one.
+    /// This member is not the leader, and forwarding was disabled. Retry on the member in `hint`.
     NotLeader {
         /// The leader, when known.
         hint: Option<NodeId>,
     },
     /// Too many uncommitted bytes. Try again later.
     Busy,
-    /// The leader is handing over. Give it to the next one.
+    /// A leadership transfer is in progress. Retry on the next leader.
     Transferring,
 }
 

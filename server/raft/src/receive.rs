@@ -1,16 +1,16 @@
-//! A message arrives: is it possible at all, is it of our term, and who handles it.
+//! Validates an incoming message, compares its term and dispatches it to a handler.
 //!
-//! Members are trusted to follow the protocol, but not to be free of bugs or of other versions: a message that no
-//! correct member could send is dropped here, before it can reach an assertion. What is checked needs no state; the
-//! handlers check what depends on theirs. Who sent it does not matter: a member that our configuration does not name
-//! may be in a newer one (dissertation 4.1). Keeping strangers out is the shell's business.
+//! Peers are trusted not to be malicious, but they may have bugs or run another release. A message that no correct
+//! member could send is dropped here, before it can reach an assertion. These checks are stateless, and the handlers
+//! make those that depend on state. The sender need not be in this member's configuration, because it may be in a newer
+//! one (Raft dissertation, 4.1). The caller is responsible for rejecting unknown peers.
 
 use crate::Raft;
 use crate::election::Ballot;
 use crate::message::{Body, Message};
 use crate::types::{Entry, Index, NodeId, Payload, Term};
 
-/// Past any term or index that is ever reached, and far from overflow.
+/// An upper bound for terms and indexes that is never reached in practice and is far from overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
 impl Raft {
@@ -24,7 +24,7 @@ impl Raft {
             Body::VoteRequest { pre_vote, last_index, last_term, force } => {
                 return self.vote_requested(from, term, &Ballot { pre_vote, last_index, last_term, force });
             }
-            // Carries the term asked about, which nobody has entered.
+            // A granted pre-vote has the term of the proposed election, so that term must not be adopted.
             Body::VoteResponse { pre_vote: true, granted: true } => {
                 if term == own_term.next() {
                     self.voted(from, true, true);
@@ -43,7 +43,7 @@ impl Raft {
         self.handle(from, body);
     }
 
-    /// Handles a message of our own term.
+    /// Handles a message of the current term.
     fn handle(&mut self, from: NodeId, body: Body) {
         match body {
             Body::VoteRequest { .. } => unreachable!("handled for any term"),
@@ -77,14 +77,15 @@ impl Raft {
             Body::ReadRequest { context } => self.read_requested(from, context),
             Body::ReadResponse { context, index } => self.read_answered(from, context, index),
             Body::Propose { data } => {
-                // Too much is in flight, or we do not lead: the proposer's client will not hear an answer, and retries.
+                // If the leader is busy or this member is not the leader, the proposal is dropped and its client times
+                // out.
                 let _ = self.propose(data, false);
             }
         }
     }
 
-    /// Somebody who believes to lead an old term must learn that it is over, or a member that returns with a newer term
-    /// would ignore it, and be ignored, for ever.
+    /// Tells the leader of an older term about the current term. Otherwise that leader and a member that returns with a
+    /// newer term would ignore each other forever.
     fn teach_term(&mut self, from: NodeId, body: &Body) {
         if matches!(body, Body::AppendRequest { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }) {
             self.send(from, Body::AppendAccepted { matched: Index(0) });

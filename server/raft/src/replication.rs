@@ -1,10 +1,11 @@
-//! The leader's half of replication: append, send, count, commit.
+//! Log replication on the leader: appends proposals, sends them to followers and advances the commit index.
 //!
-//! Sending is lazy: inputs only change what followers *should* have; [`broadcast`](Raft::broadcast) runs once per
-//! `take_ready` and sends what is missing. A burst of proposals thus becomes one append per follower.
+//! Sending is lazy. Inputs only update the state, and [`broadcast`](Raft::broadcast) runs once per `take_ready` to send
+//! what each follower lacks. A burst of proposals therefore becomes one append per follower.
 //!
-//! An entry is committed when a majority of the voters holds it *durably*, this member included, and it is of the
-//! leader's own term: an older entry on a majority can still be overwritten (Raft paper, figure 8).
+//! An entry is committed when it is from the leader's own term and is *durable* on a quorum. The leader's own copy also
+//! counts only when it is durable. An entry of an older term can be overwritten even if a majority has it (Raft paper,
+//! figure 8).
 
 use alloc::collections::{BTreeMap, VecDeque};
 
@@ -19,17 +20,17 @@ use crate::stand::Stand;
 use crate::transfer::Transfer;
 use crate::types::{Entry, Index, NodeId, Payload, Term};
 
-/// What only a leader knows.
+/// The state that only a leader has.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Leading {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
-    /// The first entry of its term.
+    /// The index of the first entry of the leader's term.
     pub(crate) own_term_start: Index,
     /// Payload bytes after the commit index.
     pub(crate) uncommitted_bytes: usize,
-    /// The newest heartbeat round begun.
+    /// The newest heartbeat round that was started.
     pub(crate) round: Round,
-    /// Begin another at the next chance.
+    /// The next broadcast must start a new heartbeat round.
     pub(crate) round_wanted: bool,
     pub(crate) waiting: VecDeque<WaitingRead>,
     pub(crate) transfer: Option<Transfer>,
@@ -37,7 +38,7 @@ pub(crate) struct Leading {
 
 impl Raft {
     pub(crate) fn become_leader(&mut self) {
-        assert_eq!(self.hard_state.vote, Some(self.config.id), "elected without our own vote");
+        assert_eq!(self.hard_state.vote, Some(self.config.id), "elected without its own vote");
         let next = self.log.last().next();
         let mut followers = self.configuration().members();
         followers.remove(&self.config.id);
@@ -54,8 +55,8 @@ impl Raft {
         self.append_own(Payload::Empty);
     }
 
-    /// Takes a proposal: a leader appends it, a follower forwards it when `forward` says so. A proposal taken is not
-    /// yet committed, and may still be lost with its leader.
+    /// Proposes a command. A leader appends it, and a follower forwards it if `forward` is true. An accepted proposal
+    /// is not committed yet, and may be lost if the leader fails.
     pub fn propose(&mut self, data: Data, forward: bool) -> Result<(), ProposeError> {
         match (&self.stand, self.leader()) {
             (Stand::Leader(Leading { transfer: Some(_), .. }), _) => Err(ProposeError::Transferring),
@@ -77,7 +78,7 @@ impl Raft {
     }
 
     pub(crate) fn append_own(&mut self, payload: Payload) {
-        let Stand::Leader(leading) = &mut self.stand else { unreachable!("only a leader makes entries") };
+        let Stand::Leader(leading) = &mut self.stand else { unreachable!("only a leader creates entries") };
         leading.uncommitted_bytes += payload.size_bytes();
         leading.round_wanted |= self.config.mutants.on(Mutant::BenignExtraHeartbeat);
         let entry = Entry { term: self.hard_state.term, index: self.log.last().next(), payload };
@@ -92,7 +93,7 @@ impl Raft {
         }
     }
 
-    /// Planted: this member's own entries count, and are delivered, before its disk has them.
+    /// For mutants: returns whether this member counts and delivers its own entries before they are durable.
     pub(crate) fn counts_unwritten(&self) -> bool {
         let unwritten = self.hand_overs.persisted() < self.log.last();
         let voters = &self.configuration().voters;
@@ -102,7 +103,7 @@ impl Raft {
                 && self.config.mutants.bites(Mutant::SingleNodeAck, || unwritten)
     }
 
-    /// Commits what a majority holds.
+    /// Advances the commit index to the newest entry that a quorum has stored.
     pub(crate) fn advance_commit(&mut self) {
         let own = if self.counts_unwritten() { self.log.last() } else { self.hand_overs.persisted() };
         let Stand::Leader(leading) = &mut self.stand else { return };
@@ -110,7 +111,7 @@ impl Raft {
         let matched = |voter: NodeId| match leading.progress.get(&voter) {
             Some(progress) => progress.matched,
             None if voter == id => own,
-            // It takes part no more, and is not asked any more.
+            // This voter was removed, so its progress is no longer tracked.
             None => Index(0),
         };
         let mut held = self.configurations.held(self.committed, matched);
@@ -127,7 +128,7 @@ impl Raft {
             let answered = quorum::agreed_with_learners(newest, matched);
             held = if self.config.mutants.bites(Mutant::LearnerAnswers, || held < answered) { answered } else { held };
         }
-        assert!(held <= self.log.last(), "a quorum holds {held}, past our own log {}", self.log.last());
+        assert!(held <= self.log.last(), "a quorum holds {held}, beyond the last index {}", self.log.last());
         let of_own_term = leading.own_term_start <= held;
         if held <= self.committed || !(of_own_term || self.config.mutants.on(Mutant::CommitOldTerm)) {
             return;
@@ -140,7 +141,7 @@ impl Raft {
         self.configuration_committed();
     }
 
-    /// Sends every follower what it lacks, as far as its state and window allow.
+    /// Sends each follower the entries that it lacks, as far as its state and window allow.
     pub(crate) fn broadcast(&mut self) {
         let Raft { config, hard_state, log, stand, committed, messages, snapshots_wanted, .. } = self;
         let Stand::Leader(leading) = stand else { return };
@@ -171,7 +172,7 @@ impl Raft {
                     break;
                 }
                 let Some(prev_term) = log.term_at(prev_index) else {
-                    // Forgotten. It showed life just now: nothing else leads here, a silent follower is paused.
+                    // The entry was compacted. The follower is reachable, because a silent one would be paused.
                     progress.await_snapshot();
                     snapshots_wanted.push(peer);
                     break;
@@ -211,7 +212,7 @@ impl Raft {
         }
     }
 
-    /// A message of our term came from `peer`.
+    /// Marks `peer` as active, after a message of the current term from it.
     pub(crate) fn show_active(&mut self, peer: NodeId) {
         if let Some(progress) = self.progress_of(peer) {
             progress.active = true;
@@ -227,8 +228,8 @@ impl Raft {
     }
 
     pub(crate) fn append_rejected(&mut self, from: NodeId, prev_index: Index, hint_index: Index, hint_term: Term) {
-        // Both sides skip: the follower named its newest entry that is not of a newer term than ours at `prev_index`;
-        // our newest that is not of a newer term than that one is where the logs can agree.
+        // Both sides skip entries. The follower's hint is its newest entry whose term is at most the leader's term at
+        // `prev_index`. The logs can match at the leader's newest entry whose term is at most the hint's term.
         let hint = match hint_term {
             Term(0) => hint_index,
             _ => self.log.newest_of_term(hint_index, hint_term).0,
@@ -249,7 +250,7 @@ impl Raft {
         if let Some(transfer) = &mut leading.transfer
             && transfer.to == from
         {
-            transfer.told = false; // It may not have heard.
+            transfer.told = false; // `TimeoutNow` may have been lost.
         }
         if progress.round < round {
             progress.round = round;

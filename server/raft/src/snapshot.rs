@@ -1,15 +1,15 @@
-//! Followers that are too far behind for the log, and the log's own forgetting.
+//! Raft snapshots for followers that are too far behind, and log compaction.
 //!
-//! The bytes of a snapshot never pass through the core. A leader that lacks the entries a follower needs names it once in
-//! `Ready::snapshots_wanted`; the shell moves a checkpoint and reports `SnapshotDone`. On the other side the shell
-//! gives `Body::Snapshot` to the core when the bytes are complete, and the core decides what to do with them:
+//! Snapshot data never passes through this crate. A leader that lacks the entries that a follower needs lists the
+//! follower once in `Ready::snapshots_wanted`. The caller transfers the snapshot and reports `SnapshotDone`. On the
+//! follower, the caller passes in `Body::Snapshot` when the data is complete, with this result:
 //!
-//! | Snapshot | Then |
+//! | Condition | Result |
 //! |---|---|
-//! | we know no configuration | it replaces everything, even when it is the empty state the cluster was founded with |
-//! | not after our commit index | nothing new: the leader hears what we hold |
-//! | its last entry is in our log | the log stays, everything up to there is committed |
-//! | otherwise | it replaces log and state machine, durably, before anything after it |
+//! | The follower has no configuration. | The snapshot replaces everything, even if it is the empty bootstrap state. |
+//! | The snapshot's index is already committed. | The follower ignores it and acknowledges its own commit index. |
+//! | The log has the snapshot's last entry. | The log is kept, and is committed up to that entry. |
+//! | Otherwise | The snapshot replaces the log and the state machine, and is persisted before any later entry. |
 
 use crate::Raft;
 use crate::configuration::Configurations;
@@ -36,7 +36,7 @@ impl Raft {
         self.accept(leader, index);
     }
 
-    /// A follower that just joined asks for its first state.
+    /// Handles a joining follower's request for its initial state.
     pub(crate) fn snapshot_needed(&mut self, peer: NodeId) {
         let Stand::Leader(leading) = &mut self.stand else { return };
         let Some(progress) = leading.progress.get_mut(&peer) else { return };
@@ -46,21 +46,21 @@ impl Raft {
         }
     }
 
-    /// However it ended, the follower is asked for what follows our base: it may hold that all the same, and have refused
-    /// the snapshot because it does. If it does not, its refusal brings another snapshot. Asked for what it is known to
-    /// match, which we have forgotten, it could only be sent snapshots it refuses, for ever.
+    /// Probes the follower at the log's base, whether or not the transfer succeeded. The follower may have rejected the
+    /// snapshot because it already has that entry. If it does not have the entry, its rejection triggers another
+    /// snapshot. Probing at the compacted match index instead would cause an endless series of rejected snapshots.
     pub(crate) fn snapshot_done(&mut self, peer: NodeId) {
         let first = self.log.first();
         let Stand::Leader(leading) = &mut self.stand else { return };
         let Some(progress) = leading.progress.get_mut(&peer) else { return };
         if progress.state == ReplicationState::Snapshot {
-            // Its acceptance tells what it holds now, a heartbeat's answer that it lives: wait for either.
+            // Pause until the follower sends an acknowledgement or a heartbeat response.
             progress.probe(first, true);
         }
     }
 
     pub(crate) fn compact(&mut self, upto: Index) {
-        // What was not handed to the disk yet is still needed, whatever was applied.
+        // Entries that were not submitted to the disk yet must stay, even if they are applied.
         self.log.compact(upto.min(self.applied).min(self.hand_overs.handed()));
     }
 }

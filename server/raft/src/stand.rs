@@ -1,14 +1,14 @@
-//! Where a member stands: its role, with the state only that role has, and the ways from one to another.
+//! A member's role, the state specific to each role, and the transitions between roles.
 //!
 //! ```text
 //!               timeout                 could win               won, vote durable
 //!   Follower ------------> PreCandidate ----------> Candidate --------------------> Leader
 //!      ^                       |                        |                              |
 //!      +-----------------------+------------------------+------------------------------+
-//!         a leader's sign · a higher term · a quorum refused · a leader without quorum
+//!         message from a leader · higher term · election lost · leader without quorum
 //! ```
 //!
-//! Leaving a role ends what it began: waiting reads are dropped (the shell asks again), votes and progress are gone.
+//! Leaving a role discards its state: votes, replication progress and waiting reads, which the caller must retry.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use core::mem;
@@ -29,13 +29,13 @@ pub(crate) enum Stand {
     Leader(Leading),
 }
 
-/// Answers so far, the first of each voter.
+/// The votes received so far. Only the first response of each voter counts.
 pub(crate) type Votes = BTreeMap<NodeId, bool>;
 
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Following {
     pub(crate) leader: Option<NodeId>,
-    /// Batches of reads the leader was asked about, oldest first.
+    /// Read batches that were forwarded to the leader, oldest first.
     pub(crate) forwarded: VecDeque<ReadContext>,
 }
 
@@ -45,18 +45,19 @@ impl Stand {
     }
 }
 
-/// Everything counted in ticks.
+/// The timers, in ticks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ticks {
-    /// Since the last sign of a leader, the last vote given, the last campaign; of a leader: since it counted its quorum.
+    /// Ticks since the last message from the leader, granted vote or campaign. On a leader: since the last quorum
+    /// check.
     pub(crate) elapsed: u32,
-    /// A campaign begins when `elapsed` reaches this; drawn anew each time.
+    /// The randomized election timeout. A campaign starts when `elapsed` reaches it.
     pub(crate) timeout: u32,
-    /// Of a leader: since its last heartbeat.
+    /// On a leader: ticks since the last heartbeat.
     pub(crate) since_heartbeat: u32,
-    /// Since the last sign of a leader, over any number of campaigns.
+    /// Ticks since the last message from a leader, across any number of campaigns.
     pub(crate) leaderless: u32,
-    /// Campaigns that begin early, because the leader's process is gone.
+    /// The number of shortened election timeouts that remain after a leader-down hint.
     pub(crate) suspicion: u32,
 }
 
@@ -83,7 +84,7 @@ impl Raft {
         }
     }
 
-    /// The one way from stand to stand.
+    /// Changes the role. Every role change goes through this function.
     pub(crate) fn take_stand(&mut self, stand: Stand) {
         match mem::replace(&mut self.stand, stand) {
             Stand::Follower(following) => {
@@ -113,9 +114,9 @@ impl Raft {
         self.ticks.timeout += self.reluctance_ticks();
     }
 
-    /// Enters `term` as a follower that knows no leader yet, or gives up a role within the current term.
+    /// Becomes a follower without a known leader in `term`, which may be the current term.
     pub(crate) fn become_follower(&mut self, term: Term) {
-        assert!(self.hard_state.term <= term, "terms never go back");
+        assert!(self.hard_state.term <= term, "the term must not decrease");
         if self.hard_state.term < term {
             self.hard_state.term = term;
             self.hard_state.vote = None;
@@ -123,7 +124,7 @@ impl Raft {
         self.take_stand(Stand::follower(None));
     }
 
-    /// `from` speaks as the leader of our term. False when it cannot be: the term has another leader.
+    /// Accepts `from` as the leader of the current term. Returns false if the term already has a different leader.
     pub(crate) fn follow(&mut self, from: NodeId) -> bool {
         if !matches!(self.stand, Stand::Leader(_)) {
             self.ticks.suspicion = 0;

@@ -1,42 +1,45 @@
-//! Leadership that changes hands at its holder's wish (dissertation 3.10), and elections that need not wait.
+//! Leadership transfer (Raft dissertation, 3.10), resignation and fast failover.
 //!
-//! **Transfer.** The leader takes no more proposals, sends the chosen voter what it lacks, and once that one holds the
-//! whole log tells it to campaign at once (`TimeoutNow`). Such a campaign asks for no pre-votes, and its requests are
-//! *forced*: the lease of the old leader, whose wish it is, does not refuse them. A transfer that has not happened
-//! within an election timeout is given up, and proposals are taken again; a target that campaigns later does no harm,
-//! it is an election like any other. What was proposed before the transfer is in the target's log, so nothing is lost.
+//! **Leadership transfer.** The leader stops accepting proposals and sends the target the entries that it lacks. When
+//! the target has the complete log, the leader tells it to campaign immediately (`TimeoutNow`). That campaign skips
+//! pre-vote, and its requests are *forced*, so voters ignore the leader lease. If the transfer does not complete within
+//! an election timeout, the leader abandons it and accepts proposals again. A target that campaigns later only causes
+//! an ordinary election. No proposal is lost, because the target's log has every entry from before the transfer.
 //!
-//! **Resignation.** A leader whose entries do not arrive cannot bring anybody up to date. It steps down, and tells a voter to
-//! campaign with the log it has. What that one lacks was never committed, so it is lost as with any other change of leaders.
+//! **Resignation.** A leader whose entries do not reach its followers cannot bring a target up to date. It steps down
+//! and tells a voter to campaign with the log that it has. Uncommitted entries may be lost, as in any other leader
+//! change.
 //!
-//! **Suspicion.** When the shell learns that the leader's process is gone, a follower forgets its leader, and with it
-//! the lease, and campaigns within a few ticks. Nothing about safety rests on this: Raft is safe whoever campaigns
-//! whenever. Disturbance is held down by pre-vote, without which a suspicion is ignored: while a quorum hears the
-//! leader, it refuses. The suspicion ends with the leader's next sign of life.
+//! **Fast failover.** When the caller reports that the leader's process is gone (a leader-down hint, or *suspicion*), a
+//! follower forgets the leader and its lease, and campaigns within a few ticks. Safety does not depend on the hint,
+//! because Raft allows any member to campaign at any time. Pre-vote limits the disruption: a quorum that still hears
+//! from the leader rejects the campaign. Without pre-vote, the hint is ignored. The next message from a leader cancels
+//! it.
 
 use crate::Raft;
 use crate::message::Body;
 use crate::stand::Stand;
 use crate::types::NodeId;
 
-/// Short timeouts that one suspicion allows: the first, and one for each stand on the way of three campaigns.
+/// The number of short election timeouts after one leader-down hint. Each role change uses one, so this is enough for
+/// about three campaigns.
 pub(crate) const SUSPICION_CAMPAIGNS: u32 = 6;
-/// The first is within so many ticks, each further one within so many more: those who suspect at the same time, and
-/// meet in one tick, should not meet again.
+/// The first short timeout is at most this many ticks, and the range grows by this much for each further one. Members
+/// that campaign in the same tick are then unlikely to collide again.
 pub(crate) const SUSPICION_TICKS: u32 = 2;
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Transfer {
     pub(crate) to: NodeId,
-    /// Since it began.
+    /// Ticks since the transfer began.
     pub(crate) ticks: u32,
-    /// It was told to campaign, and has shown no life since.
+    /// `TimeoutNow` was sent, and the target has not responded to a heartbeat since.
     pub(crate) told: bool,
 }
 
 impl Raft {
-    /// Whom leadership is being transferred to.
+    /// Returns the target of the leadership transfer in progress, if any.
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.stand {
             Stand::Leader(leading) => leading.transfer.as_ref().map(|transfer| transfer.to),
@@ -44,7 +47,7 @@ impl Raft {
         }
     }
 
-    /// Begins a transfer. Without effect unless this member leads and `to` is another voter that stays one.
+    /// Starts a leadership transfer. Has no effect unless this member leads and `to` is another, non-outgoing voter.
     pub(crate) fn transfer(&mut self, to: NodeId) {
         let can_lead = to != self.config.id && self.configuration().voters.contains(&to);
         let Stand::Leader(leading) = &mut self.stand else { return };
@@ -53,7 +56,7 @@ impl Raft {
         }
     }
 
-    /// Steps down in favour of another voter. Without effect unless this member leads.
+    /// Steps down and tells `to` to campaign. Has no effect unless this member leads and `to` is another voter.
     pub(crate) fn resign(&mut self, to: NodeId) {
         let can_lead = to != self.config.id && self.configuration().voters.contains(&to);
         if can_lead && matches!(self.stand, Stand::Leader(_)) {
@@ -62,7 +65,7 @@ impl Raft {
         }
     }
 
-    /// The leader wants us to lead.
+    /// Handles `TimeoutNow` from the leader.
     pub(crate) fn told_to_campaign(&mut self) {
         if self.may_campaign() {
             self.ask_for_votes(true);

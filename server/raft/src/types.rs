@@ -1,18 +1,18 @@
-//! The words of the protocol: terms, indexes, entries, and who takes part.
+//! The basic types of the protocol: terms, indexes, entries and configurations.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use core::fmt;
 
-/// A member of the cluster. 0 is nobody.
+/// The ID of a cluster member. 0 is not a valid ID.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub u64);
 
-/// A leader's reign. 0 is before the first election.
+/// A Raft term. It is 0 before the first election.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(pub u64);
 
-/// Position in the log. The first entry is 1; 0 means "before the log".
+/// An index in the Raft log. The first entry has index 1, and 0 is the position before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
@@ -30,12 +30,12 @@ pub struct Position {
 pub struct MissingEntries {
     /// The newest position that its log may have reached.
     pub last: Position,
-    /// Its disk is known to have corrupted them. Otherwise they may be part of a torn write, which was never acknowledged.
+    /// The entries are known to be corrupt. Otherwise they may be part of a torn write, which was never acknowledged.
     pub is_certain: bool,
 }
 
 impl MissingEntries {
-    /// One description that covers both.
+    /// Combines two possible losses into one that covers both.
     pub fn merge(one: Option<MissingEntries>, other: Option<MissingEntries>) -> Option<MissingEntries> {
         one.into_iter().chain(other).reduce(|one, other| MissingEntries {
             last: one.last.max(other.last),
@@ -77,28 +77,28 @@ impl Index {
     }
 }
 
-/// What an entry says.
+/// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Payload {
     /// A new leader's first entry: it lets entries of earlier terms commit.
     Empty,
     /// A command for the state machine, opaque to Raft.
     Data(Arc<[u8]>),
-    /// A new configuration, in force from the moment the entry is in a member's log.
+    /// A new configuration, which takes effect on a member as soon as the entry is in its log.
     Config(Arc<ConfigEntry>),
 }
 
-/// The whole configuration an entry puts in force, and what it tells the state machine.
+/// The payload of a configuration change: the complete new configuration, and data for the state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ConfigEntry {
-    /// Who takes part from here on.
+    /// The membership from this entry on.
     pub configuration: Configuration,
-    /// Opaque to Raft; empty when the leader leaves a joint configuration by itself.
+    /// Opaque to Raft. Empty when the leader automatically leaves a joint configuration.
     pub data: Arc<[u8]>,
 }
 
 impl Payload {
-    /// Bytes this payload counts for in every size limit.
+    /// Returns the size of this payload as counted by all size limits.
     pub fn size_bytes(&self) -> usize {
         match self {
             Payload::Empty => 0,
@@ -111,63 +111,64 @@ impl Payload {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// The term of the leader that made it.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its place in the log.
+    /// The entry's index in the log.
     pub index: Index,
-    /// What it says.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What a member must never forget.
+/// The term and vote, which a member must persist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
     /// The newest term seen.
     pub term: Term,
-    /// Whom this member voted for in `term`.
+    /// The candidate that this member voted for in `term`.
     pub vote: Option<NodeId>,
 }
 
-/// Who takes part. *Joint* while `outgoing` is not empty: then every decision needs a majority of `voters` and one of
-/// `outgoing` (Raft paper, section 6).
+/// The cluster membership. It is *joint* while `outgoing` is not empty. Every decision then needs a majority of
+/// `voters` and a majority of `outgoing` (Raft paper, section 6).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Configuration {
     /// Members that vote and count for commit.
     pub voters: BTreeSet<NodeId>,
-    /// While joint: the voters before, whose majority is needed too.
+    /// The previous voters, in a joint configuration. Empty otherwise.
     pub outgoing: BTreeSet<NodeId>,
-    /// Members that receive the log only. One that is in `outgoing` as well votes until the joint configuration ends.
+    /// Members that only receive the log. A learner that is also in `outgoing` votes until the joint configuration
+    /// ends.
     pub learners: BTreeSet<NodeId>,
 }
 
 impl Configuration {
-    /// Two majorities are needed.
+    /// Returns whether this is a joint configuration, which needs two majorities.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// It votes, in either half.
+    /// Returns whether `member` is in `voters` or `outgoing`.
     pub fn is_voter(&self, member: NodeId) -> bool {
         self.voters.contains(&member) || self.outgoing.contains(&member)
     }
 
-    /// It takes part.
+    /// Returns whether `member` is a voter or a learner.
     pub fn contains(&self, member: NodeId) -> bool {
         self.is_voter(member) || self.learners.contains(&member)
     }
 
-    /// Everybody who takes part, each once, in order.
+    /// Returns all voters and learners.
     pub fn members(&self) -> BTreeSet<NodeId> {
         self.voters.iter().chain(&self.outgoing).chain(&self.learners).copied().collect()
     }
 
-    /// What follows a joint configuration.
+    /// Returns the configuration that results from leaving this joint configuration.
     #[must_use]
     pub fn left(&self) -> Configuration {
         Configuration { outgoing: BTreeSet::new(), ..self.clone() }
     }
 
-    /// Whether a correct cluster can have it: somebody votes, nobody is both voter and learner, 0 is nobody.
+    /// Returns whether the configuration is valid: `voters` is not empty and has no learner, and no member has ID 0.
     pub fn is_possible(&self) -> bool {
         !self.voters.is_empty() && self.voters.is_disjoint(&self.learners) && !self.contains(NodeId(0))
     }
@@ -177,7 +178,7 @@ impl Configuration {
     }
 }
 
-/// Names a snapshot: the state after applying `index`.
+/// Identifies a snapshot, which is the state after applying `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SnapshotMeta {
     /// The last entry the snapshot contains.

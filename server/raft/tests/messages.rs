@@ -1,4 +1,4 @@
-//! One member and hand-made messages: rules that whole clusters rarely put to the test.
+//! Sends constructed messages to a single member, to test rules that cluster tests rarely exercise.
 
 use std::sync::Arc;
 

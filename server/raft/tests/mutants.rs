@@ -1,5 +1,5 @@
-//! Planted bugs are found by the same random schedules that find nothing without them. Two are too rare for that,
-//! commit-old-term and async-append-aba: the model checker finds them (`evenkeel-raft-model`).
+//! Checks that random schedules detect the mutants, and pass without them. Two mutants, commit-old-term and
+//! async-append-aba, show too rarely for this. The model checker (`evenkeel-raft-model`) detects them.
 #![cfg(feature = "mutants")]
 
 mod support;

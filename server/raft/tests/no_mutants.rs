@@ -1,4 +1,4 @@
-//! A build without the feature has no planted bugs: there is nothing to switch, and nothing to look at.
+//! Checks that a build without the `mutants` feature has no way to enable a mutant.
 #![cfg(not(feature = "mutants"))]
 #![allow(clippy::disallowed_methods, reason = "reads manifests")]
 

@@ -1,4 +1,4 @@
-//! What holds for every schedule and every input.
+//! Property tests: invariants that must hold for every schedule and every input.
 
 mod support;
 

@@ -1,22 +1,25 @@
-//! Runs `tests/scripts/*.txt`: one file per behaviour, named like a claim.
+//! Runs the data-driven tests in `tests/scripts/*.txt`. Each file tests one behaviour and is named after it.
 //!
-//! A file is a sequence of blocks: commands, `---`, what they made happen, an empty line. Lines with `#` are comments.
-//! `UPDATE=1 cargo test -p evenkeel-raft --test scripts` rewrites what happens; review it as a diff.
+//! A file is a sequence of blocks. Each block has commands, `---`, the expected output and an empty line. Lines that
+//! start with `#` are comments. `UPDATE=1 cargo test -p evenkeel-raft --test scripts` regenerates the output, which you
+//! should review as a diff.
 //!
 //! | Command | Effect |
 //! |---|---|
-//! | `cluster nodes=3 [learners=1] [leader=1] [pre-vote=off] [check-quorum=off] [LIMIT=N …]` | new members 1..=N |
-//! | `tick ID\|all N`, `campaign ID`, `advance ID N` | time passes; an election by hand; the election clock alone |
-//! | `deliver [FROM TO]` | everything until all is quiet; or what now waits on one link |
-//! | `drop`, `dup`, `reorder`, `delay` `[FROM TO]`, `release` | loses, repeats, reverses, puts aside (and back) what waits |
-//! | `partition ID…`, `cut FROM TO`, `heal` | packets on these links are lost on delivery |
-//! | `propose ID TEXT [forward]`, `read ID CONTEXT` | a client's wish; after `+ ` its effects wait for the next command |
-//! | `hold-disk ID`, `persist ID [N]`, `free-disk ID` | writes wait; N of them (all) complete; no more waiting |
-//! | `crash ID`, `restart ID`, `compact ID INDEX`, `unreachable ID PEER` | crashes lose what is not durable |
-//! | `change ID +N ~N -N…`, `join N` | a wish about voters (+), learners (~), the gone (-); an empty member starts |
-//! | `transfer ID TO`, `suspect ID PEER` | leadership changes hands; PEER's process is known to be gone |
-//! | `candidacy ID willing\|reluctant\|unable` | whether it should lead |
-//! | `trace on\|off`, `packets`, `log ID`, `status`, `configuration ID`, `progress ID` | show more |
+//! | `cluster nodes=3 [learners=1] [leader=1] [pre-vote=off] [check-quorum=off] [LIMIT=N …]` | Creates members 1..=N. |
+//! | `tick ID\|all N`, `campaign ID`, `advance ID N` | Ticks; starts an election; advances only the election timer. |
+//! | `deliver [FROM TO]` | Delivers messages until none is left, or only those now queued on one link. |
+//! | `drop`, `dup`, `reorder`, `delay` `[FROM TO]` | Drops, duplicates, reverses or holds back the queued messages. |
+//! | `release` | Queues the delayed messages again. |
+//! | `partition ID…`, `cut FROM TO`, `heal` | Makes these links drop messages on delivery, or restores them. |
+//! | `propose ID TEXT [forward]`, `read ID CONTEXT` | A request. After `+ `, its output waits for the next command. |
+//! | `hold-disk ID`, `persist ID [N]`, `free-disk ID` | Pauses writes; completes N of them (default all); resumes. |
+//! | `crash ID`, `restart ID` | Crashes a member, which loses all that is not durable; restarts it. |
+//! | `compact ID INDEX`, `unreachable ID PEER` | Compacts the log; reports a failed delivery to PEER. |
+//! | `change ID +N ~N -N…`, `join N` | Adds voters (+) or learners (~), or removes (-); starts an empty member. |
+//! | `transfer ID TO`, `suspect ID PEER` | Transfers leadership; reports that PEER's process is gone. |
+//! | `candidacy ID willing\|reluctant\|unable` | Sets whether the member should try to become leader. |
+//! | `trace on\|off`, `packets`, `log ID`, `status`, `configuration ID`, `progress ID` | Prints more detail. |
 #![allow(clippy::disallowed_methods, reason = "scripts are files")]
 
 mod support;

@@ -1,6 +1,6 @@
-//! Breadth first through all states of a scope: the first violation found has the shortest trace.
+//! Breadth-first search over all states of a scope, so the first violation found has the shortest trace.
 #![allow(clippy::disallowed_methods, reason = "how long an exploration took is reported")]
-#![allow(clippy::disallowed_types, reason = "a set of fingerprints that is only asked, never walked")]
+#![allow(clippy::disallowed_types, reason = "the set of fingerprints is never iterated")]
 
 use std::collections::HashSet;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -12,62 +12,62 @@ use crate::recover;
 use crate::scope::Scope;
 use crate::world::{Action, Outcome, World};
 
-/// How far to look.
+/// The limits of a search.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Steps from the beginning.
+    /// The maximum number of steps from the initial state.
     pub depth: u32,
-    /// Different states.
+    /// The maximum number of distinct states.
     pub states: u64,
-    /// Time.
+    /// The maximum running time.
     pub time: Duration,
 }
 
-/// No end but the scope's own.
+/// No limits: explores the entire scope.
 pub const EVERYTHING: Limits = Limits { depth: u32::MAX, states: u64::MAX, time: Duration::MAX };
 
-/// What was seen.
+/// The result of a search.
 #[derive(Debug)]
 pub struct Report {
-    /// Different states.
+    /// The number of distinct states.
     pub states: u64,
-    /// Steps taken.
+    /// The number of steps executed.
     pub transitions: u64,
-    /// Steps from the beginning to the last states looked at.
+    /// The number of steps from the initial state to the deepest states explored.
     pub depth: u32,
-    /// States from which the recovery of the cluster was tried.
+    /// The number of states from which recovery was checked.
     pub recoveries: u64,
     /// Time taken.
     pub time: Duration,
-    /// Nothing of the scope is left.
+    /// The entire scope was explored without a violation.
     pub is_complete: bool,
-    /// The first claim that does not hold, with the way there.
+    /// The first violation found.
     pub violation: Option<Violation>,
 }
 
-/// A claim that does not hold.
+/// A violated property, with a counterexample.
 #[derive(Debug)]
 pub struct Violation {
-    /// Which.
+    /// A description of the violation.
     pub claim: String,
-    /// The shortest way there, in words.
+    /// The shortest trace that leads to the violation, as text.
     pub trace: Vec<String>,
 }
 
-/// A way from the beginning, shared with the ways that branch off later.
+/// A path from the initial state. Paths share their common prefixes.
 #[derive(Debug)]
 struct Path {
     before: Option<Arc<Path>>,
     action: Action,
 }
 
-/// Recovery is tried from one state of so many.
+/// Recovery is checked from one in this many states.
 const RECOVERY_SAMPLE: u64 = 256;
 
-/// Of a recovery that fails, so much is told.
+/// The maximum number of trace lines shown for a failed recovery.
 const RECOVERY_LINES: usize = 40;
 
-/// Looks at every state.
+/// Explores the states of `scope` until it finds a violation, reaches a limit or has seen them all.
 pub fn explore(scope: &Scope, limits: Limits) -> Report {
     let began = Instant::now();
     let mut seen = Seen::default();
@@ -103,7 +103,7 @@ pub fn explore(scope: &Scope, limits: Limits) -> Report {
                 let mut successor = world.clone();
                 let violation = step(&mut successor, scope, action);
                 if violation.is_none() && world.includes(&successor) {
-                    continue; // Nothing happened but that less may happen now.
+                    continue; // The step only reduced what can still happen.
                 }
                 let fingerprint = successor.fingerprint();
                 if violation.is_none() && !seen.insert(fingerprint) {
@@ -141,7 +141,7 @@ fn step(world: &mut World, scope: &Scope, action: Action) -> Option<String> {
     .err()
 }
 
-/// A failed assertion is a claim that does not hold.
+/// Runs `work`, and converts a panic into a violation.
 fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
@@ -150,7 +150,7 @@ fn caught<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     })
 }
 
-/// Goes the way again and tells what happens.
+/// Replays a path and returns its trace.
 fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
     let mut actions = Vec::new();
     let mut at = Some(path);
@@ -175,7 +175,7 @@ fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
             break;
         }
     }
-    // Recovery is told as well, when that is what fails.
+    // If recovery fails from the final state, include it in the trace.
     let mut outcome = Outcome::told();
     if caught(|| recover::try_from(&world, scope, &mut outcome)).is_err() {
         trace.push("--- all faults end ---".to_owned());
@@ -185,7 +185,7 @@ fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
     trace
 }
 
-/// Fingerprints are hashes already.
+/// An identity hasher, because fingerprints are already hashes.
 #[derive(Default)]
 struct AsItIs(u64);
 

@@ -1,7 +1,7 @@
-//! Fingerprints: 64 bits that stand for a state.
+//! 64-bit state fingerprints.
 //!
-//! Each word is folded in by a full 64 by 64 bit product, so every bit of the input reaches every bit of the result. Two
-//! states of a million share a fingerprint with a chance of 1 in 30 million; then one of them is not looked at.
+//! Each word is mixed in with a full 64 by 64 bit multiplication, so every input bit affects every output bit. Among a
+//! million states, the probability of a collision is about 1 in 30 million. A collision makes the search skip a state.
 
 use std::hash::{Hash, Hasher};
 

@@ -1,18 +1,18 @@
-//! What must hold, over all members and all time. A state's history is what the claims need to remember of its past.
+//! The safety properties that the model checker verifies, and the history that they need about a state's past.
 //!
-//! | Claim | Looked at |
+//! | Property | Checked |
 //! |---|---|
-//! | a term has one leader | everywhere |
-//! | a member votes for one candidate in a term, over any number of crashes | when a vote leaves |
-//! | committed entries are the same everywhere, for ever | everywhere |
-//! | a leader of a later term holds every committed entry | everywhere |
-//! | logs that agree at an index agree before it | everywhere |
-//! | a read index covers what was committed anywhere before the read began | when a read is confirmed |
-//! | the configuration in force is the newest in the log | everywhere |
-//! | uncommitted bytes are those of the uncommitted entries, none without leadership | everywhere |
-//! | ledger: a vote or an acceptance that leaves is on the disk | when it leaves |
-//! | ledger: what a member believes durable is on its disk | everywhere |
-//! | ledger: what a leader counts is on the follower's disk, until that one enters a later term | everywhere |
+//! | A term has at most one leader. | in every state |
+//! | A member votes for at most one candidate per term, even across crashes. | when a vote is sent |
+//! | A committed entry is the same on all members and never changes. | in every state |
+//! | A leader has every entry committed in an earlier term. | in every state |
+//! | Logs that match at an index match at all earlier indexes. | in every state |
+//! | A read index covers all entries committed anywhere before the read began. | when a read is confirmed |
+//! | The active configuration is the newest one in the log. | in every state |
+//! | `uncommitted_bytes` is the size of a leader's uncommitted entries, and otherwise 0. | in every state |
+//! | Durability: a vote or an acknowledgement is on disk before it is sent. | when it is sent |
+//! | Durability: what a member considers persisted is on its disk. | in every state |
+//! | Durability: a match index is on the follower's disk, until the follower enters a later term. | in every state |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use evenkeel_raft::*;
 use crate::member::{Disk, Member};
 use crate::show;
 
-/// What the claims remember.
+/// The facts about a state's past that the properties depend on.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub struct History {
     leaders: BTreeMap<Term, NodeId>,
     votes: BTreeMap<(NodeId, Term), NodeId>,
-    /// Each committed entry, and the term in which that was first known.
+    /// Each committed entry, with the term in which it was first seen as committed.
     decided: Vec<(Entry, Term)>,
-    /// How much was decided when the read began.
+    /// For each pending read, the highest committed index when it began.
     reads: BTreeMap<(NodeId, ReadContext), Index>,
 }
 
@@ -45,7 +45,7 @@ impl History {
         Index(self.decided.len() as u64)
     }
 
-    /// A message leaves.
+    /// Checks a message that is being sent.
     pub fn sends(
         &mut self,
         from: NodeId,
@@ -78,12 +78,12 @@ impl History {
         }
     }
 
-    /// A batch of reads begins.
+    /// Records the start of a batch of reads.
     pub fn read_began(&mut self, id: NodeId, context: ReadContext) {
         self.reads.insert((id, context), self.decided());
     }
 
-    /// It ends.
+    /// Checks the result of a batch of reads.
     pub fn read_ended(&mut self, id: NodeId, read: ReadState) -> Claim {
         match read {
             ReadState::Dropped { context } => {
@@ -91,7 +91,7 @@ impl History {
                 Ok(())
             }
             ReadState::Confirmed { context, index } => match self.reads.remove(&(id, context)) {
-                None => Err(format!("n{id} confirms read {} that nobody waits for", context.0)),
+                None => Err(format!("n{id} confirms read {} that is not pending", context.0)),
                 Some(floor) => claim(floor <= index, || {
                     format!("stale read {} at n{id}: index {index}, but {floor} was committed before", context.0)
                 }),
@@ -99,12 +99,12 @@ impl History {
         }
     }
 
-    /// Nobody at `id` waits any more.
+    /// Discards the pending reads of a member that crashed.
     pub fn crashed(&mut self, id: NodeId) {
         self.reads.retain(|(reader, _), _| *reader != id);
     }
 
-    /// The member with the number `at` has changed.
+    /// Checks the properties after a step has changed `members[at]`.
     pub fn changed(&mut self, members: &[Arc<Member>], at: usize, consequences_only: bool) -> Claim {
         let (id, member) = (NodeId(at as u64 + 1), &members[at]);
         self.commits(id, &member.raft)?;
@@ -138,7 +138,7 @@ impl History {
                 None => self.decided.push((entry.clone(), raft.hard_state().term)),
             }
         }
-        claim(raft.committed() <= self.decided(), || format!("n{id} commits {} that nobody had", raft.committed()))
+        claim(raft.committed() <= self.decided(), || format!("n{id} commits {}, which no member had", raft.committed()))
     }
 
     fn is_complete(&self, id: NodeId, raft: &Raft) -> Claim {
@@ -152,7 +152,7 @@ impl History {
         Ok(())
     }
 
-    /// What no later step can be compared with: terms that everybody has left for good.
+    /// Discards the history of terms that members have durably left, because no later step can conflict with it.
     fn forget(&mut self, members: &[Arc<Member>]) {
         let term_of = |id: NodeId| members[id.0 as usize - 1].disk.hard_state.term;
         self.votes.retain(|(voter, term), _| term_of(*voter) <= *term);
@@ -164,7 +164,9 @@ impl History {
 fn trusts_its_disk(id: NodeId, member: &Member) -> Claim {
     let persisted = member.raft.persisted();
     let Some(entry) = member.raft.entry(persisted) else { return Ok(()) };
-    claim(member.disk.holds(entry), || format!("n{id} believes {} durable, it is not on its disk", show::entry(entry)))
+    claim(member.disk.holds(entry), || {
+        format!("n{id} considers {} durable, but it is not on its disk", show::entry(entry))
+    })
 }
 
 fn is_trusted_rightly(leader: &Member, members: &[Arc<Member>]) -> Claim {
@@ -175,7 +177,7 @@ fn is_trusted_rightly(leader: &Member, members: &[Arc<Member>]) -> Claim {
         }
         let Some(entry) = leader.raft.entry(view.matched) else { continue };
         let holds = follower.disk.holds(entry);
-        claim(holds, || format!("a leader counts {} at n{peer}, it is not on its disk", show::entry(entry)))?;
+        claim(holds, || format!("a leader counts {} at n{peer}, but it is not on that disk", show::entry(entry)))?;
     }
     Ok(())
 }
@@ -195,13 +197,13 @@ fn obeys_its_log(id: NodeId, member: &Member) -> Claim {
         Payload::Config(config) => Some(&config.configuration),
         Payload::Empty | Payload::Data(_) => None,
     });
-    // A snapshot whose write is not handed out yet is seen by the member alone.
+    // Only the member itself knows of a snapshot that it has not returned in a write yet.
     let older = member.writes.iter().filter_map(|write| write.snapshot.as_ref()).next_back();
     let older = &older.unwrap_or(&member.disk.snapshot).configuration;
     let newest = configs.next_back().unwrap_or(older);
     claim(raft.configuration() == newest, || {
         let (ours, newest) = (show::configuration(raft.configuration()), show::configuration(newest));
-        format!("n{id} acts on {ours}, the newest in its log is {newest}")
+        format!("n{id} uses configuration {ours}, but the newest in its log is {newest}")
     })
 }
 

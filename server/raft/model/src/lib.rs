@@ -1,36 +1,39 @@
-//! Small-scope model checking of the core that ships.
+//! A bounded model checker for the production Raft implementation.
 //!
-//! Not a model *of* Raft: each member of a [`World`](world::World) is an [`evenkeel_raft::Raft`], the very code the
-//! server runs, with a disk and a network that do the worst that the caller's contract allows. [`explore`] looks at
-//! every state that a [`Scope`](scope::Scope) permits (so many members, campaigns, proposals, crashes, …), breadth
-//! first, and compares each with the claims in [`history`]. Nearly all bugs of consensus show in a handful of members
-//! and faults; random schedules (`tests/properties.rs` of the core) cover what is larger.
+//! It does not check an abstract model of Raft. Each member of a [`World`](world::World) is an [`evenkeel_raft::Raft`],
+//! the code that the server runs, with a disk and a network that behave as badly as the caller's contract allows. A
+//! [`Scope`](scope::Scope) bounds the number of members, campaigns, proposals, crashes and so on. [`explore`] visits
+//! every state within those bounds, breadth first, and checks the properties in [`history`]. Nearly all consensus bugs
+//! show with a few members and faults. The random schedules in `tests/properties.rs` of `evenkeel-raft` cover larger
+//! cases.
 //!
-//! # Why an explorer of our own
+//! # Why not `stateright`
 //!
-//! `stateright` does the same, but wants states that are compared and hashed as a whole, 64 bits at a time. Here a step
-//! changes one member of three, and the others are shared between states together with their fingerprints; the
-//! network's fingerprint is a sum over links; and what differs in nothing that matters (numbers of writes, chance,
-//! answers of terms that are over) is taken out before. That makes a step cost a clone and a hash of one member, and
-//! this crate has no dependency. What `stateright` has and this has not: liveness over cycles (see [`recover`] for what
-//! is tried instead), a web view, several threads (scopes run side by side).
+//! `stateright` does the same search, but compares and hashes each state as a whole. Here a step changes only one
+//! member, and states share the other members and their fingerprints. The network's fingerprint is a sum over its
+//! links. Irrelevant differences, such as write sequence numbers, the RNG and responses from past terms, are removed
+//! before hashing. A step therefore costs one clone and one hash of a single member, and this crate needs no external
+//! dependency. Unlike `stateright`, it has no liveness checking over cycles ([`recover`] is the substitute), no web
+//! interface and no parallel search, although separate scopes run in parallel.
 //!
-//! # What is reduced, and why that is sound
+//! # State space reductions, and why they are sound
 //!
-//! - *Loss is free and never a step*: a delivery may leave out what came before it on its link.
-//! - *Nobody is down*: a member to which nothing is delivered is as good as down, so crash and start are one step.
-//! - *The first candidate is n1, the first other to do anything is n2*: until then they are alike. Symmetry is not used
-//!   beyond that: names stand in ordered sets, so states would have to be renamed in every container of the core.
-//! - *A step that changes nothing is not taken*: the same state with more left to happen is there already.
-//! - *Time is events*: a follower's patience ends, its lease ends, a leader's clock ticks; nothing else counts ticks.
+//! - *Message loss is not a step.* A delivery may drop the earlier messages on its link.
+//! - *A crash and restart is one step.* A member that is down is equivalent to one that receives no messages.
+//! - *The first candidate is n1, and the next member to act is n2.* Until then, the members are interchangeable. No
+//!   further symmetry is used, because member IDs are keys of ordered sets and would have to be renamed in every
+//!   container of the Raft state.
+//! - *A step that changes nothing is skipped.* The same state with a larger budget has already been visited.
+//! - *Time is a set of events.* A follower's election timeout expires, its leader lease expires, or a leader's clock
+//!   ticks. No other ticks are counted.
 //!
-//! # What is outside
+//! # What is not covered
 //!
-//! Several inputs before one `take_ready`, and `Applied` that lags behind what was delivered. `tests/properties.rs` of
-//! the core does both to a single member, with inputs at random, and claims no more than that nothing panics and nothing
-//! is delivered twice; its clusters take what is owed after each input and apply at once, as the worlds here do. Members
-//! whose state machines lag, among others that do not, are the simulator's: there an apply task and a disk of their own
-//! make them lag. In the core the applied index decides how far the log may be cut (`Compact`), and nothing else.
+//! The search does not cover several inputs before one `take_ready`, or an applied index that lags behind the delivered
+//! entries. `tests/properties.rs` of `evenkeel-raft` does both to a single member with random inputs, but checks only
+//! that nothing panics and nothing is delivered twice. Its clusters, like those here, process the output after each
+//! input and apply entries immediately. The simulator covers clusters in which some state machines lag, because each
+//! member there has its own apply task and disk. Within Raft, the applied index only limits log compaction (`Compact`).
 
 pub mod explore;
 pub mod hash;

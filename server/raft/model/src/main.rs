@@ -1,14 +1,14 @@
-//! Looks at the states of scopes.
+//! The command line of the Raft model checker.
 //!
 //! ```text
-//! cargo run --release -p evenkeel-raft-model -- --check                  all scopes, all planted bugs (minutes)
-//! cargo run --release -p evenkeel-raft-model -- --config votes           one scope, completely
+//! cargo run --release -p evenkeel-raft-model -- --check                   all scopes and all mutants (minutes)
+//! cargo run --release -p evenkeel-raft-model -- --config votes            one scope, completely
 //! cargo run --release -p evenkeel-raft-model -- --config reads --allow campaign=2 --allow crash=1 --seconds 3600
-//! cargo run --release -p evenkeel-raft-model -- --config commit-old-term  a planted bug, with the shortest way to it
+//! cargo run --release -p evenkeel-raft-model -- --config commit-old-term  a mutant, with its shortest trace
 //! ```
 //!
-//! Exit code 1: a claim does not hold (its shortest trace is printed), or with `--check` a planted bug is not found.
-//! 2: the command line.
+//! The exit code is 1 if a property is violated, in which case the shortest trace is printed, or if `--check` does not
+//! detect a mutant. It is 2 for an invalid command line.
 #![allow(clippy::print_stdout, clippy::print_stderr, clippy::disallowed_methods, reason = "a command")]
 
 use std::process::ExitCode;
@@ -19,11 +19,11 @@ use evenkeel_raft_model::explore::{EVERYTHING, Limits, Report, explore};
 use evenkeel_raft_model::scope::{Luck, Scope};
 use evenkeel_raft_model::scopes::{self, PREY, Prey};
 
-/// Scopes looked at side by side by `--check`.
+/// The number of scopes that `--check` explores in parallel.
 const THREADS: usize = 2;
 
 fn main() -> ExitCode {
-    // A failed assertion is a claim that does not hold, and is shown with its trace.
+    // A failed assertion is reported as a violation with its trace, so suppress the default panic message.
     std::panic::set_hook(Box::new(|_| {}));
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if arguments == ["--check"] {
@@ -64,7 +64,7 @@ fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
     Some((scopes, limits))
 }
 
-/// `campaign=3`.
+/// Parses an `--allow` value such as `campaign=3`.
 fn allowance(text: &str) -> Option<(Luck, u8)> {
     let (name, count) = text.split_once('=')?;
     let (_, luck) = Luck::NAMES.iter().find(|(other, _)| *other == name)?;
@@ -81,11 +81,11 @@ fn usage() -> ExitCode {
     }
     let names = |names: Vec<&str>| names.join(" ");
     eprintln!("kinds: {}", names(Luck::NAMES.iter().map(|(name, _)| *name).collect()));
-    eprintln!("planted bugs: {}", names(PREY.iter().map(|prey| prey.name).collect()));
+    eprintln!("mutants: {}", names(PREY.iter().map(|prey| prey.name).collect()));
     ExitCode::from(2)
 }
 
-/// Every scope holds, completely; every planted bug is found.
+/// Checks that every scope is fully explored without a violation, and that every mutant is detected.
 fn check() -> ExitCode {
     let scopes = scopes::all().into_iter().map(Job::Holds);
     let jobs = Mutex::new(scopes.chain(PREY.iter().map(Job::Finds)).collect::<Vec<_>>().into_iter());
@@ -109,7 +109,7 @@ enum Job {
 }
 
 impl Job {
-    /// Whether it came out as it must.
+    /// Runs the job, and returns whether it had the expected result.
     fn run(&self) -> bool {
         match self {
             Job::Holds(scope) => {

@@ -1,4 +1,4 @@
-//! One member: the shipped core, its disk, and the writes between them.
+//! One member of the model: the production Raft state machine, its disk, and its pending writes.
 
 use std::collections::VecDeque;
 
@@ -6,7 +6,7 @@ use evenkeel_raft::*;
 
 use crate::hash::fingerprint;
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Debug, Default, Hash)]
 pub struct Disk {
     /// Term and vote.
@@ -23,7 +23,7 @@ impl Disk {
     /// Makes a write durable.
     pub fn perform(&mut self, write: &Write) {
         if let Some(hard_state) = write.hard_state {
-            assert!(self.hard_state.term <= hard_state.term, "a durable term goes back");
+            assert!(self.hard_state.term <= hard_state.term, "the durable term decreases");
             self.hard_state = hard_state;
         }
         if let Some(snapshot) = &write.snapshot {
@@ -59,13 +59,13 @@ impl Disk {
 /// One member.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// The shipped core.
+    /// The production Raft state machine.
     pub raft: Raft,
-    /// What it would start from.
+    /// The durable state, from which the member restarts.
     pub disk: Disk,
-    /// Handed over, not yet durable.
+    /// Pending writes, which are not durable yet.
     pub writes: VecDeque<Write>,
-    /// Stands for all of the above.
+    /// The fingerprint of the fields above.
     pub fingerprint: u64,
     config: Config,
 }
@@ -80,7 +80,7 @@ impl Member {
         member
     }
 
-    /// After a change, before anybody looks at the fingerprint.
+    /// Recomputes the fingerprint. Call this after every change.
     pub fn seal(&mut self) {
         let writes = self.writes.iter().map(|write| {
             let Write { seq: _, hard_state, snapshot, entries, messages } = write;
@@ -90,14 +90,14 @@ impl Member {
         self.fingerprint = fingerprint(&(&self.raft, &self.disk, writes));
     }
 
-    /// Crashes when the first `survive` of its writes have reached the disk, and starts again.
+    /// Crashes and restarts the member. Only the first `survive` pending writes reach the disk.
     pub fn crash(&mut self, survive: usize) {
         self.writes.iter().take(survive).for_each(|write| self.disk.perform(write));
         self.writes.clear();
         self.raft = Raft::new(self.config.clone(), self.disk.restored());
     }
 
-    /// The state machine after applying `index`, as far as Raft knows it.
+    /// Returns the snapshot metadata for the state after applying `index`.
     fn state_at(&self, index: Index) -> SnapshotMeta {
         let Disk { snapshot, entries, .. } = &self.disk;
         let applied = entries.iter().filter(|entry| snapshot.index < entry.index && entry.index <= index);
@@ -110,7 +110,7 @@ impl Member {
         SnapshotMeta { index, term, configuration }
     }
 
-    /// What a member that needs a snapshot is sent: the checkpoint, or what is applied while there is none.
+    /// Returns the Raft snapshot for a follower: the checkpoint, or the applied state if there is no checkpoint.
     pub fn snapshot(&self) -> SnapshotMeta {
         match self.disk.snapshot.index {
             Index(0) => self.state_at(self.raft.applied().min(self.disk.last())),
@@ -118,7 +118,7 @@ impl Member {
         }
     }
 
-    /// A checkpoint of everything applied; the log before it is forgotten.
+    /// Creates a checkpoint of all applied entries, and compacts the log up to it.
     pub fn compact(&mut self) {
         let index = self.raft.applied().min(self.raft.persisted());
         let replaces = self.writes.iter().any(|write| write.snapshot.is_some());
@@ -130,17 +130,17 @@ impl Member {
         }
     }
 
-    /// Time passes, and no leader shows life.
+    /// Expires the leader lease, as if an election timeout had passed without a message from the leader.
     pub fn lapse(&mut self) {
         self.raft.advance_election_clock(self.config.election_ticks);
     }
 
-    /// What it is.
+    /// Returns the member's role.
     pub fn role(&self) -> Role {
         self.raft.standing().role
     }
 
-    /// In memory.
+    /// Returns the member's term in memory.
     pub fn term(&self) -> Term {
         self.raft.hard_state().term
     }

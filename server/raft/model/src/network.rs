@@ -1,11 +1,11 @@
-//! Messages under way.
+//! The network model: messages in flight.
 //!
-//! Each link is a queue. A delivery takes any message of it: those before it are lost, which costs nothing, or stay for
-//! later ("overtaken"), or the message itself stays and comes again ("repeated"); both are counted. So loss is free, and
-//! with enough counted deliveries every order is possible.
+//! Each link is a queue, and a delivery may take any message from it. By default, the earlier messages on the link are
+//! lost, which uses no budget. A delivery can instead keep the earlier messages (reordering) or keep the delivered
+//! message (duplication), and both use budget. With enough budget, every delivery order is possible.
 //!
-//! An answer of a term that its receiver's *disk* has left behind is taken away at once: terms never go back, and
-//! [`Network::forget_stale`] checks that the core really takes no notice of it.
+//! A response whose term is below the receiver's *durable* term is removed immediately, because terms never decrease.
+//! [`Network::forget_stale`] checks on a sample that the receiver would indeed ignore it.
 
 use std::sync::Arc;
 
@@ -14,38 +14,38 @@ use evenkeel_raft::*;
 use crate::hash::fingerprint;
 use crate::member::Member;
 
-/// One message under way.
+/// A message in flight.
 #[derive(Debug, Hash)]
 pub struct Packet {
     /// Its sender.
     pub from: NodeId,
     /// Its receiver.
     pub to: NodeId,
-    /// What it says.
+    /// The message.
     pub message: Message,
 }
 
-/// All messages under way, in the order in which they were sent.
+/// All messages in flight, in the order in which they were sent.
 #[derive(Clone, Debug, Default)]
 pub struct Network {
     packets: Vec<(u64, Arc<Packet>)>,
 }
 
-/// What becomes of the message delivered and of those before it on its link.
+/// What happens to a delivered message and to the earlier messages on its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// Those before it are lost.
+    /// The earlier messages are lost.
     InOrder,
-    /// Those before it stay.
+    /// The earlier messages stay in flight.
     Overtakes,
-    /// It stays, to come again; those before it are lost.
+    /// The message stays in flight as a duplicate, and the earlier messages are lost.
     Repeats,
 }
 
 impl Network {
-    /// Takes a message; the oldest of its link is lost when there are more than `link_max`.
+    /// Adds a message. If its link already has `link_max` messages, the oldest is lost.
     pub fn send(&mut self, packet: Packet, link_max: usize) {
-        // (A snapshot is never lost this way: its sender would have to hear of it.)
+        // A snapshot is never lost this way, because its sender would have to be notified.
         let is_on_link = |(_, other): &(u64, Arc<Packet>)| {
             (other.from, other.to) == (packet.from, packet.to) && !matches!(other.message.body, Body::Snapshot { .. })
         };
@@ -57,12 +57,12 @@ impl Network {
         self.packets.push((fingerprint(&packet), Arc::new(packet)));
     }
 
-    /// How many are under way.
+    /// Returns the number of messages in flight.
     pub fn len(&self) -> usize {
         self.packets.len()
     }
 
-    /// None is.
+    /// Returns whether no message is in flight.
     pub fn is_empty(&self) -> bool {
         self.packets.is_empty()
     }
@@ -72,13 +72,14 @@ impl Network {
         &self.packets[at].1
     }
 
-    /// Whether another message of its link was sent before.
+    /// Returns whether an earlier message is in flight on the same link.
     pub fn has_older(&self, at: usize) -> bool {
         let (from, to) = self.link(at);
         (0..at).any(|older| self.link(older) == (from, to))
     }
 
-    /// Whether an equal message of its link was sent before: delivering that one does the same.
+    /// Returns whether an equal, earlier message is in flight on the same link. Delivering that one has the same
+    /// effect.
     pub fn has_equal_before(&self, at: usize) -> bool {
         self.packets[..at].iter().any(|(hash, _)| *hash == self.packets[at].0)
     }
@@ -88,7 +89,7 @@ impl Network {
         (packet.from, packet.to)
     }
 
-    /// Takes a message out; returns it and what was lost for it.
+    /// Delivers the message at `at`. Returns it with the messages that were lost as a result.
     pub fn deliver(&mut self, at: usize, fate: Fate) -> (Arc<Packet>, Vec<Arc<Packet>>) {
         let packet = self.packets[at].1.clone();
         let mut lost = Vec::new();
@@ -110,30 +111,30 @@ impl Network {
         (packet, lost)
     }
 
-    /// Takes away what can have no effect any more.
+    /// Removes messages that can no longer have an effect.
     pub fn forget_stale(&mut self, members: &[Arc<Member>]) {
         self.packets.retain(|(hash, packet)| {
             let receiver = &members[packet.to.0 as usize - 1];
             let is_stale = is_answer(&packet.message.body) && packet.message.term < receiver.disk.hard_state.term;
-            // The check costs a step, and each message comes by on many paths.
+            // Check only a sample: the check costs a step, and each message occurs on many paths.
             if is_stale && hash.is_multiple_of(8) {
                 let mut member = Member::clone(receiver);
                 member.raft.step(Input::Message { from: packet.from, message: packet.message.clone() });
-                assert!(member.raft.take_ready().is_none(), "a stale answer has an effect");
+                assert!(member.raft.take_ready().is_none(), "a stale response has an effect");
                 member.seal();
-                assert_eq!(member.fingerprint, receiver.fingerprint, "a stale answer has an effect");
+                assert_eq!(member.fingerprint, receiver.fingerprint, "a stale response has an effect");
             }
             !is_stale
         });
     }
 
-    /// Whether `other` holds the same and perhaps more. Only a step apart: order within links is kept.
+    /// Returns whether these messages are a subsequence of `other`'s. Meant for states that are one step apart.
     pub fn is_part_of(&self, other: &Network) -> bool {
         let mut theirs = other.packets.iter();
         self.packets.iter().all(|(hash, _)| theirs.any(|(other, _)| other == hash))
     }
 
-    /// Equal for networks that hold the same on each link in the same order.
+    /// Returns a fingerprint that depends only on the sequence of messages on each link.
     pub fn fingerprint(&self) -> u64 {
         let mut links: Vec<((NodeId, NodeId), u64)> = Vec::with_capacity(self.packets.len());
         for (hash, packet) in &self.packets {

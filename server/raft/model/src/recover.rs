@@ -1,25 +1,25 @@
-//! Whatever state a cluster is in: once faults end it elects a leader and decides, within a bound.
+//! The liveness check: once faults end, the cluster must elect a leader and commit within a bounded number of steps.
 //!
-//! This is no claim over all futures, but over one fair one: everything is delivered and made durable, in order; as long
-//! as there is no leader, one member after the other runs out of patience, twice in a row (two that split the votes
-//! of a term would else go on doing so); a leader's clock ticks.
+//! The check follows one fair schedule, not all possible ones. Every message is delivered and every write completes, in
+//! order, and leaders' clocks tick. While there is no leader, the members time out one after another, each twice in a
+//! row. Otherwise two members that split the vote could keep doing so forever.
 
 use evenkeel_raft::{NodeId, Role, quorum};
 
 use crate::scope::{Budget, Luck, Scope};
 use crate::world::{Action, Outcome, World};
 
-/// Turns in which a leader must emerge and everybody catch up.
+/// The number of rounds within which a leader must be elected and all members must catch up.
 const TURNS_MAX: usize = 24;
 
-/// Whether the cluster comes to agree from here.
+/// Checks that the cluster recovers from this state.
 pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(), String> {
     let mut world = world.clone();
     let mut act = |world: &mut World, luck: Luck, action: Action| {
         world.set_budget(Budget::of(&[(luck, 1)]));
         world.act(scope, action, outcome);
         if !world.settle(scope, outcome) {
-            return Err("the members never fall silent".to_owned());
+            return Err("the members never stop sending messages".to_owned());
         }
         outcome.violation.clone().map_or(Ok(()), Err)
     };
@@ -57,7 +57,7 @@ pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(
     Ok(())
 }
 
-/// Whom a quorum of its configuration follows.
+/// Returns the leader that a quorum of its configuration follows, if any.
 fn leader(world: &World) -> Option<NodeId> {
     let follows = |id: NodeId, leader: NodeId| {
         let standing = world.member(id).raft.standing();

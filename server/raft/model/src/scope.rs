@@ -1,13 +1,13 @@
-//! How much may happen: who takes part, which faults there are, and how often each.
+//! The bounds of a search: the members, the possible events and faults, and how often each may occur.
 
 use evenkeel_raft::*;
 
-/// What is counted. Everything else (deliveries in order, losses, completions of writes) is free.
+/// An event that uses budget. In-order deliveries, message loss and write completions are unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Luck {
-    /// A member's patience ends.
+    /// A member's election timeout expires.
     Campaign,
-    /// A leader's tick: a heartbeat round, and every other time it counts its quorum.
+    /// A leader's clock ticks. It sends heartbeats on every tick and checks its quorum on every second tick.
     Beat,
     /// A client writes.
     Propose,
@@ -15,26 +15,26 @@ pub enum Luck {
     Read,
     /// A member crashes, loses what was not durable, and starts again.
     Crash,
-    /// A message comes before older ones of its link.
+    /// A message is delivered before earlier ones on its link.
     Overtake,
-    /// A message comes twice.
+    /// A message is duplicated.
     Repeat,
-    /// A follower's lease on its leader ends.
+    /// A follower's leader lease expires.
     Lapse,
-    /// A member takes a checkpoint and forgets its log.
+    /// A member creates a checkpoint and compacts its log.
     Compact,
     /// A leader is told that a message could not be delivered.
     Unreachable,
-    /// A leader is asked to change who takes part, in one of the ways of [`Scope::changes`].
+    /// A leader is asked to make one of the membership changes in [`Scope::changes`].
     Change,
-    /// A leader is asked to hand over.
+    /// A leader is asked to transfer leadership.
     Transfer,
-    /// A member is told that its leader's process is gone, true or not.
+    /// A member gets a leader-down hint, which may be wrong.
     Suspect,
 }
 
 impl Luck {
-    /// All, by the names of the command line.
+    /// All events, with their names on the command line.
     pub const NAMES: [(&str, Luck); KINDS] = [
         ("campaign", Luck::Campaign),
         ("beat", Luck::Beat),
@@ -54,75 +54,75 @@ impl Luck {
 
 const KINDS: usize = Luck::Suspect as usize + 1;
 
-/// How often each may still happen.
+/// How often each event may still occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Budget([u8; KINDS]);
 
 impl Budget {
-    /// So often, all others never.
+    /// Creates a budget with these counts, and zero for all other events.
     pub fn of(parts: &[(Luck, u8)]) -> Budget {
         let mut budget = Budget::default();
         parts.iter().for_each(|&(luck, count)| budget.0[luck as usize] = count);
         budget
     }
 
-    /// The same, but this so often.
+    /// Returns this budget with the count for `luck` replaced.
     #[must_use]
     pub fn with(mut self, luck: Luck, count: u8) -> Budget {
         self.0[luck as usize] = count;
         self
     }
 
-    /// How often it may still happen.
+    /// Returns how often the event may still occur.
     pub fn left(&self, luck: Luck) -> u8 {
         self.0[luck as usize]
     }
 
-    /// It happens.
+    /// Uses up one occurrence of the event.
     pub fn spend(&mut self, luck: Luck) {
         self.0[luck as usize] -= 1;
     }
 }
 
-/// What is explored.
+/// The cluster and the bounds of one search.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// To be asked for by.
+    /// The name for `--config`.
     pub name: &'static str,
-    /// What it is for.
+    /// A short description for the usage text.
     pub about: &'static str,
-    /// Voters 1..=N at first.
+    /// The number of initial voters, whose IDs start at 1.
     pub voters: u64,
-    /// Learners after them.
+    /// The number of initial learners, whose IDs follow the voters'.
     pub learners: u64,
-    /// Members after them that know nothing and are in no configuration yet.
+    /// The number of empty members outside the initial configuration, whose IDs follow the learners'.
     pub joiners: u64,
-    /// What a leader may be asked to change.
+    /// The membership changes that a leader may be asked to make.
     pub changes: &'static [&'static [MemberChange]],
-    /// This one has been elected, and everybody knows; else nothing has happened yet.
+    /// The leader in the initial state, known to all members. If `None`, the search starts before any election.
     pub leader: Option<NodeId>,
     /// See [`Config::pre_vote`].
     pub pre_vote: bool,
     /// See [`Config::check_quorum`].
     pub check_quorum: bool,
-    /// Their writes take time; those of others are durable at once.
+    /// The members whose writes complete in a separate step. All other writes are durable immediately.
     pub slow_disks: &'static [u64],
-    /// An append holds one entry instead of many.
+    /// Limits each append to one entry.
     pub single_entries: bool,
-    /// So many messages are under way on a link at most; one more loses the oldest.
+    /// The maximum number of messages in flight on a link. Sending another drops the oldest.
     pub link_max: usize,
-    /// How much may happen.
+    /// How often each event may occur.
     pub budget: Budget,
-    /// Planted bugs.
+    /// The enabled mutants.
     pub mutants: Mutants,
-    /// Do not compare promises with the disk: only what comes of them counts.
+    /// Skips the durability checks, so that a missing write is detected only by its consequences.
     pub consequences_only: bool,
-    /// Try from some states whether the cluster recovers.
+    /// Checks from a sample of states that the cluster recovers.
     pub recovers: bool,
 }
 
 impl Scope {
-    /// Three voters, nothing happens.
+    /// Creates a scope with three voters and an empty budget.
     pub const fn new(name: &'static str, about: &'static str) -> Scope {
         Scope {
             name,
@@ -144,12 +144,12 @@ impl Scope {
         }
     }
 
-    /// Everybody who ever takes part.
+    /// Returns the total number of members, including those that join later.
     pub fn members(&self) -> u64 {
         self.voters + self.learners + self.joiners
     }
 
-    /// Who takes part at first.
+    /// Returns the initial configuration.
     pub fn configuration(&self) -> Configuration {
         Configuration {
             voters: (1..=self.voters).map(NodeId).collect(),
@@ -158,19 +158,19 @@ impl Scope {
         }
     }
 
-    /// Whether n2 and n3 are alike.
+    /// Returns whether n2 and n3 are interchangeable.
     pub fn is_symmetric(&self) -> bool {
         let is_slow = |id| self.slow_disks.contains(&id);
         self.voters == 3 && self.changes.is_empty() && is_slow(2) == is_slow(3)
     }
 
-    /// What a member knows of that.
+    /// Returns the configuration that a member starts with, which is empty for a joining member.
     pub fn known_to(&self, id: NodeId) -> Configuration {
         let configuration = self.configuration();
         if configuration.contains(id) { configuration } else { Configuration::default() }
     }
 
-    /// A member's limits.
+    /// Returns a member's Raft settings.
     pub fn config(&self, id: NodeId) -> Config {
         let defaults = Config::new(id, id.0);
         Config {

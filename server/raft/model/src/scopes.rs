@@ -1,4 +1,4 @@
-//! The scopes that are looked at.
+//! The scopes that the model checker explores, and the mutants that it must detect.
 
 use evenkeel_raft::MemberChange::*;
 use evenkeel_raft::*;
@@ -6,7 +6,7 @@ use evenkeel_raft::*;
 use crate::scope::Luck::*;
 use crate::scope::{Budget, Luck, Scope};
 
-/// All of them. Each is looked at completely, in seconds; the command line can allow more.
+/// Returns all scopes. Each can be fully explored in seconds, and `--allow` enlarges its budget.
 pub fn all() -> Vec<Scope> {
     let led = |name, about, budget: &[(Luck, u8)]| Scope {
         budget: Budget::of(budget),
@@ -37,39 +37,39 @@ pub fn all() -> Vec<Scope> {
             link_max: 1,
             ..led("old-terms", "entries of old terms, one in each append", old_terms)
         },
-        led("appends", "appends repeated and overtaken", appends),
+        led("appends", "duplicated and reordered appends", appends),
         Scope {
             slow_disks: &[1, 3],
             link_max: 1,
             ..led("overwrite", "entries replaced while they are being written", overwrite)
         },
         Scope { link_max: 1, ..led("reads", "reads while a leader is replaced", reads) },
-        Scope { link_max: 1, ..led("repeated-reads", "answers to heartbeats that come again", repeated_reads) },
+        Scope { link_max: 1, ..led("repeated-reads", "duplicated heartbeat responses", repeated_reads) },
         Scope {
             changes: &[&[Remove(NodeId(2))], &[Remove(NodeId(3))]],
             link_max: 1,
-            ..led("changing-reads", "reads while the quorum that confirms them becomes another", changing_reads)
+            ..led("changing-reads", "reads during a membership change", changing_reads)
         },
-        led("snapshot", "a follower needs what the leader has forgotten", snapshot),
+        led("snapshot", "a follower needs entries that the leader has compacted", snapshot),
         Scope {
             pre_vote: true,
             check_quorum: true,
             link_max: 1,
-            ..unled("pre-votes", "pre-votes, leases that end", pre_votes)
+            ..unled("pre-votes", "pre-votes and expiring leader leases", pre_votes)
         },
         Scope {
             pre_vote: true,
             check_quorum: true,
             link_max: 1,
-            ..led("suspicion", "anybody suspects the leader at any time, rightly or not", suspicion)
+            ..led("suspicion", "true and false leader-down hints at any time", suspicion)
         },
-        led("transfer", "leadership is handed over while others campaign", transfer),
+        led("transfer", "leadership transfer while other members campaign", transfer),
         Scope {
             voters: 2,
             joiners: 1,
             changes: &[&[AddVoter(NodeId(3))], &[Remove(NodeId(1))], &[Remove(NodeId(2))]],
             link_max: 1,
-            ..led("single-changes", "of two members one may go, a third may come", single)
+            ..led("single-changes", "one of two members is removed, or a third is added", single)
         },
         Scope {
             voters: 2,
@@ -83,7 +83,7 @@ pub fn all() -> Vec<Scope> {
             voters: 2,
             joiners: 1,
             changes: &[&[AddVoter(NodeId(3)), Remove(NodeId(1))], &[AddVoter(NodeId(3)), Remove(NodeId(2))]],
-            ..led("joint-change", "one member for another, by joint consensus", joint)
+            ..led("joint-change", "a member is replaced by joint consensus", joint)
         },
         Scope {
             voters: 1,
@@ -96,28 +96,28 @@ pub fn all() -> Vec<Scope> {
         Scope {
             changes: &[&[Remove(NodeId(1))], &[Remove(NodeId(2))], &[Remove(NodeId(3))]],
             link_max: 1,
-            ..led("removal", "the leader goes, or a follower", removal)
+            ..led("removal", "the leader or a follower is removed", removal)
         },
     ]
 }
 
-/// A planted bug of the core, and where it shows.
+/// A Raft mutant, and the scope that detects it.
 pub struct Prey {
-    /// Its name.
+    /// The name for `--config`.
     pub name: &'static str,
-    /// How it is switched on.
+    /// The mutant to enable.
     pub mutant: Mutant,
-    /// The scope in which it shows.
+    /// The name of the scope that detects it.
     pub scope: &'static str,
-    /// What has to happen more often there.
+    /// Overrides for the scope's budget.
     pub allow: &'static [(Luck, u8)],
-    /// Is it to be judged by what comes of it, not by the ledger?
+    /// The mutant must be detected by its consequences, without the durability checks.
     pub consequences_only: bool,
-    /// Is it a bug of liveness, found by clusters that do not recover? All others are to break safety.
+    /// The mutant breaks liveness, so the recovery check detects it. All other mutants must break safety.
     pub is_liveness: bool,
 }
 
-/// All planted bugs of the core. Each has to be found.
+/// The mutants that the model checker must detect.
 pub const PREY: &[Prey] = &[
     prey("vote-not-durable", Mutant::VoteNotDurable, "votes", &[]).by_consequences(),
     prey("ack-before-fsync", Mutant::AckBeforeFsync, "overwrite", &[(Crash, 2)]).by_consequences(),
@@ -146,7 +146,7 @@ impl Prey {
         Prey { is_liveness: true, ..self }
     }
 
-    /// Where to look for it.
+    /// Returns the scope for this mutant, with the mutant enabled.
     pub fn scope(&self) -> Scope {
         let scope = all().into_iter().find(|scope| scope.name == self.scope).expect("a scope's name");
         let budget = self.allow.iter().fold(scope.budget, |budget, &(luck, count)| budget.with(luck, count));

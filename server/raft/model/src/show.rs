@@ -1,4 +1,4 @@
-//! States and messages in words, for traces.
+//! Formats states and messages for traces.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -7,7 +7,7 @@ use evenkeel_raft::*;
 
 use crate::network::Packet;
 
-/// `index@term:what`.
+/// Formats an entry as `index@term:payload`.
 pub fn entry(entry: &Entry) -> String {
     let Entry { term, index, payload } = entry;
     match payload {
@@ -17,7 +17,7 @@ pub fn entry(entry: &Entry) -> String {
     }
 }
 
-/// Several.
+/// Formats a list of entries.
 pub fn entries(entries: &[Entry]) -> String {
     let shown: Vec<String> = entries.iter().map(entry).collect();
     format!("[{}]", shown.join(" "))
@@ -33,7 +33,7 @@ pub fn configuration(configuration: &Configuration) -> String {
     format!("{}{from}{learning}", list(voters))
 }
 
-/// What a member is.
+/// Formats a member's role and term.
 pub fn standing(standing: &Standing) -> String {
     let Standing { term, role, leader } = standing;
     match (role, leader) {
@@ -42,7 +42,7 @@ pub fn standing(standing: &Standing) -> String {
     }
 }
 
-/// What a write holds.
+/// Formats the contents of a write.
 pub fn write(write: &Write) -> String {
     let Write { seq: _, hard_state, snapshot, entries: new, messages } = write;
     let mut text = String::new();
@@ -60,7 +60,7 @@ pub fn write(write: &Write) -> String {
     text
 }
 
-/// An answered batch of reads.
+/// Formats the result of a batch of reads.
 pub fn read(read: &ReadState) -> String {
     match read {
         ReadState::Confirmed { context, index } => format!("serves read {} at {index}", context.0),
@@ -68,7 +68,7 @@ pub fn read(read: &ReadState) -> String {
     }
 }
 
-/// Who says what to whom.
+/// Formats a message with its sender and receiver.
 pub fn packet(packet: &Packet) -> String {
     let Packet { from, to, message: Message { term, body } } = packet;
     format!("n{from} -> n{to} t{term} {}", self::body(body))
@@ -81,19 +81,19 @@ fn body(body: &Body) -> String {
             format!("{kind} my log ends at {last_index}@{last_term}{forced}")
         }
         Body::VoteResponse { pre_vote, granted } => {
-            format!("{} {}", if *pre_vote { "pre-vote" } else { "vote" }, if *granted { "granted" } else { "refused" })
+            format!("{} {}", if *pre_vote { "pre-vote" } else { "vote" }, if *granted { "granted" } else { "rejected" })
         }
         Body::AppendRequest { prev_index, prev_term, entries: new, commit, quiet } => {
-            let end = if *quiet { ", quietly" } else { "" };
+            let end = if *quiet { ", no ack requested" } else { "" };
             format!("append after {prev_index}@{prev_term} {} commit {commit}{end}", entries(new))
         }
         Body::AppendAccepted { matched } => format!("accepted {matched}"),
-        Body::AppendRejected { needs_snapshot: true, .. } => "knows nothing and needs a snapshot".into(),
+        Body::AppendRejected { needs_snapshot: true, .. } => "rejected, needs an initial snapshot".into(),
         Body::AppendRejected { prev_index, hint_index, hint_term, needs_snapshot: false } => {
             format!("rejected {prev_index}, try {hint_index}@{hint_term}")
         }
         Body::Heartbeat { commit, round } => format!("heartbeat {} commit {commit}", round.0),
-        Body::HeartbeatResponse { round } => format!("heartbeat {} answered", round.0),
+        Body::HeartbeatResponse { round } => format!("heartbeat response {}", round.0),
         Body::Snapshot { meta } => {
             format!("snapshot {}@{} {}", meta.index, meta.term, configuration(&meta.configuration))
         }

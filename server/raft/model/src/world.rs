@@ -1,10 +1,10 @@
-//! A state of the whole cluster, and the ways out of it.
+//! The state of the entire cluster, and its transitions.
 //!
-//! A step is one input to one member, and everything the member then owes: messages are sent, a write goes to its disk
-//! (which finishes it at once, or in a step of its own), committed entries are applied, reads are answered.
+//! A step gives one input to one member and processes all of the resulting output. Messages are sent, a write is
+//! submitted to the disk, committed entries are applied and reads complete. The disk finishes the write either
+//! immediately or in a later step.
 //!
-//! Left out, because other steps stand for it: a member that is down (nothing is delivered to it: the same), and a
-//! partition (nothing is delivered over it).
+//! Stopped members and partitions are not modelled separately, because not delivering messages has the same effect.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::network::{Fate, Network, Packet};
 use crate::scope::{Budget, Luck, Scope};
 use crate::show;
 
-/// What may happen next.
+/// A transition from one state to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// See [`Luck::Campaign`].
@@ -33,13 +33,13 @@ pub enum Action {
     Read(NodeId),
     /// See [`Luck::Compact`].
     Compact(NodeId),
-    /// The oldest write becomes durable, and the member hears of it.
+    /// The member's oldest pending write becomes durable, and the member is notified.
     Persist(NodeId),
-    /// See [`Luck::Crash`]. So many writes under way reach the disk all the same.
+    /// See [`Luck::Crash`]. The number says how many pending writes still reach the disk.
     Crash(NodeId, u8),
     /// See [`Luck::Unreachable`].
     Unreachable(NodeId, NodeId),
-    /// See [`Luck::Change`]: which of the scope's changes.
+    /// See [`Luck::Change`]. The number is an index into the scope's changes.
     Change(NodeId, u8),
     /// See [`Luck::Transfer`].
     Transfer(NodeId, NodeId),
@@ -49,28 +49,28 @@ pub enum Action {
     Deliver(u8, Fate),
 }
 
-/// A state.
+/// A state of the cluster.
 #[derive(Clone, Debug)]
 pub struct World {
     members: Vec<Arc<Member>>,
     network: Network,
     budget: Budget,
     history: Arc<History>,
-    /// n2 and n3 may still be exchanged: nothing has happened that tells them apart.
+    /// n2 and n3 are still interchangeable, because no step has involved either of them.
     is_symmetric: bool,
 }
 
-/// What a step came to: a claim that does not hold, and for readers what happened.
+/// The result of a step.
 #[derive(Debug, Default)]
 pub struct Outcome {
-    /// The first claim that does not hold.
+    /// The first violated property.
     pub violation: Option<String>,
-    /// Filled when asked for.
+    /// The trace lines, if tracing is enabled.
     pub story: Option<Vec<String>>,
 }
 
 impl Outcome {
-    /// Tells what happens.
+    /// Creates an outcome that records a trace.
     pub fn told() -> Outcome {
         Outcome { violation: None, story: Some(Vec::new()) }
     }
@@ -89,7 +89,7 @@ impl Outcome {
 }
 
 impl World {
-    /// Where a scope begins.
+    /// Returns the initial state of a scope.
     pub fn new(scope: &Scope) -> World {
         let member = |id| Arc::new(Member::new(scope.config(id), scope.known_to(id)));
         let mut world = World {
@@ -104,14 +104,14 @@ impl World {
             world.act(scope, Action::Campaign(leader), &mut outcome);
             world.settle(scope, &mut outcome);
             assert_eq!(world.member(leader).role(), Role::Leader);
-            assert_eq!(outcome.violation, None, "in the beginning");
+            assert_eq!(outcome.violation, None, "a property is violated in the initial state");
         }
         world.budget = scope.budget;
         world.is_symmetric = scope.is_symmetric();
         world
     }
 
-    /// Delivers and persists until all is quiet. False when that never happens.
+    /// Delivers messages and completes writes until none is left. Returns false if the step limit is reached first.
     pub fn settle(&mut self, scope: &Scope, outcome: &mut Outcome) -> bool {
         const STEPS_MAX: usize = 2000;
         for _ in 0..STEPS_MAX {
@@ -136,17 +136,17 @@ impl World {
         (1..=self.members.len() as u64).map(NodeId)
     }
 
-    /// What may still happen.
+    /// Returns the remaining budget.
     pub fn budget(&self) -> Budget {
         self.budget
     }
 
-    /// Gives more.
+    /// Replaces the remaining budget.
     pub fn set_budget(&mut self, budget: Budget) {
         self.budget = budget;
     }
 
-    /// Equal for states with the same future, and the same past as far as claims look at it.
+    /// Returns a fingerprint that is equal for states with the same possible futures and the same [`History`].
     pub fn fingerprint(&self) -> u64 {
         let mut words = [0; 12];
         words[0] = self.network.fingerprint();
@@ -157,8 +157,8 @@ impl World {
         fingerprint(&words[..2 + self.members.len()])
     }
 
-    /// Whether all that can come after `next`, a step from here, can come after this state as well: the members are the
-    /// same, and nothing new is under way.
+    /// Returns whether this state subsumes its successor `next`: the members and the history are unchanged, and no new
+    /// message is in flight.
     pub fn includes(&self, next: &World) -> bool {
         let mut pairs = self.members.iter().zip(&next.members);
         pairs.all(|(ours, theirs)| ours.fingerprint == theirs.fingerprint)
@@ -166,7 +166,7 @@ impl World {
             && *self.history == *next.history
     }
 
-    /// All that may happen next.
+    /// Returns the actions that are enabled in this state.
     pub fn actions(&self, scope: &Scope) -> Vec<Action> {
         let mut actions = Vec::new();
         let may = |luck| self.budget.left(luck) > 0;
@@ -182,7 +182,7 @@ impl World {
                 actions.push(Action::Deliver(at as u8, Fate::Overtakes));
             }
         }
-        // All are alike in the beginning: the first to campaign may as well be called n1.
+        // The members are initially interchangeable, so only n1 needs to be the first candidate.
         let is_untouched = scope.leader.is_none() && self.budget == scope.budget;
         for id in self.ids() {
             let member = self.member(id);
@@ -221,7 +221,7 @@ impl World {
         actions
     }
 
-    /// Whether an action is about a member in any way.
+    /// Returns whether an action involves the member `id`.
     fn names(&self, action: Action, id: NodeId) -> bool {
         match action {
             Action::Deliver(at, _) => {
@@ -242,7 +242,7 @@ impl World {
         }
     }
 
-    /// Takes a step.
+    /// Executes an action.
     pub fn act(&mut self, scope: &Scope, action: Action, outcome: &mut Outcome) {
         outcome.tell(|| format!("{}", Titled(self, action)));
         self.is_symmetric &= !self.names(action, NodeId(2)) && !self.names(action, NodeId(3));
@@ -327,7 +327,7 @@ impl World {
                         let peer = member.raft.standing().leader.unwrap_or_default();
                         step.input(id, member, Input::Suspect { peer });
                     }
-                    Action::Deliver(..) => unreachable!("above"),
+                    Action::Deliver(..) => unreachable!("deliveries are handled above"),
                 }
                 id
             }
@@ -363,7 +363,7 @@ fn luck_of(action: Action) -> Option<Luck> {
     }
 }
 
-/// What a member's effects reach while it is being stepped.
+/// The parts of the world that a member's output affects during a step.
 struct Step<'a> {
     scope: &'a Scope,
     outcome: &'a mut Outcome,
@@ -383,7 +383,7 @@ impl Step<'_> {
                 self.outcome.tell(|| format!("  n{id} {}", show::standing(&standing)));
             }
             if let Some(configuration) = ready.configuration {
-                self.outcome.tell(|| format!("  n{id} acts on {}", show::configuration(&configuration)));
+                self.outcome.tell(|| format!("  n{id} uses configuration {}", show::configuration(&configuration)));
             }
             for (to, message) in ready.messages {
                 self.send(id, to, message, member);
@@ -434,19 +434,19 @@ impl Step<'_> {
     }
 }
 
-/// An action as a sentence.
+/// Formats an action as a sentence.
 struct Titled<'a>(&'a World, Action);
 
 impl fmt::Display for Titled<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Titled(world, action) = self;
         match action {
-            Action::Campaign(id) => write!(f, "n{id} loses patience and campaigns"),
+            Action::Campaign(id) => write!(f, "n{id} times out and campaigns"),
             Action::Beat(id) => write!(f, "n{id}'s clock ticks"),
-            Action::Lapse(id) => write!(f, "n{id}'s lease on its leader ends"),
+            Action::Lapse(id) => write!(f, "n{id}'s leader lease expires"),
             Action::Propose(id) => write!(f, "a client writes to n{id}"),
             Action::Read(id) => write!(f, "a client reads from n{id}"),
-            Action::Compact(id) => write!(f, "n{id} takes a checkpoint and forgets its log"),
+            Action::Compact(id) => write!(f, "n{id} creates a checkpoint and compacts its log"),
             Action::Persist(id) => write!(f, "n{id}'s oldest write is durable"),
             Action::Crash(id, 0) => write!(f, "n{id} crashes and starts again"),
             Action::Crash(id, survive) => {
@@ -454,13 +454,13 @@ impl fmt::Display for Titled<'_> {
             }
             Action::Unreachable(id, peer) => write!(f, "n{id} hears that n{peer} cannot be reached"),
             Action::Change(id, which) => write!(f, "n{id} is asked for change {which}"),
-            Action::Transfer(id, to) => write!(f, "n{id} is asked to hand over to n{to}"),
-            Action::Suspect(id) => write!(f, "n{id} suspects its leader"),
+            Action::Transfer(id, to) => write!(f, "n{id} is asked to transfer leadership to n{to}"),
+            Action::Suspect(id) => write!(f, "n{id} gets a leader-down hint"),
             Action::Deliver(at, fate) => {
                 let how = match fate {
                     Fate::InOrder => "arrives",
                     Fate::Overtakes => "arrives before older ones",
-                    Fate::Repeats => "arrives, and will again",
+                    Fate::Repeats => "arrives and is duplicated",
                 };
                 write!(f, "{how}: {}", show::packet(world.network.get((*at).into())))
             }

@@ -1,5 +1,5 @@
-//! As far as a debug build gets in seconds: nothing is found that should not be, and what is planted is. The rest is
-//! `cargo run --release -p evenkeel-raft-model -- --check`.
+//! The part of model checking that a debug build can do in seconds: correct code has no violations, and mutants are
+//! detected. For the full check, run `cargo run --release -p evenkeel-raft-model -- --check`.
 
 use evenkeel_raft_model::explore::{EVERYTHING, Limits, explore};
 use evenkeel_raft_model::scopes::{self, PREY};

@@ -1,7 +1,6 @@
-//! A cluster in one process for the tests: members, their disks, and the packets between them.
+//! An in-process test cluster: members, their disks, and the messages between them.
 //!
-//! Nothing happens by itself: the caller delivers each packet and completes each write. Every effect passes the
-//! [`oracle`] on its way.
+//! The test drives every step by delivering each message and completing each write. The [`oracle`] checks every output.
 #![allow(dead_code, reason = "each test binary uses its part")]
 
 pub mod oracle;

@@ -1,13 +1,13 @@
-//! What must hold over all members and all time, whatever the schedule. Remembers the first violation.
+//! Checks the safety properties of a cluster under any schedule, and records the first violation.
 //!
-//! | Claim | Checked when |
+//! | Property | Checked |
 //! |---|---|
-//! | one leader in a term | somebody leads |
-//! | leader completeness: a leader's log holds what was delivered in earlier terms | somebody leads |
-//! | state machine safety: one entry per index, for ever | entries are delivered |
-//! | log matching | asked for |
-//! | a read index covers what was delivered anywhere before the read began | a read is confirmed |
-//! | ledger: a vote or an acceptance is on the disk before it leaves | a message is sent |
+//! | Election safety: a term has at most one leader. | when a member leads |
+//! | Leader completeness: a leader's log has all entries delivered in earlier terms. | when a member leads |
+//! | State machine safety: only one entry is ever delivered for an index. | when entries are delivered |
+//! | Log matching | on request |
+//! | A read index covers all entries delivered anywhere before the read began. | when a read is confirmed |
+//! | Durability: a vote or an acknowledgement is on disk before it is sent. | when a message is sent |
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,8 @@
-//! A random schedule over a cluster: loss, repetition, reordering, partitions, crashes that lose unsynced writes, slow
-//! disks, snapshots, compaction, reads and proposals; with [`Plan::changes`] also members that come and go, leaders that
-//! hand over, and suspicions, most of them wrong. Everything follows from the seed.
+//! Runs a cluster under a random schedule that is determined by a seed.
+//!
+//! A schedule has proposals, reads, snapshots, compactions, slow disks, partitions, crashes that lose unsynced writes,
+//! and lost, duplicated and reordered messages. [`Plan::changes`] adds membership changes, leadership transfers and
+//! leader-down hints, most of which are wrong.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
