@@ -1,6 +1,7 @@
-//! All versions in the order in which they were made, in small steps and with bounded memory.
+//! Iterates over all versions in revision order, in small steps and with bounded memory.
 //!
-//! The index is by key. So it is walked once for each slice of the history, and the oldest versions not given yet are kept.
+//! The key index is ordered by key. It is therefore scanned once for each slice of the history, and each scan collects
+//! the oldest versions that have not been returned yet.
 
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -10,16 +11,17 @@ use crate::interval::Key;
 use crate::revision::{At, Revision};
 use crate::store::Store;
 
-/// A place in that order. It borrows nothing: each step may be given a newer store, as long as its floor is the same.
+/// A cursor over all versions in revision order. It does not borrow the store, so each step may use a newer store as
+/// long as the compact revision is the same.
 pub struct ByRevision {
-    /// The slice has the versions from here
+    /// The start of the current slice, inclusive.
     from: At,
-    /// to before here.
+    /// The end of the current slice, exclusive.
     below: At,
     end: At,
-    /// The walk goes on with this key.
+    /// The key at which the scan resumes.
     resume: Option<Key>,
-    /// While the walk lasts in any order; then the oldest last.
+    /// Unordered during the scan, and then sorted with the oldest version last.
     slice: Vec<VersionRow>,
     slice_max: usize,
     is_sorted: bool,
@@ -30,9 +32,9 @@ fn at(row: &VersionRow) -> At {
 }
 
 impl ByRevision {
-    /// Up to and with `revision`; so many versions are in memory at most.
+    /// Creates a cursor up to and including `revision` that keeps at most `slice_max` versions in memory.
     pub fn new(revision: Revision, slice_max: usize) -> ByRevision {
-        assert!(2 <= slice_max, "a full slice can be cut");
+        assert!(2 <= slice_max, "slice_max must be at least 2");
         let end = At::start_of(revision.0 + 1);
         ByRevision {
             from: At::start_of(0),
@@ -45,23 +47,23 @@ impl ByRevision {
         }
     }
 
-    /// All versions were taken.
+    /// Returns whether all versions have been taken.
     pub fn is_done(&self) -> bool {
         self.from == self.end && self.slice.is_empty()
     }
 
-    /// The next version, unless it has still to be [looked](Self::look) for.
+    /// Returns the next version, or `None` if the cursor is done or [`look`](Self::look) must be called first.
     pub fn take(&mut self) -> Option<VersionRow> {
         self.is_sorted.then(|| self.slice.pop())?
     }
 
-    /// Looks at so many keys, unless versions wait to be taken.
+    /// Scans up to `keys` more keys. Does nothing while versions are ready to be taken.
     pub fn look(&mut self, store: &Store, keys: usize) {
         self.is_sorted &= !self.slice.is_empty();
         if self.is_sorted || self.is_done() {
             return;
         }
-        // At once: a vector that grows leaves its smaller selves to the allocator.
+        // Reserve all memory at once, because a growing vector leaves its old buffers with the allocator.
         self.slice.reserve_exact(self.slice_max.min(store.version_count() as usize).saturating_sub(self.slice.len()));
         let (from, resume) = (self.from, self.resume.take());
         let mut walk = store.keys.scan::<[u8], _>(resume.as_deref(), Bound::Unbounded, |keys| from.main <= keys.newest);
@@ -91,7 +93,7 @@ impl ByRevision {
     fn close_slice(&mut self) {
         self.slice.sort_unstable_by_key(|row| core::cmp::Reverse(at(row)));
         self.is_sorted = true;
-        // The next one probably spans as many revisions. Then little is collected only to be cut off.
+        // Assume that the next slice spans as many revisions, so that few versions are collected and then discarded.
         let guess = At::start_of(self.below.main.saturating_add(self.below.main - self.from.main).saturating_add(1));
         let was_full = self.slice_max / 2 <= self.slice.len();
         (self.from, self.below) = (self.below, if was_full { guess.min(self.end) } else { self.end });

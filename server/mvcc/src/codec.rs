@@ -1,9 +1,9 @@
-//! Records as compact bytes, for checkpoints and snapshots.
+//! The compact binary encoding of store records, used in checkpoints and Raft snapshots.
 //!
-//! Numbers are LEB128 varints, signed ones zigzag; a key is its length and its bytes; a checksum is four bytes, little
-//! endian. Records carry no length, kind or checksum of their own: the file they are in does. Decoding takes a record
-//! off the front of its input; whatever the input, it answers with a record or an error and never asks for more memory
-//! than the input is long.
+//! Numbers are LEB128 varints, with zigzag encoding if they are signed. A key is its length followed by its bytes. A
+//! checksum is four bytes, little endian. Records have no length, type or checksum of their own, because the containing
+//! file provides them. Each decoder consumes one record from the front of its input. For any input it returns a record
+//! or an error, and never allocates more than the input's length.
 //!
 //! ```text
 //! header   revision compacted applied_index applied_term
@@ -24,14 +24,14 @@ use crate::varint::{signed, take_signed, take_u32, take_unsigned, unsigned};
 use alloc::vec::Vec;
 use core::fmt;
 
-/// Why bytes are not a record.
+/// The reason why a record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CodecError {
     /// The input ends inside the record.
     Truncated,
     /// A number does not fit its field.
     TooLarge,
-    /// Unknown kind of version.
+    /// The version has an unknown kind.
     UnknownKind,
 }
 
@@ -59,7 +59,7 @@ pub fn encode_header(header: &Header, out: &mut Vec<u8>) {
     unsigned(header.applied_term, out);
 }
 
-/// Takes a header off the front.
+/// Decodes a header from the front of `input`.
 pub fn decode_header(input: &mut &[u8]) -> Result<Header, CodecError> {
     Ok(Header {
         revision: Revision(take_signed(input)?),
@@ -77,14 +77,14 @@ pub fn encode_lease(lease: &LeaseRecord, out: &mut Vec<u8>) {
     unsigned(lease.granted_at, out);
 }
 
-/// Appends a lease as stores keep it that do not keep its remaining time.
+/// Appends a lease without its remaining TTL, for stores that do not persist it.
 pub fn encode_lease_without_time(lease: &LeaseRecord, out: &mut Vec<u8>) {
     signed(lease.id.0, out);
     signed(lease.ttl_seconds, out);
     unsigned(lease.granted_at, out);
 }
 
-/// Takes such a lease off the front.
+/// Decodes a lease without a remaining TTL from the front of `input`.
 pub fn decode_lease_without_time(input: &mut &[u8]) -> Result<LeaseRecord, CodecError> {
     Ok(LeaseRecord {
         id: LeaseId(take_signed(input)?),
@@ -94,7 +94,7 @@ pub fn decode_lease_without_time(input: &mut &[u8]) -> Result<LeaseRecord, Codec
     })
 }
 
-/// Takes a lease off the front.
+/// Decodes a lease from the front of `input`.
 pub fn decode_lease(input: &mut &[u8]) -> Result<LeaseRecord, CodecError> {
     Ok(LeaseRecord {
         id: LeaseId(take_signed(input)?),
@@ -126,7 +126,7 @@ pub fn encode_version<K: AsRef<[u8]>>(row: &VersionRow<K>, out: &mut Vec<u8>) {
     }
 }
 
-/// Takes a version off the front.
+/// Decodes a version from the front of `input`.
 #[inline]
 pub fn decode_version(input: &mut &[u8]) -> Result<VersionRow, CodecError> {
     let len = usize::try_from(take_unsigned(input)?).map_err(|_| CodecError::TooLarge)?;

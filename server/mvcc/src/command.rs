@@ -1,4 +1,4 @@
-//! What the store can be told and asked, and what it answers. Plain data; meaning is in the modules that carry it out.
+//! The commands, queries and responses of the store. These are plain data types, which other modules execute.
 
 use crate::error::Error;
 use crate::event::RevisionEvents;
@@ -9,107 +9,108 @@ use crate::value::ValueRef;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// A committed entry, as far as it concerns keys and leases.
+/// The effect of a committed Raft entry on keys and leases.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
-    /// Give a key a value.
+    /// Sets the value of a key.
     Put(Put),
-    /// Delete the keys of an interval.
+    /// Deletes the keys in an interval.
     DeleteRange(DeleteRange),
-    /// Compare, then do one of two lists of operations, in one revision.
+    /// Executes a transaction.
     Txn(Txn),
-    /// Raise the compaction floor.
+    /// Compacts the revision history.
     Compact {
-        /// The new floor: the oldest revision that stays readable.
+        /// The new compact revision, which is the oldest revision that stays readable.
         revision: Revision,
     },
-    /// Create a lease.
+    /// Creates a lease.
     LeaseGrant {
-        /// Its id. Whoever proposes the command picks one when the client did not.
+        /// The lease ID. The proposer chooses one if the client did not.
         id: LeaseId,
-        /// Its time to live. Whoever proposes raises it to the minimum.
+        /// The TTL. The proposer raises it to the minimum TTL.
         ttl_seconds: i64,
     },
-    /// Delete a lease and all keys that hang on it.
+    /// Deletes a lease and all keys attached to it.
     LeaseRevoke {
         /// The lease.
         id: LeaseId,
-        /// Only the lease that the entry with this index granted, not a later one of the same id.
+        /// If set, the lease is revoked only if the entry with this index granted it. This protects a later lease with
+        /// the same ID.
         granted_at: Option<u64>,
     },
-    /// Note how many seconds leases have left. Leases that are gone by now are skipped.
+    /// Records the remaining TTLs of leases. Leases that no longer exist are skipped.
     LeaseCheckpoint(
         /// The leases.
         Vec<LeaseCheckpoint>,
     ),
 }
 
-/// How long a lease has left.
+/// The remaining TTL of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseCheckpoint {
     /// The lease.
     pub id: LeaseId,
-    /// The time it has left; 0 is all of it, again.
+    /// The remaining TTL. 0 restores the full TTL.
     pub remaining_seconds: i64,
-    /// Only the lease that the entry with this index granted.
+    /// If set, the checkpoint applies only if the entry with this index granted the lease.
     pub granted_at: Option<u64>,
 }
 
-/// Give a key a value.
+/// Sets the value of a key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Put {
     /// The key.
     pub key: Key,
-    /// Where the value is in the log.
+    /// The location of the value in the WAL.
     pub value: ValueRef,
-    /// The lease to hang the key on, or none.
+    /// The lease to attach the key to, or [`LeaseId::NONE`].
     pub lease: LeaseId,
-    /// Answer with the row as it was before.
+    /// Return the previous row in the response.
     pub prev_kv: bool,
-    /// Keep the value the key has.
+    /// Keep the key's current value.
     pub ignore_value: bool,
-    /// Keep the lease the key has.
+    /// Keep the key's current lease.
     pub ignore_lease: bool,
 }
 
-/// Delete the keys of an interval.
+/// Deletes the keys in an interval.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteRange {
     /// The interval.
     pub interval: Interval,
-    /// Answer with the deleted rows.
+    /// Return the deleted rows in the response.
     pub prev_kv: bool,
 }
 
-/// Which rows of an interval, as of which revision, in which order.
+/// A range request: the interval to read, the revision, the sort order and filters.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RangeQuery {
     /// The interval.
     pub interval: Interval,
-    /// The revision to read at; the current one when 0 or less.
+    /// The revision to read at. 0 or less means the current revision.
     pub revision: i64,
-    /// The most rows to answer with; no limit when 0 or less.
+    /// The maximum number of rows to return. 0 or less means no limit.
     pub limit: i64,
     /// The order of the rows.
     pub order: SortOrder,
-    /// What the order is by.
+    /// The field to sort by.
     pub target: SortTarget,
-    /// Leave out values (and leases, unless sorted by value).
+    /// Omit values. Leases are omitted too, unless the rows are sorted by value.
     pub keys_only: bool,
-    /// Leave out all rows.
+    /// Return only the count.
     pub count_only: bool,
-    /// Leave out rows modified before this revision; 0 is off. So for the three below.
+    /// Omit rows last modified before this revision. 0 disables this filter, and likewise the next three.
     pub min_mod: i64,
-    /// Leave out rows modified after this revision.
+    /// Omit rows last modified after this revision.
     pub max_mod: i64,
-    /// Leave out rows created before this revision.
+    /// Omit rows created before this revision.
     pub min_create: i64,
-    /// Leave out rows created after this revision.
+    /// Omit rows created after this revision.
     pub max_create: i64,
 }
 
 impl RangeQuery {
-    /// All rows of an interval as they are now, in key order.
+    /// Returns a query for all rows of an interval at the current revision, in key order.
     pub fn all(interval: Interval) -> RangeQuery {
         RangeQuery {
             interval,
@@ -130,7 +131,7 @@ impl RangeQuery {
 /// The order of rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortOrder {
-    /// Key order; ascending when the target is not the key.
+    /// Key order. If the target is not the key, the rows are sorted by it in ascending order.
     None,
     /// Smallest first.
     Ascend,
@@ -138,7 +139,7 @@ pub enum SortOrder {
     Descend,
 }
 
-/// What rows are ordered by. Rows that are equal in it stay in key order.
+/// The field to sort by. Rows with equal fields stay in key order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key.
@@ -154,7 +155,7 @@ pub enum SortTarget {
 }
 
 impl SortOrder {
-    /// The order with this number on the wire.
+    /// Converts the protobuf enum value.
     pub fn from_wire(number: i32) -> Result<SortOrder, Error> {
         [SortOrder::None, SortOrder::Ascend, SortOrder::Descend]
             .get(usize::try_from(number).map_err(|_| Error::InvalidSort)?)
@@ -164,7 +165,7 @@ impl SortOrder {
 }
 
 impl SortTarget {
-    /// The target with this number on the wire.
+    /// Converts the protobuf enum value.
     pub fn from_wire(number: i32) -> Result<SortTarget, Error> {
         [SortTarget::Key, SortTarget::Version, SortTarget::Create, SortTarget::Mod, SortTarget::Value]
             .get(usize::try_from(number).map_err(|_| Error::InvalidSort)?)
@@ -173,20 +174,21 @@ impl SortTarget {
     }
 }
 
-/// Compare, then do one of two lists of operations, in one revision.
+/// A transaction: evaluates comparisons, then executes one of two lists of operations in a single revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Txn {
-    /// All must hold for `success`. Those of nested transactions are decided at the same time, before any operation.
+    /// The conditions for `success`. All conditions, including those of nested transactions, are evaluated before any
+    /// operation runs.
     pub compare: Vec<Compare>,
-    /// Done when they hold.
+    /// The operations to execute if all conditions hold.
     pub success: Vec<Op>,
-    /// Done when they do not.
+    /// The operations to execute otherwise.
     pub failure: Vec<Op>,
 }
 
 impl Txn {
-    /// True when both branches hold ranges only, so that the transaction needs no log entry. A nested transaction
-    /// counts as a write, as in etcd.
+    /// Returns whether both branches contain only ranges, so that the transaction needs no Raft entry. A nested
+    /// transaction counts as a write, as in etcd.
     pub fn is_read_only(&self) -> bool {
         self.success.iter().chain(&self.failure).all(|op| matches!(op, Op::Range(_)))
     }
@@ -201,35 +203,36 @@ pub enum Op {
     Put(Put),
     /// Delete.
     DeleteRange(DeleteRange),
-    /// A transaction in the transaction.
+    /// A nested transaction.
     Txn(Txn),
 }
 
-/// A condition on every key of an interval; on a missing key when none is there.
+/// A condition that must hold for every key in an interval. If there is no such key, it is evaluated for a missing key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare {
     /// The keys.
     pub interval: Interval,
-    /// What the comparison of the key's field with the given one has to result in.
+    /// The comparison operator. The key's field is the left operand.
     pub result: CompareResult,
     /// The field and what it is compared with.
     pub target: CompareTarget,
 }
 
-/// How a field has to relate to the given one.
+/// A comparison operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
-    /// Be equal.
+    /// The field equals the operand.
     Equal,
-    /// Be greater.
+    /// The field is greater than the operand.
     Greater,
-    /// Be less.
+    /// The field is less than the operand.
     Less,
-    /// Not be equal.
+    /// The field differs from the operand.
     NotEqual,
 }
 
-/// The field of a key, and what it is compared with. A missing key has 0 for every number and fails on any value.
+/// The field to compare, with its operand. For a missing key, every numeric field is 0 and every value comparison
+/// fails.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CompareTarget {
     /// The version.
@@ -244,63 +247,63 @@ pub enum CompareTarget {
     Lease(i64),
 }
 
-/// The rows of a range.
+/// The result of a range request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RangeResult {
-    /// The rows, in the order asked for.
+    /// The rows, in the requested order.
     pub rows: Vec<Row>,
-    /// How many keys the interval holds at that revision, whatever limit and filters leave.
+    /// The number of keys in the interval at the requested revision, ignoring the limit and the filters.
     pub count: i64,
-    /// True when the limit cut rows off.
+    /// Whether the limit omitted any rows.
     pub more: bool,
-    /// The store's revision when it was read, whatever revision was asked for.
+    /// The store's current revision at the time of the read, regardless of the requested revision.
     pub revision: Revision,
 }
 
-/// The answer to a command, or to one operation of a transaction.
+/// The response to a command, or to one operation of a transaction.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Response {
-    /// Of a put.
+    /// The response to a put.
     Put {
-        /// The row before, when asked for and there was one.
+        /// The previous row, if it was requested and the key existed.
         prev: Option<Row>,
     },
-    /// Of a deletion.
+    /// The response to a deletion.
     DeleteRange {
-        /// How many keys are gone.
+        /// The number of deleted keys.
         deleted: i64,
-        /// Their rows, when asked for.
+        /// The deleted rows, if they were requested.
         prev: Vec<Row>,
     },
-    /// Of a range inside a transaction.
+    /// The response to a range inside a transaction.
     Range(RangeResult),
-    /// Of a transaction.
+    /// The response to a transaction.
     Txn {
         /// Whether the comparisons held.
         succeeded: bool,
-        /// The answers to the operations of the branch, each with the revision it saw.
+        /// The responses to the operations of the executed branch, each with the revision that it saw.
         responses: Vec<(Response, Revision)>,
     },
-    /// Of a compaction.
+    /// The response to a compaction.
     Compact,
-    /// Of a new lease.
+    /// The response to a lease grant.
     LeaseGrant {
-        /// Its id.
+        /// The lease ID.
         id: LeaseId,
-        /// Its time to live.
+        /// The granted TTL.
         ttl_seconds: i64,
     },
-    /// Of a revoked lease.
+    /// The response to a lease revocation.
     LeaseRevoke {
-        /// How many keys went with it.
+        /// The number of keys that were deleted with the lease.
         deleted: i64,
     },
-    /// Of a checkpoint of leases.
+    /// The response to a lease checkpoint.
     LeaseCheckpoint,
 }
 
 impl Response {
-    /// Calls `each` with every row that the answer shows.
+    /// Calls `each` for every row in the response.
     pub fn each_row(&self, each: &mut impl FnMut(&Row)) {
         match self {
             Response::Put { prev } => prev.iter().for_each(each),
@@ -313,14 +316,14 @@ impl Response {
     }
 }
 
-/// All that came of a command.
+/// The outcome of applying a command.
 #[must_use]
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
-    /// The answer. Refused means: nothing changed.
+    /// The response. After an error, no key or lease has changed.
     pub result: Result<Response, Error>,
-    /// The store's revision after it.
+    /// The store's revision after the command.
     pub revision: Revision,
-    /// What changed, when the revision moved.
+    /// The watch events, if the command created a revision.
     pub events: Option<Arc<RevisionEvents>>,
 }

@@ -1,9 +1,9 @@
-//! Compaction: raising the floor, and dropping the versions below it that nothing can read any more.
+//! Compaction: raises the compact revision, and later drops the versions that can no longer be read.
 //!
-//! The command raises the floor and settles hash and size ([`crate::expiry`]): from then on the dead versions are in no
-//! answer and no record. They still take memory, and their values room in the log, until they are *swept*. That is each
-//! member's own business, done in steps of any size. A step finds its work by the summaries of the index, so it costs what
-//! it drops.
+//! The command itself only raises the compact revision and updates the state hash and size ([`crate::expiry`]). From
+//! then on, the compacted (*dead*) versions appear in no response and no record. They still use memory, and their
+//! values use space in the WAL, until they are *swept*. Each member sweeps independently, in steps of any size. A step
+//! finds dead versions through the summaries in the key index, so its cost is proportional to what it drops.
 
 use crate::command::{Outcome, Response};
 use crate::error::Error;
@@ -27,12 +27,12 @@ impl Store {
         self.done(Response::Compact, None)
     }
 
-    /// No dead version is left.
+    /// Returns whether all dead versions have been swept.
     pub fn is_swept(&self) -> bool {
         self.compacted < self.keys.summary().dead_at && !self.expiry.has_spent(self.compacted)
     }
 
-    /// Drops at most so many dead versions. Gives the values that no version refers to any more.
+    /// Drops at most `versions` dead versions. Returns the values that are no longer referenced by any version.
     pub fn sweep(&mut self, mut versions: usize) -> Vec<ValueRef> {
         let (floor, mut freed) = (self.compacted, Vec::new());
         self.expiry.sweep(floor, versions);
@@ -44,7 +44,7 @@ impl Store {
                 break;
             }
             let (dead, left) =
-                self.keys.update(&**key, |history| history.compact(floor, versions)).expect("just found");
+                self.keys.update(&**key, |history| history.compact(floor, versions)).expect("the scan found this key");
             assert!(!dead.is_empty(), "a key is visited when it has dead versions");
             versions -= dead.len();
             freed.extend(dead.iter().filter(|(_, frees_value)| *frees_value).map(|(stored, _)| stored.version.value()));

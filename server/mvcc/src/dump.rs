@@ -1,7 +1,7 @@
-//! Taking a store apart into plain records, and putting it together again.
+//! Converts a store to plain records, and restores a store from them.
 //!
-//! The records are the whole state: a store restored from them has the same answers and the same state hash. Restoring
-//! checks what it is given; a store is made from records that make sense, or not at all.
+//! The records contain the complete state, so a restored store gives the same responses and has the same state hash.
+//! Restoring validates the records and fails if they are inconsistent.
 
 use crate::expiry::{Expiry, Page, Tally};
 use crate::hash;
@@ -20,13 +20,13 @@ use core::fmt;
 /// The counters of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The newest revision. Kept for itself, never guessed from the stored versions (etcd #17780).
+    /// The current revision. It is stored explicitly and never derived from the versions (etcd issue 17780).
     pub revision: Revision,
-    /// The compaction floor.
+    /// The compact revision.
     pub compacted: Revision,
     /// Index of the last applied entry.
     pub applied_index: u64,
-    /// Its term.
+    /// Term of the last applied entry.
     pub applied_term: u64,
 }
 
@@ -37,15 +37,15 @@ pub struct VersionRow<K = Key> {
     pub key: K,
     /// The revision of the change.
     pub main: Revision,
-    /// Its place among the changes of that revision, from 0.
+    /// The position among the changes of that revision, starting at 0.
     pub sub: u32,
     /// The revision that created the key; 0 for a tombstone.
     pub create: Revision,
-    /// Counts from the creation; 0 for a tombstone.
+    /// The number of puts since the key was created; 0 for a tombstone.
     pub version: i64,
-    /// The lease it was put with, which need not exist any more.
+    /// The lease that the key was put with, which may no longer exist.
     pub lease: LeaseId,
-    /// What it did.
+    /// Whether this version is a put or a tombstone.
     pub kind: VersionKind,
 }
 
@@ -56,7 +56,7 @@ impl VersionRow {
 }
 
 impl VersionRow<&Key> {
-    /// The same with a key of its own.
+    /// Returns a copy that owns its key.
     pub fn owned(&self) -> VersionRow {
         let VersionRow { key, main, sub, create, version, lease, kind } = *self;
         VersionRow { key: Key::clone(key), main, sub, create, version, lease, kind }
@@ -77,14 +77,14 @@ impl<K> VersionRow<K> {
     }
 }
 
-/// One lease, without its keys: their versions name it.
+/// A lease record. It omits the attached keys, because their versions refer to the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
     /// The granted time to live.
     pub ttl_seconds: i64,
-    /// The time left at the last checkpoint; 0 without one.
+    /// The remaining TTL at the last lease checkpoint, or 0 if there is none.
     pub remaining_seconds: i64,
     /// The index of the entry that granted it.
     pub granted_at: u64,
@@ -102,7 +102,7 @@ impl Store {
         self.borrowed_versions().map(|row| row.owned())
     }
 
-    /// The same without touching a count of references.
+    /// Like [`Store::versions`], but borrows the keys and so avoids updating their reference counts.
     pub fn borrowed_versions(&self) -> impl Iterator<Item = VersionRow<&Key>> {
         self.kept().map(|(key, stored)| VersionRow::with(key, stored))
     }
@@ -113,7 +113,7 @@ impl Store {
         self.keys.iter().flat_map(of_key)
     }
 
-    /// Every value that [`Store::sweep`] has yet to free, once.
+    /// Calls `each` once for every value that [`Store::sweep`] has not freed.
     pub fn each_value(&self, mut each: impl FnMut(ValueRef)) {
         for (_, history) in self.keys.iter() {
             if let History::Fresh { value, .. } = history {
@@ -129,8 +129,8 @@ impl Store {
         }
     }
 
-    /// The stored versions from revision `from` to `to`, both included, in the order they were made. Takes memory for
-    /// a reference to each.
+    /// Returns the stored versions of the revisions `from..=to`, in revision order. Allocates a reference to each
+    /// version.
     pub fn versions_by_revision(&self, from: Revision, to: Revision) -> impl Iterator<Item = VersionRow> {
         let mut found = Vec::new();
         for (key, history) in self.keys.scan::<[u8], _>(None, core::ops::Bound::Unbounded, |keys| from.0 <= keys.newest)
@@ -156,7 +156,7 @@ impl Store {
     }
 }
 
-/// Why records do not make a store.
+/// The reason why a store could not be restored from its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreError {
     /// A counter is out of bounds.
@@ -167,9 +167,9 @@ pub enum RestoreError {
     BadVersion,
     /// The versions are not in order.
     OutOfOrder,
-    /// A key hangs on a lease that is not there.
+    /// A key is attached to a lease that does not exist.
     LeaseNotFound,
-    /// A version is there that compaction has dropped.
+    /// The records contain a version that compaction should have removed.
     BelowFloor,
 }
 
@@ -177,30 +177,30 @@ impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             RestoreError::BadHeader => "the counters of the store are out of bounds",
-            RestoreError::BadLease => "a lease has no id, or its id is there twice",
+            RestoreError::BadLease => "a lease ID is zero or duplicated",
             RestoreError::BadVersion => "a version has impossible numbers",
             RestoreError::OutOfOrder => "the versions are not in order",
-            RestoreError::LeaseNotFound => "a key hangs on a lease that is missing",
-            RestoreError::BelowFloor => "a version is there that was compacted",
+            RestoreError::LeaseNotFound => "a key is attached to a lease that does not exist",
+            RestoreError::BelowFloor => "a compacted version is still present",
         })
     }
 }
 
 impl core::error::Error for RestoreError {}
 
-/// Puts a store together: first the leases, then the versions in the order of [`Store::versions`].
+/// Builds a store from records. Add the leases first, then the versions in the order of [`Store::versions`].
 pub struct Restore {
     store: Store,
     keys: Builder<Key, History>,
     open: Option<(Key, History)>,
-    /// Of the version that came last.
+    /// The tally of the most recently added version.
     last: Tally,
-    /// Of the [`Expiry`], by their numbers.
+    /// The pages of the [`Expiry`], by page number.
     pages: BTreeMap<i64, Page>,
 }
 
 impl Restore {
-    /// Starts with the counters.
+    /// Starts a restore with the store's counters.
     pub fn new(header: Header) -> Result<Restore, RestoreError> {
         let in_bounds = Revision::EMPTY_STORE <= header.revision
             && Revision::NEVER_COMPACTED <= header.compacted
@@ -285,14 +285,14 @@ impl Restore {
         Ok(())
     }
 
-    /// The store.
+    /// Returns the restored store.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
         self.close_key()?;
         Ok(Store { keys: self.keys.finish(), expiry: Expiry::of(self.pages), ..self.store })
     }
 }
 
-/// Puts a store together from all its records.
+/// Restores a store from all of its records.
 pub fn restore(
     header: Header,
     leases: impl IntoIterator<Item = LeaseRecord>,
@@ -304,7 +304,7 @@ pub fn restore(
     restore.finish()
 }
 
-/// Recomputes the state hash from the records alone. For checks: it must equal [`Store::state_hash`].
+/// Recomputes the state hash from the records alone, for verification. The result must equal [`Store::state_hash`].
 pub fn state_hash_of(store: &Store) -> u128 {
     let versions = store.kept().map(|(key, stored)| hash::version(key, stored.at, &stored.version));
     let leases = store.leases().map(|(id, lease)| lease.share(id));

@@ -1,23 +1,23 @@
-//! What a command or a read can be refused with.
+//! The errors of commands and reads.
 
 use crate::revision::Revision;
 use core::fmt;
 
-/// Why a request was refused. A refused command changes nothing, on every member alike.
+/// The reason why a request was rejected. A rejected command changes nothing, and every member rejects it alike.
 ///
-/// Closed on purpose: the texts and codes clients see are chosen by whoever speaks to clients.
+/// This enum is exhaustive on purpose, because the server maps each variant to the text and code that clients see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// A key is missing where one is needed.
+    /// The request has an empty key.
     EmptyKey,
-    /// A put that keeps the old value or lease names a key that does not exist.
+    /// A put with `ignore_value` or `ignore_lease` refers to a key that does not exist.
     KeyNotFound,
-    /// The revision is below the compaction floor.
+    /// The requested revision has been compacted.
     Compacted {
-        /// The floor: the oldest revision that can still be read.
+        /// The compact revision, which is the oldest revision that can still be read.
         compacted: Revision,
     },
-    /// The revision has not happened yet.
+    /// The requested revision is greater than the current revision.
     FutureRevision {
         /// The newest revision.
         current: Revision,
@@ -32,9 +32,9 @@ pub enum Error {
     DuplicateKey,
     /// A transaction has too many operations, or nests too deep.
     TooManyOps,
-    /// A put says to keep the old value and brings one.
+    /// A put has both `ignore_value` and a value.
     ValueProvided,
-    /// A put says to keep the old lease and brings one.
+    /// A put has both `ignore_lease` and a lease.
     LeaseProvided,
     /// Unknown sort order or sort target.
     InvalidSort,
@@ -47,7 +47,7 @@ impl fmt::Display for Error {
         match self {
             Error::EmptyKey => f.write_str("a key is missing"),
             Error::KeyNotFound => f.write_str("the key does not exist"),
-            Error::Compacted { compacted } => write!(f, "the revision is below the compaction floor {}", compacted.0),
+            Error::Compacted { compacted } => write!(f, "the revision is below the compact revision {}", compacted.0),
             Error::FutureRevision { current } => write!(f, "the revision is above the current one, {}", current.0),
             Error::LeaseNotFound => f.write_str("the lease does not exist"),
             Error::LeaseExists => f.write_str("the lease exists already"),

@@ -1,4 +1,4 @@
-//! What watchers are told: the changes of one revision, captured when they happen.
+//! Watch events: the changes of one revision, captured when they are applied.
 
 use crate::history::{Row, Stored};
 use crate::interval::Key;
@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 /// What happened to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
-    /// It got a value.
+    /// The key was put.
     Put,
-    /// It was deleted.
+    /// The key was deleted.
     Delete,
 }
 
@@ -20,10 +20,10 @@ pub enum EventKind {
 pub struct Event {
     /// What happened.
     pub kind: EventKind,
-    /// The key after the change; of a deletion only `key` and `modified` are set.
+    /// The key after the change. For a deletion, only `key` and `modified` are set.
     pub row: Row,
-    /// The key as the previous revision left it; none for a creation, and none when compaction took it. Captured
-    /// whether or not a watcher wants it.
+    /// The key at the previous revision. `None` if the key was just created or that revision was compacted. It is
+    /// captured whether or not a watcher requests it.
     pub prev: Option<Row>,
 }
 
@@ -37,7 +37,7 @@ impl Event {
         Event { kind, row, prev: prev.filter(|_| !is_creation) }
     }
 
-    /// How many bytes of keys and values the event carries.
+    /// Returns the total size of the event's keys and values.
     pub fn size_bytes(&self, with_prev: bool) -> usize {
         let of = |row: &Row| row.key.len() + row.value.len as usize;
         of(&self.row) + self.prev.as_ref().filter(|_| with_prev).map_or(0, of)
@@ -60,6 +60,6 @@ fn deleted(key: &Key, main: i64) -> Row {
 pub struct RevisionEvents {
     /// The revision.
     pub revision: Revision,
-    /// Its changes: never none.
+    /// The changes. Never empty.
     pub events: Vec<Event>,
 }

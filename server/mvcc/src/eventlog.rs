@@ -1,20 +1,22 @@
-//! The newest revisions' events, shared by all watchers and bounded.
+//! A bounded ring buffer with the events of the newest revisions, shared by all watchers.
 
 use crate::event::{Event, RevisionEvents};
 use crate::revision::Revision;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 
-/// Beyond so many bytes of keys the oldest revisions go: events hold keys, which may be large, but no values.
+/// The maximum key bytes in the ring, beyond which the oldest revisions are evicted. Events hold no values, but keys
+/// can be large.
 const KEY_BYTES_MAX: usize = 32 << 20;
-/// Without watchers, events are kept for those who may come and begin a moment ago, as all do whose member has failed. From the
-/// history each would have them read and encoded for itself.
+/// The maximum number of events kept while there are no watchers. They serve watchers that start slightly in the past,
+/// such as those that reconnect after their member has failed. Served from the revision history instead, the events
+/// would be read and encoded separately for each watcher.
 const UNWATCHED_EVENTS_MAX: usize = 4_096;
 
 /// A ring of the events of the newest revisions, without a gap between them.
 pub(crate) struct EventLog {
     ring: VecDeque<Arc<RevisionEvents>>,
-    /// The newest revision that was published, in the ring or not.
+    /// The newest published revision, even if it was evicted from the ring.
     head: i64,
     events: usize,
     events_max: usize,
@@ -31,7 +33,7 @@ impl EventLog {
         self.head
     }
 
-    /// The oldest revision the ring can serve from; the next one when it is empty.
+    /// Returns the oldest revision in the ring, or the next revision if the ring is empty.
     pub fn first(&self) -> i64 {
         self.ring.front().map_or(self.head + 1, |oldest| oldest.revision.0)
     }
@@ -43,7 +45,7 @@ impl EventLog {
         self.events += events.events.len();
         self.key_bytes += key_bytes(&events);
         self.ring.push_back(events);
-        // Even the newest goes when it alone is too large: it is in the store's history.
+        // Even the newest revision is evicted if it is too large by itself. It remains in the revision history.
         let events_max = if is_watched { self.events_max } else { self.events_max.min(UNWATCHED_EVENTS_MAX) };
         while events_max < self.events || KEY_BYTES_MAX < self.key_bytes {
             let oldest = self.ring.pop_front().expect("events are counted while they are in the ring");
@@ -55,11 +57,11 @@ impl EventLog {
     /// The revisions from `revision` on, which the ring must still hold.
     pub fn since(&self, revision: i64) -> impl Iterator<Item = &Arc<RevisionEvents>> {
         let skip = revision.checked_sub(self.first()).and_then(|skip| usize::try_from(skip).ok());
-        self.ring.range(skip.expect("the ring holds the revision asked for").min(self.ring.len())..)
+        self.ring.range(skip.expect("the ring holds the requested revision").min(self.ring.len())..)
     }
 
     pub fn memory_bytes(&self) -> usize {
-        /// A revision's own allocation, and the head of a key's.
+        /// The approximate size of a revision's allocation and the header of a key's allocation.
         const OVERHEAD_BYTES: usize = 80;
         self.events * (size_of::<Event>() + OVERHEAD_BYTES) + self.key_bytes
     }

@@ -1,9 +1,9 @@
-//! What a compaction at any floor would take away, known beforehand.
+//! Precomputes the effect of a compaction at any revision on the state hash and the size of the store.
 //!
-//! Hash and size of the store must be the same on all members right after the entry that raises the floor, but to visit a
-//! million dead versions takes a second. So a version's share of both is booked when its end becomes known, under the
-//! floor at which it dies. A compaction then adds up the bookings that are due, in O(log n), and the versions themselves
-//! go [later](crate::compaction).
+//! The hash and size must be equal on all members immediately after a compaction entry is applied, but visiting a
+//! million dead versions takes a second. Therefore, when a version is superseded, its contribution to both is recorded
+//! under the compact revision (`floor`) at which it will die. Such a record is called a *booking*. A compaction sums
+//! the bookings that are due in O(log n), and the versions themselves are [swept later](crate::compaction).
 
 use crate::hash;
 use crate::history::Stored;
@@ -14,12 +14,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// Floors whose bookings share a page.
+/// The number of consecutive compact revisions whose bookings share a page.
 const PAGE_FLOORS: i64 = if cfg!(test) { 4 } else { 64 };
-/// What a booking usually takes: 21 bytes.
+/// The space reserved for a booking, which usually takes 21 bytes.
 pub(crate) const BOOKING_BYTES: usize = 24;
 
-/// The share of some versions in the store's hash and size.
+/// The contribution of some versions to the store's hash and size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub shares: u128,
@@ -39,7 +39,7 @@ impl Tally {
         self.usage.value_bytes = self.usage.value_bytes.wrapping_add(other.usage.value_bytes);
     }
 
-    /// What undoes it when added.
+    /// Returns the additive inverse.
     pub fn negated(&self) -> Tally {
         let Usage { versions, key_bytes, value_bytes } = self.usage;
         let [versions, key_bytes, value_bytes] = [versions, key_bytes, value_bytes].map(u64::wrapping_neg);
@@ -84,13 +84,14 @@ impl Page {
         self.sum.add(tally);
     }
 
-    /// The sum of those at this floor of the page and below.
+    /// Returns the sum of this page's bookings for compact revisions up to `floor`.
     fn upto(&self, floor: i64) -> Tally {
         let (mut rest, mut sum) = (&self.bookings[..], Tally::default());
         while let Some((&place, after)) = rest.split_first() {
-            let (shares, after) = after.split_first_chunk().expect("we wrote it");
+            let (shares, after) = after.split_first_chunk().expect("bookings are well-formed");
             rest = after;
-            let [versions, key_bytes, value_bytes] = [(); 3].map(|()| take_unsigned(&mut rest).expect("we wrote it"));
+            let [versions, key_bytes, value_bytes] =
+                [(); 3].map(|()| take_unsigned(&mut rest).expect("bookings are well-formed"));
             if i64::from(place) <= floor.rem_euclid(PAGE_FLOORS) {
                 sum.add(&Tally {
                     shares: u128::from_le_bytes(*shares),
@@ -114,19 +115,19 @@ impl Summarize for Arc<Page> {
 #[derive(Clone)]
 pub(crate) struct Expiry {
     pages: Tree<i64, Arc<Page>>,
-    /// One behind all those. Nearly every booking goes there, and so passes no tree.
+    /// The page after all of `pages`. Nearly every booking goes here, which avoids a tree lookup.
     open: Option<(i64, Arc<Page>)>,
 }
 
 impl Expiry {
-    /// Of pages by their numbers.
+    /// Creates the bookings from pages and their numbers.
     pub fn of(pages: impl IntoIterator<Item = (i64, Page)>) -> Expiry {
         let mut tree = Tree::new();
         pages.into_iter().for_each(|(number, page)| tree.insert(number, Arc::new(page)));
         Expiry { pages: tree, open: None }
     }
 
-    /// These versions are dead from this floor on, which is above the present one.
+    /// Records that the versions in `tally` die at compact revision `floor`, which is above the current one.
     pub fn book(&mut self, floor: i64, tally: &Tally) {
         if tally.usage.versions == 0 {
             return;
@@ -149,7 +150,7 @@ impl Expiry {
         });
     }
 
-    /// It has room for a booking at each floor, and gives back what is left of that when the next one is opened.
+    /// Opens a page with capacity for one booking per revision, and frees the unused capacity of the previous page.
     fn open_page(&mut self, number: i64) {
         let page = Page { bookings: Vec::with_capacity(PAGE_FLOORS as usize * BOOKING_BYTES), ..Page::default() };
         if let Some((number, mut page)) = self.open.replace((number, Arc::new(page))) {
@@ -158,7 +159,7 @@ impl Expiry {
         }
     }
 
-    /// What dies when the floor rises from `from` to `to`.
+    /// Returns the tally of the versions that die when the compact revision rises from `from` to `to`.
     pub fn between(&self, from: i64, to: i64) -> Tally {
         let within = |floor| self.page(Page::number_of(floor)).map(|page| page.upto(floor)).unwrap_or_default();
         let mut due = within(to);
@@ -177,7 +178,7 @@ impl Expiry {
         self.open.as_ref().filter(|(open, _)| *open == number).map(|(_, page)| page).or_else(|| self.pages.get(&number))
     }
 
-    /// The oldest page, if no compaction above this floor needs it.
+    /// Returns the number of the oldest page, if no compaction above `floor` needs it.
     fn spent(&self, floor: i64) -> Option<i64> {
         let oldest = self.pages.first().map(|(number, _)| *number).or(self.open.as_ref().map(|(open, _)| *open));
         oldest.filter(|number| *number < Page::number_of(floor))
@@ -187,7 +188,7 @@ impl Expiry {
         self.spent(floor).is_some()
     }
 
-    /// Drops at most so many such pages.
+    /// Drops at most `pages` pages that are no longer needed.
     pub fn sweep(&mut self, floor: i64, pages: usize) {
         for _ in 0..pages {
             let Some(number) = self.spent(floor) else { return };

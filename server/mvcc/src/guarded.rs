@@ -1,7 +1,8 @@
-//! The one transaction that Kubernetes sends: if a key has this `mod_revision`, put or delete it, else perhaps get it.
+//! Fast path for the transaction that Kubernetes sends: if a key has a given `mod_revision`, put or delete it, and
+//! otherwise optionally get it.
 //!
-//! It needs none of the general evaluator's three passes: one look at the key decides, and a single operation has nothing
-//! to be checked against but what it checks itself. Answers, events and state are those of [`crate::txn`].
+//! This shape does not need the three passes of the general evaluator. One key lookup selects the branch, and its
+//! single operation performs its own checks. The responses, events and state are the same as with [`crate::txn`].
 
 use crate::command::{Compare, CompareResult, CompareTarget, Op, Response, Txn};
 use crate::error::Error;
@@ -11,7 +12,7 @@ use crate::value::Values;
 use crate::write::Writer;
 use alloc::vec::Vec;
 
-/// A transaction of that shape.
+/// A transaction with one `mod_revision` comparison and at most one operation in each branch.
 pub(crate) struct Guarded<'a> {
     key: &'a [u8],
     modified: i64,
@@ -29,7 +30,7 @@ impl<'a> Guarded<'a> {
         let only = |ops: &'a [Op]| match ops {
             [] => Some(None),
             [op @ (Op::Put(_) | Op::DeleteRange(_))] => Some(Some(op)),
-            // Any other revision is checked more strictly in a transaction than on its own.
+            // Other revisions are checked more strictly in a transaction than in a standalone range.
             [op @ Op::Range(query)] if query.revision == 0 => Some(Some(op)),
             _ => None,
         };
@@ -39,7 +40,7 @@ impl<'a> Guarded<'a> {
 }
 
 impl Writer<'_> {
-    /// After an error the writer must be rolled back.
+    /// Executes the transaction. After an error, the writer must be rolled back.
     pub(crate) fn guarded<V: Values>(
         &mut self,
         txn: &Guarded<'_>,
@@ -53,7 +54,7 @@ impl Writer<'_> {
             Some(Op::Put(put)) => self.put(put),
             Some(Op::DeleteRange(delete)) => self.delete_range(delete),
             Some(Op::Range(query)) => self.store.range(query, values)?.map(Response::Range),
-            Some(Op::Txn(_)) => unreachable!("it has another shape"),
+            Some(Op::Txn(_)) => unreachable!("the fast path excludes nested transactions"),
         };
         Ok(response
             .map(|response| Response::Txn { succeeded, responses: alloc::vec![(response, Revision(self.seen()))] }))

@@ -1,26 +1,25 @@
-//! A 128-bit mix, and with it the canonical hash of a state.
+//! The canonical 128-bit hash of the store's state.
 //!
-//! The hash of a state is a *sum*, modulo 2^128, of one mix per stored version and one per lease. A sum does not care
-//! about order, so it can be kept up to date with one addition per version that comes and one subtraction per version
-//! that goes, and a store rebuilt from a dump in any order arrives at the same number. Counters (revision, floor,
-//! applied index and term) are folded in when the hash is read.
+//! The state hash is the *sum*, modulo 2^128, of one hash per stored version and one per lease. The code calls each
+//! summand a *share*. A sum is independent of order, so adding or removing a version takes one addition or subtraction,
+//! and a store that is rebuilt from its records gets the same hash. The counters (revision, compact revision, applied
+//! index and term) are mixed in when the hash is read.
 //!
-//! The mix is not cryptographic. It has to tell states apart that bugs and bit flips make, not those an adversary
-//! searches for.
+//! The hash is not cryptographic. It detects differences caused by bugs and bit flips, but does not resist an attacker.
 
 use crate::history::{Version, VersionKind};
 use crate::revision::{At, LeaseId};
 
-/// Odd, no pattern (digits of the golden ratio and of pi): what is absorbed spreads upwards by multiplication.
+/// Arbitrary odd constants, from the digits of the golden ratio and pi. Multiplication spreads each input bit upwards.
 const SPREAD: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
 const SEED: u128 = 0x2436_a0f4_3d6b_1e2f_243f_6a88_85a3_08d3;
 
-/// What kind of thing is mixed, so that a lease never looks like a version.
+/// Domain separation tags, so that a lease never hashes like a version.
 const VERSION_TAG: u64 = 1;
 const LEASE_TAG: u64 = 2;
 const STATE_TAG: u64 = 3;
 
-/// Absorbs words; each step is a bijection of the state for a given word, so nothing absorbed is lost at once.
+/// Hashes a sequence of words. For a given word, each step is a bijection of the state, so it loses no information.
 struct Mixer(u128);
 
 impl Mixer {
@@ -44,7 +43,7 @@ impl Mixer {
         self.word(word as u64);
     }
 
-    /// The length goes first, so that no two byte strings absorb the same words.
+    /// Hashes the length first, so that different byte strings never produce the same sequence of words.
     fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
@@ -65,7 +64,7 @@ impl Mixer {
     }
 }
 
-/// The share of one stored version. Covers the value's length and checksum, not its place.
+/// Returns the hash of one stored version. It covers the value's length and checksum, but not its location.
 pub(crate) fn version(key: &[u8], at: At, version: &Version) -> u128 {
     let mut mixer = Mixer::new(VERSION_TAG);
     mixer.bytes(key);
@@ -84,7 +83,7 @@ pub(crate) fn version(key: &[u8], at: At, version: &Version) -> u128 {
     mixer.finish()
 }
 
-/// The share of one lease. Its keys are not covered: the versions say which lease they hang on.
+/// Returns the hash of one lease. Attached keys are not covered, because their versions contain the lease ID.
 pub(crate) fn lease(id: LeaseId, ttl_seconds: i64, remaining_seconds: i64, granted_at: u64) -> u128 {
     let mut mixer = Mixer::new(LEASE_TAG);
     mixer.signed(id.0);
@@ -94,7 +93,7 @@ pub(crate) fn lease(id: LeaseId, ttl_seconds: i64, remaining_seconds: i64, grant
     mixer.finish()
 }
 
-/// The hash of a whole state: the sum of the shares with the counters folded in.
+/// Returns the state hash: the sum of the shares, mixed with the counters.
 pub(crate) fn state(shares: u128, revision: i64, compacted: i64, applied: (u64, u64)) -> u128 {
     let mut mixer = Mixer::new(STATE_TAG);
     mixer.wide(shares);
@@ -156,7 +155,7 @@ mod tests {
         }
     }
 
-    /// Members of different builds compare these numbers: the function must not drift.
+    /// Members that run different builds compare these hashes, so the function must never change.
     #[test]
     fn the_function_is_fixed() {
         expect_test::expect![["ab8cd6d5b13faf20ccafbf13aa9612f1"]]

@@ -1,11 +1,13 @@
-//! The versions of one key, oldest first.
+//! The revision history of one key, oldest version first.
 //!
-//! A version is a put or a tombstone at a position `(main, sub)`. A tombstone ends a *generation*: the next put creates
-//! the key anew, with version 1. Most keys have one version, so that case is stored inline, without any allocation.
+//! A version is a put or a tombstone at a position `(main, sub)`. A tombstone ends a *generation*, and the next put
+//! creates the key again with version 1. Most keys have only one version, so that case is stored inline without an
+//! allocation.
 //!
-//! What compaction at floor R keeps of a key: every version of revision R or later, so that a watcher may start at R;
-//! and, when none of them is of R itself, the last version before R if it is a put, so that R can be read. A tombstone
-//! *of* revision R stays (a watcher from R has to see the deletion, etcd #18089), an older one goes.
+//! A compaction at revision R keeps every version of revision R or later, so that a watcher can start at R. If the key
+//! has no version at R itself, the compaction also keeps the last version before R if that is a put, so that R can be
+//! read. A tombstone *at* revision R is kept, because a watcher that starts at R must see the deletion (etcd issue
+//! 18089). Older tombstones are removed.
 
 use crate::interval::Key;
 use crate::revision::{At, LeaseId, Revision};
@@ -23,9 +25,9 @@ use versions::Versions;
 /// What a version did to its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VersionKind {
-    /// Gave it this value.
+    /// The key was set to this value.
     Put(ValueRef),
-    /// Deleted it.
+    /// The key was deleted.
     Tombstone,
 }
 
@@ -82,12 +84,12 @@ impl Stored {
         })
     }
 
-    /// From which compaction floor on this version is not kept, given the next one.
+    /// Returns the lowest compact revision that removes this version, given the key's next version.
     pub fn dead_at(&self, next: Option<&Stored>) -> i64 {
         let past = self.at.main.saturating_add(1);
         match next {
             _ if !self.version.is_live() => past,
-            Some(next) => next.at.main.max(past), // One of the same revision stays as long as the revision does.
+            Some(next) => next.at.main.max(past), // A revision's versions are kept or removed together.
             None => i64::MAX,
         }
     }
@@ -102,16 +104,16 @@ pub struct Row<K = Key> {
     pub create: Revision,
     /// The revision of this version.
     pub modified: Revision,
-    /// Counts the versions since the creation, from 1.
+    /// The number of puts since the key was created, starting at 1.
     pub version: i64,
-    /// The lease the key hangs on, or 0.
+    /// The lease that the key is attached to, or 0.
     pub lease: LeaseId,
-    /// Where its value is.
+    /// The location of the value.
     pub value: ValueRef,
 }
 
 impl Row {
-    /// The same with its key borrowed.
+    /// Returns a copy that borrows the key.
     pub fn borrowed(&self) -> Row<&Key> {
         let Row { ref key, create, modified, version, lease, value } = *self;
         Row { key, create, modified, version, lease, value }
@@ -121,7 +123,7 @@ impl Row {
 /// The versions of one key; never empty while it is in the index.
 #[derive(Clone)]
 pub(crate) enum History {
-    /// The first version of a new key without a lease: the numbers follow from the position.
+    /// The first version of a new key without a lease. The other fields follow from the position.
     Fresh { main: i64, sub: u32, value: ValueRef },
     /// Any other single version.
     One(Arc<Stored>),
@@ -155,7 +157,7 @@ impl History {
     pub fn latest(&self) -> Stored {
         match self {
             History::Many(versions) => versions.last(),
-            single => single.single().expect("not many"),
+            single => single.single().expect("the history has a single version"),
         }
     }
 
@@ -176,7 +178,7 @@ impl History {
     /// The versions from position `from` on, oldest first.
     #[inline]
     pub fn since(&self, from: At) -> impl Iterator<Item = Stored> {
-        // Not one chain of both: a walk over a million keys would build the long one for each.
+        // Avoid chaining both iterators: a scan of a million keys would construct the large one for every key.
         let (mut single, mut many) = match self {
             History::Many(versions) if from < versions.last().at => (None, Some(Box::new(versions.since(from)))),
             _ => (Some(self.latest()).filter(|latest| from <= latest.at), None),
@@ -184,7 +186,7 @@ impl History {
         core::iter::from_fn(move || single.take().or_else(|| many.as_mut()?.next()))
     }
 
-    /// Dead ones too, until they are swept.
+    /// Returns all versions, including dead ones that are not swept yet.
     pub fn all(&self) -> impl Iterator<Item = Stored> {
         self.since(At::BEFORE_ALL)
     }
@@ -216,12 +218,13 @@ impl History {
         }
     }
 
-    /// The first and the last byte of the pack that [`History::push`] will add to.
+    /// Returns the first and last byte of the pack that [`History::push`] appends to, for prefetching.
     pub fn open_ends(&self) -> [u8; 2] {
         if let History::Many(versions) = self { versions.open_ends() } else { [0; 2] }
     }
 
-    /// Takes the newest version away again; `false` when it was the only one (it stays, to be removed with its key).
+    /// Removes the newest version. Returns `false` without removing it if it is the only one; the caller then removes
+    /// the key.
     pub fn pop(&mut self) -> bool {
         match self {
             History::Many(versions) => {
@@ -233,7 +236,7 @@ impl History {
         }
     }
 
-    /// The lowest floor at which something is dead.
+    /// Returns the lowest compact revision that removes one of these versions.
     #[inline]
     pub fn dead_at(&self) -> i64 {
         match self {
@@ -242,8 +245,9 @@ impl History {
         }
     }
 
-    /// Drops what is dead at `floor`, `most` versions at most. Returns the dropped versions, with whether each one's value goes with it (a
-    /// later version may share the bytes), and whether any version is left.
+    /// Drops at most `most` versions that are dead at compact revision `floor`. Returns the dropped versions, and
+    /// whether any version remains. Each dropped version has a flag that says whether its value can be freed, because a
+    /// later version may share the value.
     pub fn compact(&mut self, floor: i64, most: usize) -> (Vec<(Stored, bool)>, bool) {
         let mut dead = Vec::new();
         let mut versions = self.all().peekable();
@@ -265,14 +269,15 @@ impl History {
         (dead, left)
     }
 
-    /// Points every version that has its value at `from` to `to`, if the first one from position `at` on is such.
+    /// Moves a value from `from` to `to` in all versions that share it. Returns false, and changes nothing, unless the
+    /// first version at or after `at` has its value at `from`.
     pub fn relocate(&mut self, mut at: At, from: ValueRef, to: ValueRef) -> bool {
-        // Versions that keep a value share its place; they follow each other.
+        // Puts that keep the previous value share its location, and are consecutive.
         let sharing = |stored: &Stored| stored.version.value() == from && stored.version.is_live();
         if !self.since(at).next().is_some_and(|first| sharing(&first)) {
             return false;
         }
-        // Dead ones before it too: the value is freed once, with the last of them all.
+        // Include earlier dead versions, so that the value is freed only once, with the last version that shares it.
         while let Some(before) = self.floor(at.before()).filter(sharing) {
             at = before.at;
         }
@@ -286,7 +291,7 @@ impl History {
         true
     }
 
-    /// Stores a lone version the short way.
+    /// Switches to the smaller representation if only one version is left.
     fn settle(&mut self) {
         if let History::Many(versions) = self
             && versions.is_single()
@@ -297,14 +302,14 @@ impl History {
     }
 }
 
-/// What the index knows about a set of keys without looking at them.
+/// The summary that the key index keeps for a subtree.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct KeySummary {
-    /// How many exist now.
+    /// The number of keys that currently exist.
     pub live: u64,
-    /// The newest change of any of them.
+    /// The newest revision at which any of the keys changed.
     pub newest: i64,
-    /// The lowest floor at which compaction finds something to drop.
+    /// The lowest compact revision that removes a version of any of the keys.
     pub dead_at: i64,
 }
 

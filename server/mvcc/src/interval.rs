@@ -1,9 +1,9 @@
-//! Keys and intervals of keys: one algebra for range, delete, compare, watch and whoever checks permissions.
+//! Keys and key intervals, as used by ranges, deletions, comparisons and watches.
 
 use alloc::sync::Arc;
 use core::ops::Bound;
 
-/// A key. Shared, because index, events and answers all name the same few keys.
+/// A key. It is reference-counted, because the key index, events and responses all share it.
 pub type Key = Arc<[u8]>;
 
 /// Where an interval ends.
@@ -17,7 +17,7 @@ pub enum End {
     Before(Key),
 }
 
-/// A set of neighbouring keys.
+/// A contiguous range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interval {
     /// The smallest key of the interval.
@@ -27,7 +27,8 @@ pub struct Interval {
 }
 
 impl Interval {
-    /// The interval a request names: no `range_end` is the one key, a single zero byte is an open end.
+    /// Converts a request's `key` and `range_end`. An empty `range_end` selects one key, and a single zero byte means
+    /// no upper bound.
     pub fn from_wire(key: &[u8], range_end: &[u8]) -> Interval {
         let end = match range_end {
             [] => End::Single,
@@ -42,7 +43,7 @@ impl Interval {
         Interval { start: key, end: End::Single }
     }
 
-    /// True when no key can be inside: it ends before it starts.
+    /// True when the interval is empty, because its end is at or before its start.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if end <= &self.start)
     }

@@ -1,11 +1,11 @@
-//! Leases: a name, a time to live, and the keys that hang on it.
+//! Leases: an ID, a TTL and the attached keys.
 //!
-//! Absent: deadlines. A clock is local to a member, so when a lease ends is decided outside and arrives as a
-//! [`Command::LeaseRevoke`](crate::Command::LeaseRevoke). Here is only what members agree on: the granted time to
-//! live, the remaining time of the last checkpoint, and which entry granted it: an id may be granted again, and whoever
-//! decides about a lease outside the log names the one it saw.
+//! The store has no lease deadlines, because clocks are local to each member. The server decides when a lease has
+//! expired and proposes a [`Command::LeaseRevoke`](crate::Command::LeaseRevoke). The store holds only replicated state:
+//! the granted TTL, the remaining TTL at the last checkpoint, and the index of the entry that granted the lease. An ID
+//! can be granted again, so a command that was decided outside the Raft log uses that index to identify the lease.
 //!
-//! Invariant: a key is in the set of a lease exactly while its latest version is a put with that lease, and that lease
+//! Invariant: a key is in a lease's set exactly while its latest version is a put with that lease, and that lease
 //! exists.
 
 use crate::command::{LeaseCheckpoint, Outcome, Response};
@@ -26,7 +26,7 @@ pub const LEASE_TTL_SECONDS_MAX: i64 = 9_000_000_000;
 pub struct Lease {
     /// The granted time to live.
     pub ttl_seconds: i64,
-    /// The time that was left at the last checkpoint; 0 without one.
+    /// The remaining TTL at the last lease checkpoint, or 0 if there is none.
     pub remaining_seconds: i64,
     /// The index of the entry that granted it.
     pub granted_at: u64,
@@ -38,27 +38,27 @@ impl Lease {
         Lease { ttl_seconds, remaining_seconds, granted_at, keys: Tree::new() }
     }
 
-    /// Its share of the state's hash.
+    /// Returns this lease's contribution to the state hash.
     pub(crate) fn share(&self, id: LeaseId) -> u128 {
         hash::lease(id, self.ttl_seconds, self.remaining_seconds, self.granted_at)
     }
 
-    /// True when it is the lease that is meant.
+    /// Returns whether `granted_at` identifies this lease. `None` matches any lease.
     fn is(&self, granted_at: Option<u64>) -> bool {
         granted_at.is_none_or(|index| self.granted_at == index)
     }
 
-    /// How many keys hang on it.
+    /// Returns the number of attached keys.
     pub fn key_count(&self) -> usize {
         self.keys.len()
     }
 
-    /// The first of its keys that is not before `from`.
+    /// Returns the first attached key at or after `from`.
     pub fn key_from(&self, from: &[u8]) -> Option<&Key> {
         self.keys.scan(Some(from), core::ops::Bound::Unbounded, |_| true).next().map(|(key, ())| key)
     }
 
-    /// The keys that hang on it, in order.
+    /// Returns the attached keys in order.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.keys.keys()
     }
@@ -120,7 +120,7 @@ impl Store {
         }
         let events = writer.commit();
         let removed = self.leases.remove(&id);
-        assert!(removed.is_some_and(|lease| lease.keys.len() == 0), "deleting a key takes it off its lease");
+        assert!(removed.is_some_and(|lease| lease.keys.len() == 0), "deleting a key detaches it from its lease");
         self.tally.shares = self.tally.shares.wrapping_sub(share);
         self.done(Response::LeaseRevoke { deleted: keys.len() as i64 }, events)
     }
@@ -135,13 +135,13 @@ impl Store {
                 lease.remaining_seconds = remaining_seconds;
                 lease.share(id).wrapping_sub(old)
             };
-            let change = self.leases.update(&id, change).expect("it was found");
+            let change = self.leases.update(&id, change).expect("the lease exists");
             self.tally.shares = self.tally.shares.wrapping_add(change);
         }
         Response::LeaseCheckpoint
     }
 
-    /// Forgets the remaining times of all leases: each has its whole time again.
+    /// Clears all lease checkpoints, so that every lease has its full TTL again.
     pub fn forget_remaining(&mut self) {
         let checkpointed = self.leases().filter(|(_, lease)| lease.remaining_seconds != 0);
         let whole = |(id, _)| LeaseCheckpoint { id, remaining_seconds: 0, granted_at: None };
@@ -160,7 +160,7 @@ impl Store {
         }
         if to != LeaseId::NONE.0 {
             let added = self.leases.update(&LeaseId(to), |lease| lease.keys.insert(Key::clone(key), ()));
-            assert!(added.is_some(), "a key hangs on a lease that exists");
+            assert!(added.is_some(), "a key's lease must exist");
         }
     }
 }

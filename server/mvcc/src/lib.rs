@@ -1,34 +1,38 @@
-//! The replicated state machine: every version of every key, the leases, and one counter that orders all changes.
+//! The MVCC key-value store, which is the replicated state machine. It holds the revision history of every key, the
+//! leases and the revision counter.
 //!
-//! Fed with committed entries in log order ([`Store::apply`]); equal input gives equal state and equal answers on every
-//! member, and [`Store::state_hash`] is the proof. What an entry contains can be refused, never fatal.
+//! [`Store::apply`] takes committed Raft entries in log order. The same entries produce the same state and responses on
+//! every member, which [`Store::state_hash`] can verify. An invalid command is rejected and never causes a panic.
 //!
-//! # The parts
+//! # Main types
 //!
-//! - [`Store`]: the state. Reads (`range`, `get`, `read_only_txn`), writes (`apply`), hash, size. A clone is a
-//!   consistent snapshot and costs nothing, so reads never block writes.
-//! - [`Command`], [`Response`], [`Outcome`]: what goes in and comes out.
-//! - [`Watchers`]: cursors into the stream of revisions, fed with the events each outcome carries.
-//! - [`Restore`], [`Store::versions`], [`codec`]: the state as records and bytes.
+//! - [`Store`] is the state. It provides reads (`range`, `get`, `read_only_txn`), writes (`apply`), the state hash and
+//!   the size. A clone takes O(1) and is a consistent snapshot, so reads never block writes.
+//! - [`Command`], [`Response`] and [`Outcome`] are the input and output of `apply`.
+//! - [`Watchers`] holds cursors into the stream of revisions, and is fed with the events of each outcome.
+//! - [`Restore`], [`Store::versions`] and [`codec`] convert the state to and from records and bytes.
 //!
-//! # Words
+//! # Terms
 //!
-//! A *revision* is one tick of the counter: the changes of one command. A *version* is one stored change of one key, at
-//! position `main.sub`. A *tombstone* is a version that deletes. The *floor* is the oldest readable revision;
-//! compaction raises it. A *row* is a key as of a revision. *Latest* is the newest version of one key, *current* the
-//! newest revision of the store.
+//! - A *revision* is one increment of the store's counter, and contains the changes of one command.
+//! - A *version* is one stored change of one key, at position `main.sub`. A *tombstone* is a version that deletes the
+//!   key.
+//! - The *compact revision* is the oldest readable revision. Identifiers call it the *floor*.
+//! - A *row* is a key with its metadata at some revision.
+//! - *Latest* refers to the newest version of one key, and *current* to the newest revision of the store.
 //!
-//! # Absent, on purpose
+//! # Out of scope
 //!
-//! Waiting, disks, clocks, chance. Value bytes too: a version holds a [`ValueRef`], and the few operations that look at
-//! values read them through [`Values`]. A lease has no deadline here; when it ends is decided elsewhere and arrives as
-//! a command. Permissions and quotas are asked before, and error texts made after.
+//! This crate does not block, and uses no disk, clock or randomness. It does not hold values either: a version has a
+//! [`ValueRef`], and the few operations that need the bytes read them through [`Values`]. The server decides when
+//! leases expire, checks permissions and quotas before it calls the store, and converts errors to the texts that
+//! clients see.
 //!
 //! # Costs
 //!
-//! With n keys, a put or a read of one key takes O(log n), and so does an exact count. A key with one version takes 48
-//! bytes and the key itself. A compaction takes O(log n) too, and [`Store::sweep`] what it drops. A delete of many keys is one long command: it keeps one
-//! tombstone per key until the next compaction.
+//! With n keys, a put, a read of one key and an exact count each take O(log n). A key with one version uses 48 bytes
+//! plus the key itself. A compaction also takes O(log n), and [`Store::sweep`] takes time proportional to what it
+//! drops. Deleting many keys is one long-running command, and leaves one tombstone per key until the next compaction.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;

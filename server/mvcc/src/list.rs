@@ -1,4 +1,4 @@
-//! A range in key order, row by row: nothing is copied, and who reads it needs no memory for all rows.
+//! Streams a range in key order, row by row, without copying rows or holding them all in memory.
 
 use crate::command::{RangeQuery, SortTarget};
 use crate::error::Error;
@@ -8,7 +8,7 @@ use crate::revision::LeaseId;
 use crate::store::Store;
 use crate::value::ValueRef;
 
-/// What [`Store::range`] would answer.
+/// A lazy form of the result of [`Store::range`].
 #[derive(Clone, Copy)]
 pub struct List<'a> {
     store: &'a Store,
@@ -17,23 +17,23 @@ pub struct List<'a> {
 }
 
 impl RangeQuery {
-    /// True when it asks for rows in key order, without filters.
+    /// Returns whether the query requests rows in key order, without filters.
     pub fn is_list(&self) -> bool {
         !self.needs_all() && self.target == SortTarget::Key
     }
 }
 
 impl Store {
-    /// Answers a query that [is a list](RangeQuery::is_list).
+    /// Evaluates a query lazily. Panics unless [`RangeQuery::is_list`] is true for it.
     pub fn list<'a>(&'a self, query: &'a RangeQuery) -> Result<List<'a>, Error> {
-        assert!(query.is_list(), "{query:?} is no list");
+        assert!(query.is_list(), "{query:?} is sorted or filtered, so it cannot be streamed");
         Store::check_range(query)?;
         Ok(List { store: self, query, main: self.readable(query.revision, self.revision)? })
     }
 }
 
-/// Brings the newest versions into the processor's cache, and says of how many keys. Each is an allocation of its own: in a loop
-/// that does nothing else, the processor waits for many at once.
+/// Prefetches the newest version of each key into the CPU cache, and returns the number of keys. Each version is a
+/// separate allocation, and this tight loop lets the CPU overlap the cache misses.
 fn fetch(next: &[(Key, History)]) -> usize {
     let newest = next.iter().map(|(_, history)| history.latest());
     core::hint::black_box(newest.fold(0, |all, newest| all ^ newest.at.main ^ newest.version.create));
@@ -69,7 +69,8 @@ impl<'a> List<'a> {
         })
     }
 
-    /// How many keys the interval holds, and whether the limit cut rows off, given how many rows there were.
+    /// Returns the number of keys in the interval, and whether the limit omitted any. `rows` is the number of rows that
+    /// were returned.
     pub fn count(&self, rows: usize) -> (i64, bool) {
         let count = if rows < self.limit() { rows as i64 } else { self.store.count(&self.query.interval, self.main) };
         (count, !self.query.count_only && (rows as i64) < count)

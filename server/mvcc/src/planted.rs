@@ -1,5 +1,5 @@
-//! What only planted bugs do to a store. Nothing of the server comes here unless a bug is switched on, and a release
-//! has no switch.
+//! Store operations that only mutants use. The server calls them only when a mutant is enabled, which is impossible in
+//! a release build.
 
 use crate::command::{Op, Txn};
 use crate::expiry::Tally;
@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 impl Store {
-    /// Drops the tombstones of the compaction floor itself, which a watcher from there has to see (etcd 18089). Gives
-    /// how many there were.
+    /// Drops the tombstones at the compact revision, which a watcher that starts there must see (etcd issue 18089).
+    /// Returns their number.
     pub fn drop_tombstones_of_floor(&mut self) -> usize {
         let floor = self.compacted;
         let is_due = |history: &History| {
@@ -25,8 +25,10 @@ impl Store {
         let all = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |_| true);
         let due: Vec<Key> = all.filter(|(_, history)| is_due(history)).map(|(key, _)| Key::clone(key)).collect();
         for key in &due {
-            let (dead, left) =
-                self.keys.update(&**key, |history| history.compact(floor + 1, usize::MAX)).expect("just found");
+            let (dead, left) = self
+                .keys
+                .update(&**key, |history| history.compact(floor + 1, usize::MAX))
+                .expect("the scan found this key");
             let gone = Tally::of(key, &dead.last().expect("the tombstone").0).negated();
             self.tally.add(&gone);
             self.expiry.book(floor + 1, &gone);
@@ -37,7 +39,7 @@ impl Store {
         due.len()
     }
 
-    /// Takes the newest put for the newest revision (etcd 17780). True when there was a newer one.
+    /// Sets the current revision to that of the newest put (etcd issue 17780). Returns whether the revision decreased.
     pub fn overlook_tombstones(&mut self) -> bool {
         let all = self.keys.scan::<[u8], _>(None, Bound::Unbounded, |_| true);
         let puts = all.flat_map(|(_, history)| history.all().filter(|stored| stored.version.is_live()));
@@ -45,20 +47,20 @@ impl Store {
         newest < core::mem::replace(&mut self.revision, newest)
     }
 
-    /// Claims to be the state after another entry.
+    /// Overwrites the applied index and term without changing the state.
     pub fn misname(&mut self, index: u64, term: u64) {
         self.applied = (index, term);
     }
 }
 
 impl Txn {
-    /// It has operations of both kinds: without the reads it still does something.
+    /// Returns whether the transaction contains both reads and other operations.
     pub fn reads_and_writes(&self) -> bool {
         let all = || self.success.iter().chain(&self.failure);
         all().any(|op| matches!(op, Op::Range(_))) && all().any(|op| !matches!(op, Op::Range(_)))
     }
 
-    /// Leaves out what only reads, and the errors that come with it (etcd 18667).
+    /// Removes all reads, and with them the errors that they would cause (etcd issue 18667).
     pub fn strip_reads(&mut self) {
         for ops in [&mut self.success, &mut self.failure] {
             ops.retain(|op| !matches!(op, Op::Range(_)));

@@ -1,12 +1,16 @@
-//! Reading an interval at a revision.
+//! Range requests: reads an interval of keys at a revision.
 //!
-//! Costs, for n keys of which c changed after the revision asked for: the count is exact in O(log n + c), and a plain
-//! range with a limit takes O(log n + limit + c). Sorting and filters read the whole interval first, as the meaning of
-//! `limit` demands.
+//! For n keys, of which c changed after the requested revision, the exact count takes O(log n + c) and a plain range
+//! with a limit takes O(log n + limit + c). Sorting and filtering read the entire interval first, because the limit
+//! applies after them.
 //!
-//! etcd's rules that surprise: the floor itself is readable; `count` ignores limit and filters; the order "none" by
-//! anything but the key means ascending, but the limit is applied *before* that sort, so it sorts the first rows by
-//! key; a keys-only answer carries no leases, unless it is sorted by value.
+//! These etcd rules may be surprising:
+//!
+//! - The compact revision itself is readable.
+//! - `count` ignores the limit and the filters.
+//! - Sort order "none" with a target other than the key means ascending. However, the rows are fetched by key up to the
+//!   limit *before* they are sorted.
+//! - A keys-only response has no leases, unless it is sorted by value.
 
 use crate::command::{RangeQuery, RangeResult, SortOrder, SortTarget};
 use crate::error::Error;
@@ -19,17 +23,17 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 impl Store {
-    /// Answers a range. The outer error is a value that could not be read, the inner one the client's.
+    /// Executes a range request. The outer error is a failure to read a value, and the inner error is for the client.
     pub fn range<V: Values>(&self, query: &RangeQuery, values: &V) -> Result<Result<RangeResult, Error>, V::Error> {
         self.range_seen(query, self.revision, values)
     }
 
-    /// What is wrong with a range whatever the store holds.
+    /// Validates a range request independently of the store's state.
     pub fn check_range(query: &RangeQuery) -> Result<(), Error> {
         if query.interval.start.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
     }
 
-    /// A range by a reader for whom `current` is the current revision.
+    /// Executes a range request with `current` as the current revision.
     pub(crate) fn range_seen<V: Values>(
         &self,
         query: &RangeQuery,
@@ -68,7 +72,8 @@ impl Store {
         Ok(Ok(result))
     }
 
-    /// Bytes of keys and values that the answer to a range is chosen from. Looks at as many keys as the range, and at no value.
+    /// Returns the size of the keys and values that a range request has to examine. Visits as many keys as the request
+    /// would, but reads no values.
     pub fn range_bytes(&self, query: &RangeQuery) -> u64 {
         let (Ok(main), false) = (self.readable(query.revision, self.revision), query.count_only) else { return 0 };
         let limit = usize::try_from(query.limit).ok().filter(|limit| 0 < *limit && !query.needs_all());
@@ -77,7 +82,7 @@ impl Store {
         self.rows(&query.interval, main, limit.unwrap_or(usize::MAX)).0.into_iter().map(bytes).sum()
     }
 
-    /// The first rows of an interval at a readable revision, and whether these are all.
+    /// Returns at most `most` rows of an interval at a readable revision, and whether the interval has no more.
     fn rows(&self, interval: &Interval, main: i64, most: usize) -> (Vec<Row>, bool) {
         if interval.end == End::Single {
             return (Vec::from_iter(self.row(&interval.start, main)), true);
@@ -102,7 +107,7 @@ impl Store {
             interval.upper(),
             &mut count,
             |count, keys| {
-                // Keys that have not changed since are as they are now.
+                // If no key in the subtree has changed since `main`, its current count applies.
                 let settled = keys.newest <= main;
                 *count += if settled { keys.live } else { 0 };
                 settled
@@ -124,7 +129,7 @@ impl RangeQuery {
         !by_key || [self.min_mod, self.max_mod, self.min_create, self.max_create].iter().any(|bound| *bound != 0)
     }
 
-    /// The filters by revision.
+    /// Returns whether a row passes the revision filters.
     fn admits(&self, row: &Row) -> bool {
         let within =
             |revision: Revision, min: i64, max: i64| (max == 0 || revision.0 <= max) && (min == 0 || min <= revision.0);

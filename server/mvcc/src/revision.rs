@@ -1,21 +1,21 @@
-//! The counters that order everything: revisions, positions inside a revision, lease ids.
+//! Revisions, positions within a revision, and lease IDs.
 
-/// A main revision: the store's one counter. Every command that changes a key moves it by one.
+/// A main revision, which is the store's global counter. Each command that changes a key increments it.
 ///
-/// The empty store is at 1, so the first write makes 2.
+/// The empty store is at revision 1, so the first write creates revision 2.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Revision(pub i64);
 
 impl Revision {
     /// The revision of a store that was never written.
     pub const EMPTY_STORE: Revision = Revision(1);
-    /// The compaction floor of a store that was never compacted. Every revision is above it.
+    /// The compact revision of a store that was never compacted. It is below every revision.
     pub const NEVER_COMPACTED: Revision = Revision(-1);
-    /// The last revision there can be: the one after it is still a number.
+    /// The highest possible revision. Adding one to it does not overflow.
     pub const MAX: Revision = Revision(i64::MAX - 1);
 }
 
-/// Names a lease. Any sign is a valid id; 0 means "no lease".
+/// A lease ID. It may be negative, and 0 means "no lease".
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseId(pub i64);
 
@@ -24,7 +24,7 @@ impl LeaseId {
     pub const NONE: LeaseId = LeaseId(0);
 }
 
-/// Where a version stands in the history of the store: the `sub`-th change of revision `main`.
+/// The position of a version in the store's history: change number `sub` of revision `main`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct At {
     pub main: i64,

@@ -1,12 +1,12 @@
-//! Things that come and go, and are looked up by the million each second: watchers, and their streams.
+//! A slot map for watchers and watch streams, which are looked up millions of times per second.
 //!
-//! They lie side by side, and a name says where. It also says which one of those that had this place, so a name that has
-//! outlived its thing finds nothing. The lowest free place is taken first, so memory goes back when they are few again.
+//! Values are stored contiguously. A handle (`name`) holds the slot's index and a serial number, so a stale handle
+//! finds nothing. The lowest free slot is reused first, which lets the vector shrink when few values remain.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-/// Things by the names that it has given them.
+/// A slot map: stores values under handles that it assigns.
 pub struct Slots<T> {
     slots: Vec<Option<(u32, T)>>,
     free: BTreeSet<u32>,
@@ -28,7 +28,7 @@ fn split(name: u64) -> (u32, usize) {
 }
 
 impl<T> Slots<T> {
-    /// Adds one, and names it.
+    /// Inserts a value and returns its handle.
     pub fn insert(&mut self, thing: T) -> u64 {
         let place = self.free.pop_first().unwrap_or_else(|| {
             self.slots.push(None);
@@ -39,7 +39,7 @@ impl<T> Slots<T> {
         name(self.serial, place)
     }
 
-    /// Takes one out.
+    /// Removes and returns the value with this handle.
     pub fn remove(&mut self, name: u64) -> Option<T> {
         let (serial, place) = split(name);
         let (_, thing) = self.slots.get_mut(place)?.take_if(|(own, _)| *own == serial)?;
@@ -53,37 +53,37 @@ impl<T> Slots<T> {
         Some(thing)
     }
 
-    /// The one of this name.
+    /// Returns the value with this handle.
     pub fn get(&self, name: u64) -> Option<&T> {
         let (serial, place) = split(name);
         self.slots.get(place)?.as_ref().filter(|(own, _)| *own == serial).map(|(_, thing)| thing)
     }
 
-    /// The same, to change it.
+    /// Returns a mutable reference to the value with this handle.
     pub fn get_mut(&mut self, name: u64) -> Option<&mut T> {
         let (serial, place) = split(name);
         self.slots.get_mut(place)?.as_mut().filter(|(own, _)| *own == serial).map(|(_, thing)| thing)
     }
 
-    /// All, with their names.
+    /// Iterates over all handles and values.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         (0..)
             .zip(&self.slots)
             .filter_map(|(place, slot)| slot.as_ref().map(|(serial, thing)| (name(*serial, place), thing)))
     }
 
-    /// The same, to change them.
+    /// Iterates over all handles and mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut T)> {
         let slots = (0..).zip(&mut self.slots);
         slots.filter_map(|(place, slot)| slot.as_mut().map(|(serial, thing)| (name(*serial, place), thing)))
     }
 
-    /// How many there are.
+    /// Returns the number of values.
     pub fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// True when there are none.
+    /// Returns whether the map is empty.
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

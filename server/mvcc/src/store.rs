@@ -16,8 +16,7 @@ use alloc::sync::Arc;
 use core::fmt;
 use core::hint::black_box;
 
-/// The replicated state. A clone is O(1) and a consistent snapshot: it shares everything with the original until one
-/// of them changes it.
+/// The replicated state. A clone takes O(1) and is a consistent snapshot, because the data is copy-on-write.
 #[derive(Clone)]
 pub struct Store {
     pub(crate) keys: Tree<Key, History>,
@@ -25,7 +24,7 @@ pub struct Store {
     pub(crate) revision: i64,
     pub(crate) compacted: i64,
     pub(crate) applied: (u64, u64),
-    /// Of all versions that are not dead; its shares are those of the leases too.
+    /// The hash and size of all versions that are not dead. The hash also includes the leases.
     pub(crate) tally: Tally,
     pub(crate) expiry: Expiry,
 }
@@ -72,7 +71,7 @@ impl Store {
         Revision(self.revision)
     }
 
-    /// The compaction floor: the oldest revision that can be read. [`Revision::NEVER_COMPACTED`] at first.
+    /// Returns the compact revision, which is the oldest readable revision. Initially [`Revision::NEVER_COMPACTED`].
     pub fn compacted(&self) -> Revision {
         Revision(self.compacted)
     }
@@ -82,8 +81,8 @@ impl Store {
         self.applied
     }
 
-    /// Applies the committed entry at `index`. Equal entries on equal states give equal states and outcomes, whatever
-    /// the command contains. Fails only when a value cannot be read; then nothing has changed, not even `applied`.
+    /// Applies the committed entry at `index`. The new state and the outcome are deterministic for any command. Fails
+    /// only if a value cannot be read. In that case nothing has changed, including the applied index.
     pub fn apply<V: Values>(
         &mut self,
         index: u64,
@@ -111,8 +110,8 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Brings into the processor's cache what changes of these keys will look at, [`FETCHED_KEYS_MAX`](crate::FETCHED_KEYS_MAX) at
-    /// most. Together that takes little longer than for one.
+    /// Prefetches the data that writes to these keys will need into the CPU cache, for at most
+    /// [`FETCHED_KEYS_MAX`](crate::FETCHED_KEYS_MAX) keys. A batch takes little longer than a single key.
     pub fn fetch(&self, keys: &[&[u8]]) {
         let found = self.keys.fetch(keys);
         let versions = || found.iter().flatten();
@@ -120,7 +119,7 @@ impl Store {
         black_box(versions().flat_map(|history| history.open_ends()).fold(0, |all, byte| all ^ byte));
     }
 
-    /// Notes an entry that changes nothing here.
+    /// Advances the applied index and term for an entry that does not affect the store.
     pub fn note_applied(&mut self, index: u64, term: u64) {
         self.check_next(index, term);
         self.applied = (index, term);
@@ -129,7 +128,7 @@ impl Store {
     fn check_next(&self, index: u64, term: u64) {
         let (last_index, last_term) = self.applied;
         assert!(last_index < index, "entry {index} comes after entry {last_index} was applied");
-        assert!(last_term <= term, "entry {index} has term {term}, the one before {last_term}");
+        assert!(last_term <= term, "entry {index} has term {term}, below the previous term {last_term}");
     }
 
     fn write_one(&mut self, write: impl FnOnce(&mut Writer<'_>) -> Result<Response, Error>) -> Outcome {
@@ -154,10 +153,10 @@ impl Store {
         Outcome { result: Err(error), revision: self.revision(), events: None }
     }
 
-    /// One key as of a revision (the current one when `revision` is 0 or less). `None` when it did not exist then, and
-    /// when the revision is below the floor or in the future.
+    /// Returns a key at `revision`, or at the current revision if `revision` is 0 or less. Returns `None` if the key
+    /// did not exist then, or if the revision is compacted or in the future.
     ///
-    /// Also the way to find where a value is *now*, after its place in an older row or event was rewritten.
+    /// Use this also to find the current location of a value that has moved since an older row or event was created.
     pub fn get(&self, key: &[u8], revision: i64) -> Option<Row> {
         let main = self.readable(revision, self.revision).ok()?;
         self.row(key, main)
@@ -169,7 +168,7 @@ impl Store {
         history.at(main)?.row(key)
     }
 
-    /// The revision to read at, when `revision` can be read.
+    /// Returns the revision to read at, or an error if `revision` is compacted or in the future.
     pub(crate) fn readable(&self, revision: i64, current: i64) -> Result<i64, Error> {
         if current < revision {
             return Err(Error::FutureRevision { current: Revision(current) });
@@ -181,14 +180,14 @@ impl Store {
         Ok(main)
     }
 
-    /// The canonical hash of the state: equal on all members at an equal applied index, and after a restore.
+    /// Returns the canonical state hash. It is equal on all members at the same applied index, and survives a restore.
     pub fn state_hash(&self) -> u128 {
         hash::state(self.tally.shares, self.revision, self.compacted, self.applied)
     }
 
-    /// Notes that the bytes of a value were moved, for every version of `key` that shares it, from position
-    /// (`revision`, `sub`) on. False when no stored version has its value at `from`: the bytes are garbage.
-    /// The state hash does not change.
+    /// Records that a value has moved from `from` to `to`, in the version of `key` at (`revision`, `sub`) and in every
+    /// version that shares the value. Returns false if no stored version has its value at `from`, which means that the
+    /// bytes are garbage. The state hash does not change.
     pub fn relocate(&mut self, key: &[u8], revision: Revision, sub: u32, from: ValueRef, to: ValueRef) -> bool {
         assert_eq!((from.len, from.crc), (to.len, to.crc), "moving a value does not change it");
         if from.is_empty() || self.keys.get(key).is_none() {
@@ -213,16 +212,16 @@ impl Store {
         self.tally.usage.key_bytes + self.tally.usage.value_bytes
     }
 
-    /// The parts of the size.
+    /// Returns the components of the store's size.
     pub fn usage(&self) -> Usage {
         self.tally.usage
     }
 
-    /// About how much memory the index takes, by its counts: keys, what is kept of their older versions, and leases.
+    /// Estimates the memory used by the key index, older versions and leases from their counts.
     pub fn memory_bytes(&self) -> u64 {
-        /// An entry in a leaf that is mostly full, the head of the key's own allocation, and a share of the inner nodes.
+        /// An entry in a mostly full leaf, the header of the key's allocation, and a share of the inner nodes.
         const KEY_BYTES: u64 = 88;
-        /// Of a key that was written more than once.
+        /// The additional memory for a key that has more than one version.
         const HISTORY_BYTES: u64 = 160;
         const OLDER_BYTES: u64 = 24 + BOOKING_BYTES as u64;
         const LEASE_BYTES: u64 = 128;

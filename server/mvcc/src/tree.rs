@@ -1,21 +1,23 @@
-//! A copy-on-write B+ tree whose nodes know a summary of what is below them.
+//! A copy-on-write B+ tree in which each node has a summary of its subtrees.
 //!
-//! *Copy on write*: a clone shares every node (one reference count), and a change copies only the nodes on its path
-//! that somebody else still holds. A pinned clone is a consistent snapshot for as long as it is kept.
+//! *Copy-on-write.* A clone shares all nodes by incrementing one reference count. A change copies only the shared nodes
+//! on its path. A clone is therefore a consistent snapshot for as long as it exists.
 //!
-//! *Summaries*: a parent keeps, per child, the [`Summary`] of the child's entries (for keys: how many live, how recently
-//! changed, how early compactable). So questions like "how many live keys are in this interval" or "which keys changed
-//! since revision r" cost the depth of the tree plus the answer, not a walk over everything.
+//! *Summaries.* A parent stores the [`Summary`] of each child's entries. In the key index, this is the number of live
+//! keys, the newest change, and the lowest revision at which compaction removes a version. Queries such as "how many
+//! live keys are in this interval" or "which keys changed since revision r" therefore cost the depth of the tree plus
+//! the size of the result, instead of a full scan.
 //!
-//! Invariants, checked by [`Tree::check`] in tests:
-//! - entries are in strictly ascending key order;
-//! - `Child::first` separates: for i > 0, every key of child i is at least its `first`, every key of child i - 1 is
-//!   below it. That of child 0 says nothing: its lower limit is that of its parent;
-//! - every leaf is at the same depth, no node but the root is empty, none is larger than its maximum;
-//! - each child's summary is the join of its entries' summaries.
+//! [`Tree::check`] verifies these invariants in tests:
+//! - Entries are in strictly ascending key order.
+//! - `Child::first` is a separator. For i > 0, every key of child i is at least its `first`, and every key of child i -
+//!   1 is below it. The `first` of child 0 is ignored, because that child has its parent's lower bound.
+//! - All leaves are at the same depth, only the root may be empty, and no node exceeds its maximum size.
+//! - Each child's summary is the join of its entries' summaries.
 //!
-//! Small nodes are merged with a neighbour when both fit in one, never refilled: that bounds waste to about one half,
-//! and an append to a full node starts a new one instead of splitting, which keeps ascending inserts dense.
+//! A small node is merged with a neighbour if both fit in one node, but entries are never redistributed. This limits
+//! unused space to about one half. Appending to a full node starts a new node instead of splitting it, which keeps the
+//! tree dense under ascending inserts.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,21 +36,21 @@ mod tests;
 pub(crate) use build::Builder;
 pub use fetch::FETCHED_KEYS_MAX;
 
-/// Most entries of a leaf. Small, since copying a leaf touches the reference count of every key in it. Tests have
-/// tiny nodes, so that few keys make a deep tree.
+/// The maximum number of entries in a leaf. It is small because copying a leaf updates the reference count of every
+/// key. Tests use tiny nodes, so that a few keys make a deep tree.
 const LEAF_MAX: usize = if cfg!(test) { 4 } else { 32 };
-/// Most children of an inner node.
+/// The maximum number of children of an inner node.
 const INNER_MAX: usize = if cfg!(test) { 4 } else { 16 };
-/// Room is taken in steps of this many entries: memory follows the content, not the maximum.
+/// A node's capacity grows by this many entries at a time, so that memory use follows its actual size.
 const GROWTH: usize = 4;
 
-/// What a parent knows about a set of entries. Joining is associative and commutative, `empty` is its neutral element.
+/// An aggregate over a set of entries. `join` is associative and commutative, and `empty` is its identity.
 pub(crate) trait Summary: Clone + PartialEq {
     /// The summary of no entries.
     fn empty() -> Self;
     /// Adds the entries summarised by `other`.
     fn join(&mut self, other: &Self);
-    /// Replaces one entry's share; false when that cannot be told without looking at all entries again.
+    /// Replaces one entry's contribution. Returns false if the summary must instead be recomputed from all entries.
     fn replace(&mut self, old: &Self, new: &Self) -> bool;
 }
 
@@ -116,13 +118,13 @@ impl<K, V: Summarize> Node<K, V> {
 
 /// The child a key belongs to.
 fn child_of<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
-    // The first child takes what is below the second, whatever its own `first` says. One by one, not by halves: the
-    // processor looks ahead and fetches several keys at once.
+    // The first child holds all keys below the second child's separator, regardless of its own `first`. The search is
+    // linear instead of binary, because the CPU can then load several keys at once.
     let others = &children[1..];
     others.iter().position(|child| key < child.first.borrow()).unwrap_or(others.len())
 }
 
-/// The place of a key in a leaf, or where it would be.
+/// Returns the position of a key in a leaf, or the position at which it would be inserted.
 fn find<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
     for (place, (found, _)) in entries.iter().enumerate() {
         match key.cmp(found.borrow()) {
@@ -215,7 +217,7 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
                     let after = entries.partition_point(|(k, _)| k.borrow() <= key);
                     entries[..after].last().map(|(key, value)| (key, value))
                 }
-                // Removals can leave a separator below its child's smallest key; then the answer is further left.
+                // Removals can leave a separator below its child's smallest key. The result is then further left.
                 Node::Inner(children) => {
                     children[..=child_of(children, key)].iter().rev().find_map(|child| floor(&child.node, key))
                 }

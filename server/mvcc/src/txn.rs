@@ -1,14 +1,14 @@
-//! Transactions: decide, check, do.
+//! Evaluates transactions in three passes.
 //!
-//! 1. *Decide*: all comparisons are evaluated against the store as it is, those of nested transactions too. What an
-//!    earlier operation of the same transaction writes does not change a decision.
-//! 2. *Check*: the operations of the decided branches are checked against the same state, in order; the first that
-//!    cannot be done refuses the transaction.
-//! 3. *Do*: in order, each operation seeing what those before it did, all in one revision. What the check cannot
-//!    foresee (an operation that takes away what a later one needs) refuses the transaction here, and the [`Writer`]
-//!    undoes what was done.
+//! 1. *Decide.* All comparisons, including those of nested transactions, are evaluated against the state before the
+//!    transaction. Writes within the transaction do not affect them.
+//! 2. *Check.* The operations of the selected branches are validated in order against the same state. The first invalid
+//!    operation rejects the transaction.
+//! 3. *Execute.* The operations run in order in one revision, and each sees the effects of the previous ones. An
+//!    operation can still fail here if an earlier one removed something that it needs. The transaction is then
+//!    rejected, and the [`Writer`] rolls it back.
 //!
-//! Every step is a function of the state and the transaction, so all members refuse and accept alike.
+//! Each pass depends only on the state and the transaction, so all members reach the same result.
 
 use crate::command::{Compare, CompareResult, CompareTarget, Op, Outcome, Response, Txn};
 use crate::error::Error;
@@ -22,7 +22,7 @@ use crate::write::Writer;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-/// For each transaction, in the order in which they are met, whether its comparisons hold.
+/// Whether the comparisons hold, for the transaction and each nested one, in execution order.
 struct Decisions {
     all: Vec<bool>,
     next: usize,
@@ -34,7 +34,7 @@ impl Decisions {
         self
     }
 
-    /// Takes the decision of the transaction that is met now, and with it the branch.
+    /// Consumes the next decision, and returns it with the branch of `txn` that it selects.
     fn branch<'a>(&mut self, txn: &'a Txn) -> (bool, &'a [Op]) {
         let succeeded = self.all[self.next];
         self.next += 1;
@@ -43,8 +43,8 @@ impl Decisions {
 }
 
 impl Store {
-    /// Answers a transaction of ranges without changing anything: the same answer as applying it would give. Writes
-    /// in it are answered as if they were done, and forgotten.
+    /// Evaluates a read-only transaction, with the same response as if it were applied. Any writes in it run on a
+    /// temporary clone and are discarded.
     pub fn read_only_txn<V: Values>(&self, txn: &Txn, values: &V) -> Result<Result<Response, Error>, V::Error> {
         let mut store = self.clone();
         let mut writer = Writer::begin(&mut store);
@@ -113,14 +113,14 @@ impl Store {
         Ok(!empty || compare.holds_for_none())
     }
 
-    /// Finds the first operation that cannot be done with the store as it is.
+    /// Returns the error of the first operation that is invalid in the current state.
     fn check_ops(&self, txn: &Txn, decisions: &mut Decisions) -> Result<(), Error> {
         let (_, ops) = decisions.branch(txn);
         for op in ops {
             match op {
                 Op::Range(query) => {
                     Store::check_range(query)?;
-                    // Stricter than a range on its own: below zero is "now" there, and below the floor here.
+                    // A negative revision means "current" in a standalone range, but counts as compacted here.
                     if query.revision != 0 && query.revision < self.compacted {
                         return Err(Error::Compacted { compacted: self.compacted() });
                     }
@@ -148,7 +148,7 @@ impl Compare {
             CompareTarget::Mod(revision) => row.modified.0.cmp(revision),
             CompareTarget::Lease(lease) => row.lease.0.cmp(lease),
             CompareTarget::Value(bytes) => {
-                // A length tells values apart without reading them.
+                // Values of different lengths are unequal, so the value need not be read.
                 let equality_only = matches!(self.result, CompareResult::Equal | CompareResult::NotEqual);
                 if equality_only && row.value.len as usize != bytes.len() {
                     return Ok(self.result == CompareResult::NotEqual);
@@ -182,7 +182,7 @@ impl CompareResult {
 }
 
 impl Writer<'_> {
-    /// Decides, checks and does. After an error the writer must be rolled back.
+    /// Runs all three passes. After an error, the writer must be rolled back.
     fn txn<V: Values>(&mut self, txn: &Txn, values: &V) -> Result<Result<Response, Error>, V::Error> {
         let mut decisions = Decisions { all: Vec::new(), next: 0 };
         if let Err(error) = self.store.decide(txn, 0, &mut decisions, values)? {

@@ -1,9 +1,9 @@
-//! What can be wrong with a request whatever the store holds. Asked before a request is proposed.
+//! Request validation that is independent of the store's state. It runs before a request is proposed.
 //!
-//! The duplicate-key rule follows etcd 3.7: in one branch a key may be put once and not also be deleted, looking into
-//! nested transactions, whose own two branches may share keys with each other. The order of looking is etcd's too,
-//! with its gaps: an open-ended delete is not seen, and neither is a delete in a nested transaction after a nested
-//! put. Such a transaction is well defined, its operations run in order.
+//! The duplicate-key rule follows etcd 3.7. A branch, including its nested transactions, may put a key only once and
+//! may not both put and delete it. The two branches of one transaction may use the same keys. The checks run in etcd's
+//! order and have the same gaps: they miss an open-ended delete, and a nested delete that follows a nested put. Such a
+//! transaction is still well defined, because its operations run in order.
 
 use crate::command::{DeleteRange, Op, Put, Txn};
 use crate::error::Error;
@@ -13,11 +13,11 @@ use crate::store::Store;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// How deep transactions nest: the outer one counts as one. A deeper one has too many operations.
+/// The maximum nesting depth of transactions, including the outermost. A deeper one fails with `TooManyOps`.
 pub const TXN_DEPTH_MAX: usize = 8;
 
 impl Store {
-    /// What is wrong with a put.
+    /// Validates a put.
     pub fn check_put(put: &Put) -> Result<(), Error> {
         if put.key.is_empty() {
             return Err(Error::EmptyKey);
@@ -31,16 +31,16 @@ impl Store {
         Ok(())
     }
 
-    /// What is wrong with a deletion.
+    /// Validates a deletion.
     pub fn check_delete(delete: &DeleteRange) -> Result<(), Error> {
         if delete.interval.start.is_empty() { Err(Error::EmptyKey) } else { Ok(()) }
     }
 
-    /// What is wrong with a transaction. Each level may have `max_ops` operations in any of its lists, less what the
-    /// levels around it have used up.
+    /// Validates a transaction. Each of its lists may have `max_ops` items, minus the length of the longest list in
+    /// each enclosing transaction.
     pub fn check_txn(txn: &Txn, max_ops: usize) -> Result<(), Error> {
         check_lists(txn, max_ops, 0)?;
-        // One operation has nothing to collide with.
+        // A single operation cannot conflict with anything.
         let may_collide = |ops: &&Vec<Op>| !matches!(ops[..], [] | [Op::Put(_) | Op::DeleteRange(_) | Op::Range(_)]);
         [&txn.success, &txn.failure].into_iter().filter(may_collide).try_for_each(|ops| changes(ops).map(drop))
     }
@@ -70,9 +70,9 @@ fn check_lists(txn: &Txn, max_ops: usize, depth: usize) -> Result<(), Error> {
 #[derive(Default)]
 struct Changes<'a> {
     puts: BTreeSet<&'a [u8]>,
-    /// Deleted one by one.
+    /// Single keys that are deleted.
     points: BTreeSet<&'a [u8]>,
-    /// Deleted from start up to an end, joined where they overlap.
+    /// Deleted ranges, from start to end. Overlapping ranges are merged.
     spans: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
@@ -82,13 +82,13 @@ impl<'a> Changes<'a> {
         match &delete.interval.end {
             End::Single => drop(self.points.insert(start)),
             End::Before(end) if start < &**end => self.delete_span(start, end),
-            // Nothing, or an open end: see above.
+            // An empty range deletes nothing. An open-ended range is ignored, as in etcd.
             End::Before(_) | End::Open => {}
         }
     }
 
     fn delete_span(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
-        // Spans never overlap or touch, so each one joined here is gone for good: near linear in all.
+        // Spans never overlap or touch, and each is merged at most once, so the total time is nearly linear.
         while let Some((&other_start, &other_end)) = self.spans.range(..=end).next_back() {
             if other_end < start {
                 break;

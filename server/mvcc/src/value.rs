@@ -1,15 +1,14 @@
-//! Values are elsewhere: the store knows where a value's bytes are, never the bytes.
+//! References to values. The store holds only the location of a value, never its bytes.
 
 use alloc::vec::Vec;
 
-/// Where a value's bytes are in this member's log, and their CRC32C. Opaque to this crate.
+/// The location of a value in this member's WAL, and its CRC32C. This crate does not interpret the location.
 ///
-/// `len` and `crc` are equal on every member, `segment` and `offset` are this member's own business: the state hash
-/// covers the first two and ignores the place, so it compares contents without reading a value. `len` 0 is the empty
-/// value, which has no bytes anywhere.
+/// `len` and `crc` are equal on every member, while `segment` and `offset` are local. The state hash covers only `len`
+/// and `crc`, so it compares contents without reading any value. The empty value has `len` 0 and is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ValueRef {
-    /// Number of the log segment that holds the bytes.
+    /// Number of the WAL segment that holds the bytes.
     pub segment: u32,
     /// Offset of the first byte in the segment.
     pub offset: u32,
@@ -31,7 +30,7 @@ impl ValueRef {
 
 /// Reads the bytes of a value. Needed only to compare with a value and to sort by value.
 pub trait Values {
-    /// What reading can fail with. It ends the operation and leaves the store as it was.
+    /// The error for a failed read. It aborts the operation and leaves the store unchanged.
     type Error;
 
     /// The bytes at `at`. Never called for the empty value.

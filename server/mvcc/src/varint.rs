@@ -1,4 +1,4 @@
-//! Numbers in few bytes: LEB128, signed ones zigzag.
+//! Variable-length integers: LEB128, with zigzag encoding for signed numbers.
 
 use crate::codec::CodecError;
 use alloc::vec::Vec;
@@ -45,7 +45,7 @@ pub(crate) fn take_u32(input: &mut &[u8]) -> Result<u32, CodecError> {
     u32::try_from(take_unsigned(input)?).map_err(|_| CodecError::TooLarge)
 }
 
-/// Makes room for a record that usually has so many bytes. In small steps: there may be millions of such vectors.
+/// Reserves capacity for `bytes` more bytes. It grows the vector slowly, because there may be millions of them.
 pub(crate) fn make_room(bytes: usize, out: &mut Vec<u8>) {
     if out.capacity() - out.len() < bytes {
         out.reserve_exact(bytes.max(out.len() / 2));

@@ -1,19 +1,20 @@
 //! Watchers: cursors into the stream of revisions.
 //!
-//! A watcher has seen every revision below its *cursor* and none from there on. It costs that number and its place in
-//! an index, however slow it is: events live once, in a ring all watchers share, and what the ring no longer holds is
-//! read from the store's history. When compaction passes a cursor, the watcher is told so, and stays where it is until
-//! it is cancelled: it never skips, and never repeats.
+//! A watcher has seen every revision below its *cursor*, and none at or above it. However slow it is, a watcher costs
+//! only its cursor and an index entry. Events are stored once, in a ring buffer that all watchers share, and older
+//! events are read from the revision history. If a compaction passes a cursor, the watcher gets [`Pull::Compacted`]
+//! until it is cancelled. It never skips or repeats an event.
 //!
-//! A watcher is *synced* when nothing it wants is waiting. Then its cursor is not touched for revisions it does not
-//! want; it is behind again when [`Watchers::publish`] meets an event for it. Only [`Watchers::pull`], by finding
-//! nothing, and [`Watchers::caught_up`] make a watcher synced. So whoever sends what was pulled, in order, may send progress exactly while the
-//! watcher is synced, and never promises more than it has sent.
+//! A watcher is *synced* when no matching event is waiting for it. The cursor of a synced watcher is not updated for
+//! revisions that do not match. The watcher falls behind again when [`Watchers::publish`] finds an event for it. Only
+//! [`Watchers::caught_up`], or a [`Watchers::pull`] that finds nothing, makes it synced. A caller that sends pulled
+//! events in order may therefore send a progress notification whenever the watcher is synced, and that notification
+//! never covers an unsent event.
 //!
-//! A start in the future is a cursor above the newest revision: nothing wakes the watcher before that revision comes,
-//! not even a snapshot from another member.
+//! A future start revision is a cursor above the current revision. Nothing wakes the watcher before that revision
+//! exists, not even a Raft snapshot.
 //!
-//! Absent: streams, ids chosen by clients, timers, encoding, fragmenting. Whoever speaks to clients does that.
+//! The server handles streams, client-chosen watch IDs, timers, encoding and fragmentation.
 
 use crate::event::{Event, EventKind, RevisionEvents};
 use crate::eventlog::EventLog;
@@ -32,31 +33,31 @@ pub use batch::{Batch, BatchRevision, PullLimit};
 pub use history::Slice;
 use index::Index;
 
-/// Names a watcher, for as long as the process runs.
+/// Identifies a watcher within this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WatcherId(pub u64);
 
-/// What a watcher wants to see.
+/// The parameters of a watch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WatchSpec {
-    /// Of these keys.
+    /// The keys to watch.
     pub interval: Interval,
-    /// From this revision on; 0 is whatever comes next.
+    /// The first revision to report. 0 means the next revision.
     pub start_revision: i64,
-    /// Leave out puts.
+    /// Omit puts.
     pub no_put: bool,
-    /// Leave out deletions.
+    /// Omit deletions.
     pub no_delete: bool,
-    /// With the row before each change.
+    /// Include the previous row in each event.
     pub prev_kv: bool,
-    /// With a sign of life now and then. Kept here for whoever sends it.
+    /// Send periodic progress notifications. This crate only stores the flag.
     pub progress_notify: bool,
-    /// In pieces when a batch is large. Kept here for whoever sends it.
+    /// Split large responses into fragments. This crate only stores the flag.
     pub fragment: bool,
 }
 
 impl WatchSpec {
-    /// Everything that happens in an interval from now on.
+    /// Returns a watch of all future events in an interval.
     pub fn from_now(interval: Interval) -> WatchSpec {
         WatchSpec {
             interval,
@@ -87,24 +88,25 @@ struct Watcher<O> {
     spec: WatchSpec,
     /// The next revision to look at.
     cursor: i64,
-    /// Something it wants may be waiting. A watcher that is not behind has seen everything that was published, from
-    /// its cursor on as well.
+    /// A matching event may be waiting. If this is false, the watcher has seen every published event that matches, even
+    /// those at or after its cursor.
     behind: bool,
-    /// Was up to date once. What came since is for it even when it was compacted meanwhile, as long as the ring has it.
+    /// The watcher has been synced before. It gets later events even if they were compacted, while they are in the
+    /// ring.
     live: bool,
 }
 
-/// What a watcher gets when it asks.
+/// The result of pulling events for a watcher.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Pull {
-    /// Events it has not seen. There may be more.
+    /// New events for the watcher. More may be waiting.
     Batch(Batch),
-    /// There is nothing: it is synced, at this revision.
+    /// No events are waiting, so the watcher is synced.
     UpToDate {
         /// The newest published revision.
         revision: Revision,
     },
-    /// The next revision it wants is gone. The same answer comes again until the watcher is cancelled.
+    /// The watcher's next revision was compacted. Every pull returns this until the watcher is cancelled.
     Compacted {
         /// The oldest revision that can still be watched from.
         compact_revision: Revision,
@@ -113,16 +115,16 @@ pub enum Pull {
     Gone,
 }
 
-/// What a watcher wants next lies behind the ring, in the store's history: see [`Slice`].
+/// Revisions that a watcher needs and the ring no longer holds. Read them from the revision history with a [`Slice`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Missed {
-    /// Its cursor.
+    /// The watcher's cursor.
     pub from: Revision,
     /// The last revision that the ring does not hold.
     pub to: Revision,
 }
 
-/// All watchers of one member, each with what its owner wants to have at hand.
+/// All watchers of one member. Each has an `O`, which holds data for its owner.
 pub struct Watchers<O = ()> {
     log: EventLog,
     watchers: Slots<Watcher<O>>,
@@ -138,8 +140,7 @@ impl Watchers {
 }
 
 impl<O> Watchers<O> {
-    /// No watchers; the next revision to be published is the one after `head`. The newest revisions are kept for quick
-    /// reading as long as they have no more than `events_max` events in all.
+    /// Creates an empty set whose next published revision is `head + 1`. The ring holds at most `events_max` events.
     pub fn new(head: Revision, events_max: usize) -> Self {
         Watchers {
             log: EventLog::new(head, events_max),
@@ -149,7 +150,7 @@ impl<O> Watchers<O> {
         }
     }
 
-    /// Adds a watcher. When it starts in the past it is behind: pull until it is up to date.
+    /// Adds a watcher. If it starts in the past, it is not synced, and the caller must pull until it is.
     pub fn create_for(&mut self, spec: WatchSpec, owner: O) -> WatcherId {
         let head = self.log.head();
         let cursor = if spec.start_revision == 0 { head + 1 } else { spec.start_revision };
@@ -169,7 +170,7 @@ impl<O> Watchers<O> {
         true
     }
 
-    /// Takes the events of the next revision. Returns the watchers that were synced and now have something to pull.
+    /// Publishes the events of the next revision. Returns the watchers that were synced and now have events to pull.
     pub fn publish(&mut self, events: &Arc<RevisionEvents>) -> Vec<WatcherId> {
         self.log.append(Arc::clone(events), !self.watchers.is_empty());
         let revision = events.revision.0;
@@ -179,7 +180,7 @@ impl<O> Watchers<O> {
                 let watcher = self.watchers.get_mut(id.0).expect("the index names watchers that exist");
                 if !watcher.behind && watcher.cursor <= revision && watcher.spec.admits(event.kind) {
                     watcher.behind = true;
-                    watcher.cursor = revision; // Nothing before was for it.
+                    watcher.cursor = revision; // No earlier revision matched.
                     ready.push(id);
                 }
             });
@@ -188,29 +189,33 @@ impl<O> Watchers<O> {
         ready
     }
 
-    /// Takes what is waiting for a watcher: whole revisions, oldest first, at least one when there is any, and no more
-    /// than `limit` if that is possible without splitting one. `store` is the current store.
+    /// Returns the waiting events of a watcher, oldest first. A revision is never split, so the batch exceeds `limit`
+    /// only if its first revision does. `store` must be the current store.
     pub fn pull(&mut self, id: WatcherId, store: &Store, limit: PullLimit) -> Pull {
         let head = self.log.head();
-        assert!(head <= store.revision, "the store has what was published: {head} and {}", store.revision);
+        assert!(
+            head <= store.revision,
+            "published revision {head} is ahead of the store's revision {}",
+            store.revision
+        );
         loop {
             let Missed { from, to } = match self.pull_recent(id, store.compacted(), limit) {
                 Ok(pull) => return pull,
                 Err(missed) => missed,
             };
-            let spec = self.spec(id).expect("it has missed something").clone();
+            let spec = self.spec(id).expect("a watcher that missed events exists").clone();
             let mut slice = Slice::new(store.clone(), spec, from, to, limit);
             while !slice.look(usize::MAX) {}
             let (revisions, next) = slice.take(limit, store.compacted());
-            let head = self.advance(id, from, next).expect("nobody else moves it");
+            let head = self.advance(id, from, next).expect("the cursor is unchanged during a pull");
             if !revisions.is_empty() {
                 return Pull::Batch(Batch { revisions, next, head });
             }
         }
     }
 
-    /// As [`Watchers::pull`], but only from the ring: whoever shares the watchers with others looks through history
-    /// without them, and then says how far with [`Watchers::advance`].
+    /// Like [`Watchers::pull`], but reads only from the ring. After [`Missed`], the caller can read the revision
+    /// history without holding a lock on the watchers, and then report its progress with [`Watchers::advance`].
     pub fn pull_recent(&mut self, id: WatcherId, compacted: Revision, limit: PullLimit) -> Result<Pull, Missed> {
         let head = self.log.head();
         let Some(watcher) = self.watchers.get_mut(id.0) else { return Ok(Pull::Gone) };
@@ -228,15 +233,16 @@ impl<O> Watchers<O> {
             if !revisions.is_empty() {
                 return Ok(Pull::Batch(Batch { revisions, next: Revision(next), head: Revision(head) }));
             }
-            assert!(head < next, "the ring was looked through to its end");
+            assert!(head < next, "an empty batch must reach the end of the ring");
             (watcher.behind, watcher.live) = (false, true);
             self.behind -= 1;
         }
         Ok(Pull::UpToDate { revision: Revision(head) })
     }
 
-    /// The events that wait for a watcher, each as its revision and its place there. None unless all are in the ring, above
-    /// the floor, and found by looking at so many `events`. Who has sent them all says so with [`Watchers::caught_up`].
+    /// Returns the waiting events of a watcher without consuming them, each as its revision and its position in it.
+    /// Returns `None` unless all of them are in the ring, above the compact revision, and within the newest `events`
+    /// events. After sending them all, call [`Watchers::caught_up`].
     pub fn peek(
         &self,
         id: WatcherId,
@@ -253,15 +259,20 @@ impl<O> Watchers<O> {
         })
     }
 
-    /// A watcher was sent all that [`Watchers::peek`] showed, and nothing was published since.
+    /// Marks a watcher as synced. The caller must have sent all events from [`Watchers::peek`], and nothing may have
+    /// been published since.
     pub fn caught_up(&mut self, id: WatcherId) {
-        let watcher = self.watchers.get_mut(id.0).filter(|watcher| watcher.behind).expect("it was peeked at");
+        let watcher = self
+            .watchers
+            .get_mut(id.0)
+            .filter(|watcher| watcher.behind)
+            .expect("caught_up must follow a successful peek");
         (watcher.cursor, watcher.behind, watcher.live) = (watcher.cursor.max(self.log.head() + 1), false, true);
         self.behind -= 1;
     }
 
-    /// Notes that a watcher behind the ring, whose cursor was `from`, was given everything below `next`. Gives the
-    /// newest published revision; none when there is no such watcher there any more.
+    /// Moves a watcher's cursor from `from` to `next`, after it was served from the revision history. Returns the
+    /// newest published revision, or `None` if the watcher no longer exists or is no longer waiting at `from`.
     pub fn advance(&mut self, id: WatcherId, from: Revision, next: Revision) -> Option<Revision> {
         let watcher = self.watchers.get_mut(id.0).filter(|watcher| watcher.behind && watcher.cursor == from.0)?;
         assert!(from <= next, "a cursor never goes back");
@@ -269,28 +280,29 @@ impl<O> Watchers<O> {
         Some(Revision(self.log.head()))
     }
 
-    /// The revision up to which a watcher may be told that it has seen everything: only when it is synced, and its
-    /// start has come.
+    /// Returns the revision for a progress notification. Returns `None` unless the watcher is synced and its start
+    /// revision has been reached.
     pub fn progress(&self, id: WatcherId) -> Option<Revision> {
         let watcher = self.watchers.get(id.0)?;
         let head = self.log.head();
         (!watcher.behind && watcher.spec.start_revision <= head).then_some(Revision(head))
     }
 
-    /// True when nothing a watcher wants is waiting for it.
+    /// Returns whether no matching event is waiting for the watcher.
     pub fn synced(&self, id: WatcherId) -> bool {
         self.watchers.get(id.0).is_some_and(|watcher| !watcher.behind)
     }
 
-    /// Continues with a store that came from elsewhere (a snapshot): what led to it was never published here. Cursors
-    /// stay where they are. Returns the watchers that were synced and now may have something to pull.
+    /// Continues with a store from a Raft snapshot, whose revisions were never published here. No watcher loses its
+    /// position. Returns the watchers that were synced and may now have events to pull.
     pub fn reset(&mut self, store: &Store) -> Vec<WatcherId> {
         let seen = self.log.head();
         self.log.clear(store.revision());
         let mut ready = Vec::new();
         for (id, watcher) in self.watchers.iter_mut() {
             if !watcher.behind {
-                // Not back to where it was created (etcd #15271), and a future start stays in the future (#20221).
+                // The cursor must not return to its start (etcd issue 15271), and a future start must stay in the
+                // future (etcd issue 20221).
                 watcher.cursor = watcher.cursor.max(seen + 1);
                 watcher.behind = watcher.cursor <= store.revision;
                 ready.extend(watcher.behind.then_some(WatcherId(id)));
@@ -300,7 +312,7 @@ impl<O> Watchers<O> {
         ready
     }
 
-    /// Sets a watcher's cursor back, which nobody does but planted bugs. True when it was synced and no longer is.
+    /// For mutants: moves a watcher's cursor back. Returns whether the watcher was synced and no longer is.
     pub fn rewind(&mut self, id: WatcherId, cursor: Revision) -> bool {
         let head = self.log.head();
         let Some(watcher) = self.watchers.get_mut(id.0) else { return false };
@@ -311,29 +323,29 @@ impl<O> Watchers<O> {
         fell_behind
     }
 
-    /// Moves a watcher's cursor over what it has not seen, which nobody does but planted bugs.
+    /// For mutants: moves a watcher's cursor past events that it has not seen.
     pub fn skip(&mut self, id: WatcherId, cursor: Revision) {
         if let Some(watcher) = self.watchers.get_mut(id.0) {
             watcher.cursor = watcher.cursor.max(cursor.0);
         }
     }
 
-    /// What a watcher was created with.
+    /// Returns the parameters of a watcher.
     pub fn spec(&self, id: WatcherId) -> Option<&WatchSpec> {
         self.watchers.get(id.0).map(|watcher| &watcher.spec)
     }
 
-    /// Whose it is.
+    /// Returns the owner's data of a watcher.
     pub fn owner(&mut self, id: WatcherId) -> Option<&mut O> {
         self.watchers.get_mut(id.0).map(|watcher| &mut watcher.owner)
     }
 
-    /// All of them.
+    /// Returns the IDs of all watchers.
     pub fn ids(&self) -> impl Iterator<Item = WatcherId> {
         self.watchers.iter().map(|(id, _)| WatcherId(id))
     }
 
-    /// About how much memory the ring of events takes.
+    /// Estimates the memory used by the event ring.
     pub fn ring_bytes(&self) -> usize {
         self.log.memory_bytes()
     }
@@ -353,7 +365,7 @@ impl<O> Watchers<O> {
         self.watchers.is_empty()
     }
 
-    /// How many are not synced.
+    /// Returns the number of watchers that are not synced.
     pub fn behind(&self) -> usize {
         self.behind
     }

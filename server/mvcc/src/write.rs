@@ -1,8 +1,8 @@
-//! Changing keys: one writer makes all changes of one revision, or none.
+//! Writes: a `Writer` makes all changes of one revision atomically.
 //!
-//! Changes are made in place and in order, so that what comes later in a transaction sees what came before. The list
-//! of events is also the way back: each event added exactly one version at the end of one history, and undoing takes
-//! it off again. So a refusal half-way leaves nothing behind, and no separate rehearsal exists that could disagree.
+//! Changes are made in place and in order, so later operations of a transaction see the earlier ones. The list of
+//! events is also the undo log: each event appended exactly one version to one key's history, and a rollback removes it
+//! again. A failure part-way therefore leaves no trace, and no separate dry run is needed.
 
 use crate::command::{DeleteRange, Put, Response};
 use crate::error::Error;
@@ -15,13 +15,13 @@ use crate::store::Store;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The changes of one revision in the making. Ends with `commit` or `rollback`.
+/// The uncommitted changes of one revision. It must end with `commit` or `rollback`.
 #[must_use]
 pub(crate) struct Writer<'a> {
     pub store: &'a mut Store,
     events: Vec<Event>,
     before: Tally,
-    /// The versions that die with this revision as the floor, and those that die with the one after.
+    /// The versions that a compaction at this revision removes, and those that a compaction at the next one removes.
     dying: [Tally; 2],
 }
 
@@ -59,7 +59,7 @@ impl<'a> Writer<'a> {
         store.tally = self.before;
     }
 
-    /// Where the next change goes.
+    /// Returns the position of the next change.
     fn next(&self) -> Result<At, Error> {
         if Revision::MAX <= self.store.revision() {
             return Err(Error::RevisionsExhausted);
@@ -103,7 +103,7 @@ impl<'a> Writer<'a> {
         Ok(Response::DeleteRange { deleted: keys.len() as i64, prev: rows })
     }
 
-    /// Deletes a key that exists. Returns what it was.
+    /// Deletes a key that exists, and returns its previous version.
     pub fn delete_key(&mut self, key: &Key) -> Result<Stored, Error> {
         let at = self.next()?;
         let stored = Stored { at, version: Version::TOMBSTONE };
@@ -145,13 +145,13 @@ fn next_version(put: &Put, at: At, live: Option<Stored>) -> Result<Version, Erro
     Ok(Version { create, version, lease, kind: VersionKind::Put(value) })
 }
 
-/// The key as the revision before `at` left it, which is not `latest` when this revision changed it already.
+/// Returns the key's row at the revision before `at`. This is not `latest` if this revision already changed the key.
 fn before(history: &History, key: &Key, latest: Option<Stored>, at: At) -> Option<Row> {
     latest.filter(|latest| latest.at.main < at.main).or_else(|| history.at(at.main - 1))?.row(key)
 }
 
 impl Store {
-    /// What a put needs to find here, whatever it does: a key, and the lease it names.
+    /// Checks that a put has a non-empty key and that its lease, if any, exists.
     pub(crate) fn check_put_now(&self, put: &Put) -> Result<(), Error> {
         if put.key.is_empty() {
             return Err(Error::EmptyKey);

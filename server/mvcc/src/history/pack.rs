@@ -1,7 +1,7 @@
-//! Neighbouring versions of one key as bytes, about 17 for each.
+//! Packs consecutive versions of one key into about 17 bytes each.
 //!
-//! From one version to the next little changes but the value. So all numbers stand as their distance from those of the
-//! pack's first version. These bytes never leave memory.
+//! Apart from the value, little changes from one version to the next, so the other numbers are delta-encoded against
+//! the pack's first version. This format is used only in memory.
 
 use super::{Stored, Version, VersionKind};
 use crate::codec::{CodecError, decode_value, encode_value};
@@ -9,11 +9,11 @@ use crate::revision::At;
 use crate::varint::{make_room, signed, take_signed, take_unsigned, unsigned};
 use alloc::vec::Vec;
 
-/// What the first version is measured from.
+/// The base for the deltas of the first version.
 const ZERO: Stored = Stored { at: At { main: 0, sub: 0 }, version: Version::TOMBSTONE };
 const USUAL_BYTES: usize = 32;
 
-/// Adds a version behind the others.
+/// Appends a version to a pack.
 pub fn push(pack: &mut Vec<u8>, Stored { at, version }: &Stored) {
     let first = unpack(pack).next().unwrap_or(ZERO);
     make_room(USUAL_BYTES, pack);
@@ -33,7 +33,7 @@ pub fn pack(versions: impl Iterator<Item = Stored>) -> Vec<u8> {
     pack
 }
 
-/// Oldest first.
+/// Iterates over the versions of a pack, oldest first.
 pub(super) fn unpack(pack: &[u8]) -> Unpacked<'_> {
     Unpacked { rest: pack, first: None }
 }
@@ -51,7 +51,7 @@ impl Iterator for Unpacked<'_> {
         if self.rest.is_empty() {
             return None;
         }
-        let next = take(&mut self.rest, self.first.as_ref().unwrap_or(&ZERO)).expect("we packed it");
+        let next = take(&mut self.rest, self.first.as_ref().unwrap_or(&ZERO)).expect("packs are well-formed");
         self.first.get_or_insert(next);
         Some(next)
     }

@@ -1,6 +1,8 @@
-//! Many versions of one key: the newest as it is, for nearly everybody asks for that one, and the others [packed](super::pack).
+//! The history of a key with several versions. The newest version is stored directly, because most reads need it, and
+//! the older ones are [packed](super::pack).
 //!
-//! Full packs are shared between copies of the store, so a key with a million versions is as cheap to change as any.
+//! Full packs are shared between clones of the store, so a key with a million versions is as cheap to update as any
+//! other.
 
 use super::pack::{self, pack, unpack};
 use super::{Stored, VersionKind};
@@ -11,7 +13,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// Versions in a pack: who looks for one unpacks those before it.
+/// The maximum number of versions in a pack. A lookup decodes the pack from its start.
 const PACKED_MAX: usize = if cfg!(test) { 3 } else { 16 };
 
 #[derive(Clone)]
@@ -22,16 +24,16 @@ impl Summarize for Sealed {
     fn summarize(&self) {}
 }
 
-/// Two versions or more, and one for a moment.
+/// Two or more versions, or temporarily one.
 #[derive(Clone)]
 pub(crate) struct Versions {
     latest: Stored,
-    /// That of the oldest.
+    /// The compact revision at which the oldest version dies.
     dead_at: i64,
-    /// Those just before the latest. Empty only when there are none.
+    /// The pack of versions just before `latest`. It is empty only if there are no older versions.
     open: Vec<u8>,
     open_len: usize,
-    /// Older ones, by the first of each pack. Never an empty tree.
+    /// The older packs, by the position of their first version. Never an empty tree.
     sealed: Option<Tree<At, Sealed>>,
 }
 
@@ -48,7 +50,7 @@ impl Versions {
         self.latest
     }
 
-    /// The lowest floor at which something is dead.
+    /// Returns the lowest compact revision that removes one of these versions.
     pub fn dead_at(&self) -> i64 {
         self.dead_at
     }
@@ -64,7 +66,7 @@ impl Versions {
         within(&self.open).or_else(|| within(&self.sealed.as_ref()?.floor(&at)?.1.0))
     }
 
-    /// From `at` on, oldest first.
+    /// Returns the versions at or after `at`, oldest first.
     pub fn since(&self, at: At) -> impl Iterator<Item = Stored> {
         let has_older = at < self.latest.at;
         let mut sealed = self.sealed.as_ref().filter(|_| has_older).map(|sealed| {
@@ -72,7 +74,7 @@ impl Versions {
             sealed.scan::<At, _>(first.map(|(first, _)| first), Bound::Unbounded, |()| true)
         });
         let (mut pack, mut open, mut latest) = (unpack(&[]), has_older.then_some(&*self.open), Some(&self.latest));
-        // By hand: checkpoints come through here with every version, and adapters would copy each several times.
+        // A manual loop is faster here: checkpoints visit every version, and adapters would copy each several times.
         core::iter::from_fn(move || {
             loop {
                 if let Some(stored) = pack.find(|stored| at <= stored.at) {
@@ -90,13 +92,13 @@ impl Versions {
         [self.open.first(), self.open.last()].map(|byte| byte.copied().unwrap_or(0))
     }
 
-    /// Adds one after all others.
+    /// Appends a version.
     pub fn push(&mut self, next: Stored) {
         if self.is_single() {
             self.dead_at = self.latest.dead_at(Some(&next));
         }
         if self.open_len == PACKED_MAX {
-            // A key that has filled one pack will fill the next: its room stays.
+            // A key that has filled one pack will probably fill the next, so keep the buffer.
             let mut full = core::mem::take(&mut self.open);
             self.seal(&full);
             full.clear();
@@ -107,7 +109,7 @@ impl Versions {
         self.latest = next;
     }
 
-    /// Takes the newest away.
+    /// Removes the newest version.
     pub fn pop(&mut self) {
         let mut open = Vec::from_iter(unpack(&self.open));
         self.latest = open.pop().expect("there are two versions");
@@ -119,7 +121,7 @@ impl Versions {
         self.note_oldest();
     }
 
-    /// Takes away so many of the oldest. The latest stays.
+    /// Removes the `count` oldest versions. The newest version always stays.
     pub fn drop_oldest(&mut self, mut count: usize) {
         while 0 < count
             && let Some((&first, _)) = self.sealed.as_ref().and_then(Tree::first)
@@ -135,7 +137,7 @@ impl Versions {
         self.note_oldest();
     }
 
-    /// The value of the put at `at` lies somewhere else now.
+    /// Records that the value of the put at `at` has moved to `to`.
     pub fn moved(&mut self, at: At, to: ValueRef) {
         let moved = |mut stored: Stored| {
             if stored.at == at {
@@ -148,7 +150,7 @@ impl Versions {
         } else if unpack(&self.open).next().is_some_and(|first| first.at <= at) {
             self.open = pack(unpack(&self.open).map(moved));
         } else {
-            let first = *self.sealed.as_ref().and_then(|sealed| sealed.floor(&at)).expect("it is stored").0;
+            let first = *self.sealed.as_ref().and_then(|sealed| sealed.floor(&at)).expect("the version exists").0;
             let versions = self.unseal(first);
             self.seal(&pack(versions.into_iter().map(moved)));
         }
@@ -165,14 +167,14 @@ impl Versions {
     }
 
     fn unseal(&mut self, first: At) -> Vec<Stored> {
-        let pack = self.sealed.as_mut().and_then(|sealed| sealed.remove(&first)).expect("it was just found");
+        let pack = self.sealed.as_mut().and_then(|sealed| sealed.remove(&first)).expect("the pack exists");
         self.sealed.take_if(|sealed| sealed.len() == 0);
         unpack(&pack.0).collect()
     }
 
     fn note_oldest(&mut self) {
         let mut all = self.since(At::BEFORE_ALL);
-        let dead_at = all.next().expect("there is the latest").dead_at(all.next().as_ref());
+        let dead_at = all.next().expect("a history is never empty").dead_at(all.next().as_ref());
         drop(all);
         self.dead_at = dead_at;
     }
@@ -190,7 +192,7 @@ mod tests {
         versions
     }
 
-    /// In order; with generations, leases that come and go, and numbers of any size.
+    /// Generates ordered versions with tombstones, changing leases and numbers of any size.
     fn stored() -> impl Strategy<Value = Vec<Stored>> {
         let number = || prop_oneof![0..3i64, any::<i64>(), Just(i64::MIN), Just(i64::MAX)];
         let put = (number(), number(), number(), any::<[u32; 4]>()).prop_map(|(create, version, lease, value)| {

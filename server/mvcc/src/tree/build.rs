@@ -1,8 +1,8 @@
-//! Building a tree from entries that are in order already: no search, dense nodes.
+//! Bulk-loads a tree from sorted entries, which needs no searches and produces dense nodes.
 
 use super::*;
 
-/// How full built nodes are: room for some inserts before the first split.
+/// The fill level of new nodes, which leaves space for some inserts before the first split.
 const LEAF_FILL: usize = LEAF_MAX - LEAF_MAX / 8;
 const INNER_FILL: usize = INNER_MAX - INNER_MAX / 8;
 

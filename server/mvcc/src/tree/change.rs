@@ -1,19 +1,19 @@
-//! Insert, change, remove: one descent each, copying what is shared, mending summaries on the way back.
+//! Insert, update and remove. Each copies shared nodes on the way down and updates summaries on the way back up.
 
 use super::fetch::by_halves;
 use super::*;
 
-/// What one change did to the entry it touched, for the summaries above it.
+/// The summary of the changed entry before and after a change, for updating its ancestors.
 struct Delta<S> {
     old: S,
     new: S,
-    /// A new right neighbour of the node, when it was split.
+    /// The node was split and has a new right neighbour.
     split: bool,
 }
 
 impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
-    /// Shows `change` the value of `key`, to be changed in place, or `None`; then it may return an entry to insert,
-    /// whose key must be equal to `key`.
+    /// Calls `change` with the value of `key`, to be modified in place. If the key is absent, `change` gets `None` and
+    /// may return an entry to insert, whose key must equal `key`.
     pub fn upsert<Q: Ord + ?Sized, R>(
         &mut self,
         key: &Q,
@@ -52,7 +52,7 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
     }
 }
 
-/// A child for a node that has just been made.
+/// Creates the parent's entry for a new node.
 fn child<K: Clone, V: Summarize>(node: Arc<Node<K, V>>) -> Child<K, V> {
     let first = match &*node {
         Node::Leaf(entries) => entries[0].0.clone(),
@@ -107,7 +107,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
     }
 }
 
-/// As [`find`], on the way that [`Tree::fetch`] has prepared.
+/// Like [`find`], but uses binary search, which reads the cache lines that [`Tree::fetch`] has prefetched.
 fn find_by_halves<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
     let at = by_halves(entries.len(), |at| key < entries[at].0.borrow());
     match entries.get(at).map(|(found, _)| key.cmp(found.borrow())) {
@@ -143,7 +143,7 @@ fn reserve<T>(items: &mut Vec<T>) {
     }
 }
 
-/// Removes a key that is there.
+/// Removes a key that must exist.
 fn remove<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized>(node: &mut Arc<Node<K, V>>, key: &Q) -> V {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
@@ -176,7 +176,7 @@ fn mend<K: Ord + Clone, V: Summarize + Clone>(children: &mut Vec<Child<K, V>>, a
     if max / 4 < len {
         return;
     }
-    // Merged nodes keep room for a quarter more, so that the next insert does not split them again.
+    // A merged node stays at least a quarter empty, so that the next insert does not split it again.
     let fits = |a: usize, b: usize| children[a].node.len() + children[b].node.len() <= max * 3 / 4;
     if at + 1 < children.len() && fits(at, at + 1) {
         merge(children, at);
@@ -196,7 +196,7 @@ fn merge<K: Ord + Clone, V: Summarize + Clone>(children: &mut Vec<Child<K, V>>, 
             entries.extend(more);
         }
         (Node::Inner(children), Node::Inner(mut more)) => {
-            // The moved first child had no limit of its own; its node's separator becomes it.
+            // The first moved child had no separator of its own, so it takes that of its former parent.
             more[0].first = right.first;
             children.reserve_exact(more.len());
             children.extend(more);

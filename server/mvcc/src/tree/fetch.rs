@@ -1,17 +1,17 @@
-//! Searching by halves, and for many keys at once.
+//! Binary search, and prefetching for many keys at once.
 //!
-//! A search by halves touches the fewest cache lines, but waits for each before it knows the next. Searches for different keys
-//! do not depend on each other: taken a step at a time, all wait together. The change that follows takes the same steps, and
-//! finds everything at hand.
+//! A binary search touches the fewest cache lines, but must wait for each one before it knows the next. Searches for
+//! different keys are independent, so running them in lockstep overlaps their cache misses. The writes that follow take
+//! the same paths and find the data in the cache.
 
 use super::*;
 use crate::interval::Key;
 use core::hint::{black_box, select_unpredictable};
 
-/// Keys searched together: about as many lines as a processor waits for at once.
+/// The number of keys searched together, which is about the number of cache misses that a CPU can have outstanding.
 pub const FETCHED_KEYS_MAX: usize = 16;
 
-/// What is left to search of a node.
+/// The remaining range of a binary search within a node.
 #[derive(Clone, Copy)]
 struct Halves {
     start: usize,
@@ -29,7 +29,8 @@ impl Halves {
     }
 }
 
-/// The last of so many places of which `is_above` says no; else the first, of which it is not asked.
+/// Binary search: returns the last index below `len` for which `is_above` is false, or 0 if there is none. `is_above`
+/// is never called for index 0.
 pub(super) fn by_halves(len: usize, is_above: impl Fn(usize) -> bool) -> usize {
     let mut halves = Halves { start: 0, len };
     while let Some(middle) = halves.middle() {
@@ -48,16 +49,16 @@ impl<V: Summarize> Node<Key, V> {
 }
 
 impl<V: Summarize> Tree<Key, V> {
-    /// For each of the first [`FETCHED_KEYS_MAX`] keys its value, or that of the entry beside which it would be.
+    /// Returns the value of each of the first [`FETCHED_KEYS_MAX`] keys, or a neighbouring value if the key is absent.
     pub fn fetch(&self, keys: &[&[u8]]) -> [Option<&V>; FETCHED_KEYS_MAX] {
         let mut found = [None; FETCHED_KEYS_MAX];
         let mut searches = [(&*self.root, Halves { start: 0, len: 0 }); FETCHED_KEYS_MAX];
         let searches = &mut searches[..keys.len().min(FETCHED_KEYS_MAX)];
-        // All leaves are at one depth.
+        // All leaves are at the same depth, so all searches finish together.
         while !searches.is_empty() && 0 < self.len && found[0].is_none() {
             searches.iter_mut().for_each(|(node, halves)| *halves = Halves { start: 0, len: node.len() });
             while searches.iter().any(|(_, halves)| halves.middle().is_some()) {
-                // In a loop that does nothing else, the processor runs ahead to all of them.
+                // This tight loop lets the CPU load all of the keys in parallel.
                 let middles = searches.iter().filter_map(|(node, halves)| node.key(halves.middle()?).first());
                 black_box(middles.fold(0, |all, byte| all ^ byte));
                 for ((node, halves), key) in searches.iter_mut().zip(keys) {

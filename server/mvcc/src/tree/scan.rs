@@ -1,10 +1,11 @@
-//! Reading intervals: walks that skip subtrees by their summary, and folds that take them whole.
+//! Interval queries: scans that skip subtrees by their summary, and folds that use a summary instead of a subtree.
 
 use super::*;
 
-/// Entries of an interval in key order, without the subtrees whose summary was not admitted.
+/// An iterator over an interval in key order that skips the subtrees whose summary `admit` rejects.
 pub(crate) struct Scan<'a, K, V: Summarize, Q: ?Sized, F> {
-    /// Children yet to be walked, and whether the last of them may reach past the interval. No other does.
+    /// For each level, the children that remain, and whether the last of them may extend past the interval. Only the
+    /// last child can.
     inner: Vec<(core::slice::Iter<'a, Child<K, V>>, bool)>,
     leaf: core::slice::Iter<'a, (K, V)>,
     to: Bound<&'a Q>,
@@ -12,8 +13,8 @@ pub(crate) struct Scan<'a, K, V: Summarize, Q: ?Sized, F> {
 }
 
 impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
-    /// Walks the entries from `from` to `to`, skipping every subtree whose summary `admit` refuses. The entries of an
-    /// admitted leaf all come, so the caller looks at each for itself.
+    /// Iterates over the entries from `from` to `to`, skipping every subtree whose summary `admit` rejects. Entries
+    /// within a leaf are not filtered, so the caller must check each one.
     pub fn scan<'a, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool>(
         &'a self,
         from: Option<&Q>,
@@ -28,8 +29,8 @@ impl<K: Ord + Clone, V: Summarize + Clone> Tree<K, V> {
         scan
     }
 
-    /// Visits an interval. A subtree that is wholly inside is offered to `whole` first, which returns true when its
-    /// summary was all it needed; the other entries go to `entry`, one by one.
+    /// Visits an interval. The summary of a subtree that lies completely inside is passed to `whole`, which returns
+    /// true if it does not need the subtree's entries. All other entries are passed to `entry`.
     pub fn fold<Q: Ord + ?Sized, B>(
         &self,
         from: Option<&Q>,
@@ -68,7 +69,7 @@ fn fold<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, B>(
                 if start < at && is_past(children[at].first.borrow(), to) {
                     return;
                 }
-                // A limit is passed on only to the children it cuts through.
+                // A bound is passed down only to the child that contains it.
                 let from = if at == start { from } else { None };
                 let next_is_inside = children.get(at + 1).is_some_and(|next| !is_past(next.first.borrow(), to));
                 let to = if next_is_inside { Bound::Unbounded } else { to };
@@ -82,13 +83,13 @@ fn fold<K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, B>(
 }
 
 impl<'a, K: Borrow<Q>, V: Summarize, Q: Ord + ?Sized, F: Fn(&V::Summary) -> bool> Scan<'a, K, V, Q, F> {
-    /// The next entries, as far as they are in the leaf of the last one.
+    /// Returns the remaining entries of the current leaf.
     pub fn rest_of_leaf(&self) -> &'a [(K, V)] {
         self.leaf.as_slice()
     }
 
-    /// Goes down to the first leaf of a subtree with keys from `from` on; not into what is not admitted. Only where it `may_end`
-    /// are keys compared with the end: each comparison waits for memory.
+    /// Descends to the first leaf that can have keys at or after `from`, and stops at a rejected subtree. Keys are
+    /// compared with the end bound only if `may_end` is set, because each comparison can be a cache miss.
     fn enter(&mut self, mut node: &'a Node<K, V>, from: Option<&Q>, mut may_end: bool) {
         loop {
             match node {

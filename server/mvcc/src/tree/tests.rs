@@ -1,4 +1,4 @@
-//! The tree against the standard map, with every invariant checked after every step.
+//! Compares the tree with `BTreeMap`, and checks every invariant after every step.
 
 use super::*;
 use crate::interval::Key;

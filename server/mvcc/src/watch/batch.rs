@@ -1,4 +1,4 @@
-//! What one pull hands out, and reading it from the shared ring.
+//! Batches of watch events, and how they are read from the shared ring.
 
 use super::WatchSpec;
 use crate::event::{Event, RevisionEvents};
@@ -7,7 +7,7 @@ use crate::revision::Revision;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// How much one pull hands out, as far as revisions are not split for it.
+/// The size limit of one pull. A single revision may exceed it, because revisions are never split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PullLimit {
     /// Events.
@@ -28,7 +28,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Whether both hand out the very same events, so that one encoding serves them.
+    /// Returns whether both batches refer to the same shared events, so that one encoding can serve both.
     pub fn is_shared_with(&self, other: &Batch) -> bool {
         let same = |(a, b): (&BatchRevision, &BatchRevision)| Arc::ptr_eq(&a.source, &b.source) && a.wanted == b.wanted;
         (self.next, self.head, self.revisions.len()) == (other.next, other.head, other.revisions.len())
@@ -36,12 +36,12 @@ impl Batch {
     }
 }
 
-/// The events of one revision that one watcher wants.
+/// The events of one revision that match one watcher.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BatchRevision {
     /// The whole revision, often shared with other watchers.
     pub source: Arc<RevisionEvents>,
-    /// Which of its events; all when none are named.
+    /// The positions of the matching events in `source`, or `None` if all of them match.
     wanted: Option<Vec<u32>>,
 }
 
@@ -55,17 +55,17 @@ impl BatchRevision {
         self.source.revision
     }
 
-    /// True when the watcher wants every event of the revision, so that an encoding of `source` serves it too.
+    /// Returns whether every event of the revision matches, so that an encoding of `source` can be reused.
     pub fn is_whole(&self) -> bool {
         self.wanted.is_none()
     }
 
-    /// The events the watcher wants, in order.
+    /// Returns the matching events in order.
     pub fn events(&self) -> impl Iterator<Item = &Event> {
         self.places().map(|at| &self.source.events[at])
     }
 
-    /// Where those stand in `source`.
+    /// Returns the positions of the matching events in `source`.
     pub fn places(&self) -> impl Iterator<Item = usize> {
         let all = 0..if self.is_whole() { self.source.events.len() } else { 0 };
         all.chain(self.wanted.iter().flatten().map(|at| *at as usize))
@@ -89,7 +89,7 @@ impl Meter {
     }
 }
 
-/// Collects what a watcher wants from the ring, from its cursor on. Returns the next cursor too.
+/// Collects a watcher's events from the ring, starting at `cursor`. Returns them with the next cursor.
 pub(super) fn from_log(
     log: &EventLog,
     spec: &WatchSpec,
@@ -118,8 +118,8 @@ pub(super) fn from_log(
     (batch, log.head().max(cursor - 1) + 1)
 }
 
-/// The revision before the floor cannot be read any more, so the rows it left are not handed out either: the same
-/// answer as from the store's history, and no reference to values that are gone.
+/// Removes the previous rows from events at or below the compact revision. Those rows are no longer readable, and their
+/// values may have been freed. A read from the revision history gives the same result.
 pub(super) fn without_compacted_prev(source: &Arc<RevisionEvents>, compacted: i64) -> Arc<RevisionEvents> {
     if compacted < source.revision.0 {
         return Arc::clone(source);

@@ -1,9 +1,9 @@
-//! Catching up from the store's history, when the ring no longer holds what a watcher has not seen.
+//! Catches a watcher up from the revision history when the ring no longer holds its events.
 //!
-//! The index is in key order and a watcher wants revisions, so the whole interval is looked through, except for
-//! subtrees that have not changed since the cursor. A [`Slice`] does that once for many batches, on a pinned store, and
-//! a bounded number of keys at a time: whoever looks holds no lock and can pause in between. Once all keys were looked
-//! at, the store is let go, however slowly the slice is taken.
+//! The key index is in key order, but a watcher needs revision order. The entire interval is therefore scanned, except
+//! for subtrees that have not changed since the cursor. A [`Slice`] does one such scan for many batches. It scans a
+//! pinned store, a limited number of keys at a time, so the caller needs no lock and can yield between steps. The store
+//! is released when the scan ends, however slowly the events are then consumed.
 
 use super::WatchSpec;
 use super::batch::{BatchRevision, Meter, PullLimit, without_compacted_prev};
@@ -15,9 +15,9 @@ use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-/// The oldest revisions from a watcher's cursor on that it wants.
+/// The oldest matching events at or after a watcher's cursor, collected from the revision history.
 pub struct Slice {
-    /// Pinned while there are keys to look at.
+    /// The scan in progress, which pins the store.
     scan: Option<Scan>,
     spec: WatchSpec,
     cursor: i64,
@@ -26,26 +26,27 @@ pub struct Slice {
 
 struct Scan {
     store: Store,
-    /// The next key to look at is this one or comes after it.
+    /// The scan resumes at the first key at or after this one.
     from: Key,
 }
 
 impl Slice {
-    /// Of revisions `from` to `to`, as many as `limit` allows, and at least one whole revision that the watcher wants.
+    /// Prepares to collect events from the revisions `from..=to`, up to `limit`. The first matching revision is always
+    /// collected in full.
     pub fn new(store: Store, spec: WatchSpec, from: Revision, to: Revision, limit: PullLimit) -> Slice {
-        assert!(store.compacted <= from.0, "history below the floor is incomplete");
-        assert!(to <= store.revision(), "history to come is not there yet");
+        assert!(store.compacted <= from.0, "the slice starts below the compact revision");
+        assert!(to <= store.revision(), "the slice ends after the store's revision");
         let kept = Kept { events: BTreeMap::new(), end: to.0 + 1, meter: Meter::new(limit) };
         let scan = Some(Scan { store, from: Key::clone(&spec.interval.start) });
         Slice { scan, spec, cursor: from.0, kept }
     }
 
-    /// Where what is taken next begins.
+    /// Returns the revision at which the next [`Slice::take`] starts.
     pub fn cursor(&self) -> Revision {
         Revision(self.cursor)
     }
 
-    /// Looks at the next `keys_max` keys. True when there are no more to look at.
+    /// Scans up to `keys_max` more keys. Returns true when the scan is complete.
     pub fn look(&mut self, keys_max: usize) -> bool {
         let Some(Scan { store, from }) = &mut self.scan else { return true };
         let (mut looked_at, mut last) = (0, None);
@@ -76,10 +77,10 @@ impl Slice {
         self.scan.is_none()
     }
 
-    /// Takes the oldest whole revisions, at least one when there is any, and the cursor behind them. All keys must have
-    /// been looked at. `compacted` is the floor by now.
+    /// Removes and returns the oldest revisions up to `limit`, but at least one if any is left, with the next cursor.
+    /// The scan must be complete. `compacted` is the current compact revision.
     pub fn take(&mut self, limit: PullLimit, compacted: Revision) -> (Vec<BatchRevision>, Revision) {
-        assert!(self.scan.is_none(), "an older revision may still be found");
+        assert!(self.scan.is_none(), "the scan must be complete before events are taken");
         let mut meter = Meter::new(limit);
         let mut revisions: Vec<RevisionEvents> = Vec::new();
         while let Some((at, _)) = self.kept.events.first_key_value() {
@@ -107,7 +108,7 @@ impl Slice {
     }
 }
 
-/// The oldest events found so far. Those of revision `end` and later are not among them.
+/// The oldest events found so far. All of them are below revision `end`.
 struct Kept {
     events: BTreeMap<At, Event>,
     end: i64,
@@ -115,7 +116,7 @@ struct Kept {
 }
 
 impl Kept {
-    /// Keeps an event, and gives up the newest revision when that makes it too much.
+    /// Adds an event, and drops the newest revisions while the limit is exceeded.
     fn add(&mut self, at: At, event: Event, with_prev: bool) {
         self.meter.events += 1;
         self.meter.bytes += event.size_bytes(with_prev);

@@ -1,7 +1,7 @@
-//! Which watchers an event may be for.
+//! Finds the watchers whose interval contains a key.
 //!
-//! Watchers of one key are found by that key. The others are kept in order of their start, in a tree whose summaries
-//! say how far the watchers below reach: an interval tree, so a key finds those around it without asking all.
+//! Single-key watchers are in a map by key. Range watchers are in an interval tree: they are ordered by start key, and
+//! each summary holds the greatest end key of its subtree. A lookup therefore does not visit every watcher.
 
 use super::WatcherId;
 use crate::interval::{End, Interval, Key};
@@ -9,7 +9,7 @@ use crate::tree::{Summarize, Summary, Tree};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 
-/// How far intervals reach. In order: nowhere, up to a key, to the end of all keys.
+/// The greatest end of a set of intervals, in ascending order: no interval, an end key, or unbounded.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
     Nowhere,
@@ -54,7 +54,7 @@ impl Summarize for Reach {
     }
 }
 
-/// The watchers by what they watch.
+/// The watchers, indexed by their intervals.
 pub(super) struct Index {
     single: BTreeMap<Key, BTreeSet<WatcherId>>,
     wide: Tree<(Key, WatcherId), Reach>,

@@ -1,4 +1,4 @@
-//! Records and bytes.
+//! Tests the conversion of a store to and from records and bytes.
 
 use crate::pool::loaded;
 use crate::random;

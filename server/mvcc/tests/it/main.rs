@@ -1,4 +1,4 @@
-//! The crate from outside: scripts that read as claims, and random runs against a naive model.
+//! Tests of the crate's public API: scripted examples, and random runs compared with a naive model.
 
 mod dump;
 mod model;

@@ -1,4 +1,4 @@
-//! The same semantics, written without any cleverness: all changes ever made, in a list.
+//! A naive reference model of the store, which keeps every change in a list.
 
 use crate::pool::Pool;
 use evenkeel_mvcc::*;

@@ -1,4 +1,4 @@
-//! Values for tests. The segment says which value it is; the offset only makes places differ.
+//! Values for tests. The segment number identifies the value, and the offset only makes locations differ.
 
 use evenkeel_mvcc::{ValueRef, Values};
 use std::cell::RefCell;

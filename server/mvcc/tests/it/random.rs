@@ -1,4 +1,4 @@
-//! Random commands and queries over few keys, so that they meet.
+//! Generates random commands and queries over a few keys, so that they often touch the same ones.
 
 use crate::pool::Pool;
 use evenkeel_mvcc::*;

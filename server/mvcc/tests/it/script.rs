@@ -1,7 +1,8 @@
-//! Scripts: a behaviour per file, named like a claim, reviewed as a diff.
+//! Data-driven tests. Each script file tests one behaviour and is named after it.
 //!
-//! A file is a list of blocks: commands, a line `---`, and what they answer. `UPDATE=1 cargo test -p evenkeel-mvcc
-//! scripts` writes the answers anew. The commands:
+//! A file is a list of blocks. Each block has commands, a line `---`, and the expected output.
+//! `UPDATE=1 cargo test -p evenkeel-mvcc scripts` regenerates the output, which you should review as a diff. These are
+//! the commands:
 //!
 //! ```text
 //! put KEY VALUE [lease=N] [prev] [keep-value] [keep-lease]       KEY: any word; \0 and \xff work

@@ -1,4 +1,4 @@
-//! The store against the model.
+//! Compares the store with the reference model.
 
 use crate::model::Model;
 use crate::pool::{Pool, loaded};

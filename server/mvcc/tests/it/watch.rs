@@ -1,4 +1,4 @@
-//! Watchers against the history: whatever the pulls, the ring and the compactions, nothing is skipped or repeated.
+//! Checks that watchers never skip or repeat an event, for any sequence of pulls and compactions and any ring size.
 
 use crate::pool::Pool;
 use crate::random;

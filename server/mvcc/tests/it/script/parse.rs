@@ -1,4 +1,4 @@
-//! Reading commands.
+//! Parses the commands of test scripts.
 
 use crate::pool::Pool;
 use evenkeel_mvcc::*;

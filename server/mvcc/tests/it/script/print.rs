@@ -1,4 +1,4 @@
-//! Writing answers.
+//! Formats responses as the output of test scripts.
 
 use crate::pool::Pool;
 use evenkeel_mvcc::*;
