@@ -1,10 +1,11 @@
-//! mimalloc, behind a short list for each small size: the block that a thread has freed last is the next that it gets.
+//! mimalloc with a short thread-local LIFO free list for each small size class.
 //!
-//! mimalloc hands out all free blocks of a page before any that came back meanwhile. So a short-lived allocation lands on a
-//! cache line that was last touched thousands of requests ago, and a write makes a dozen such. Here it lands on the line of
-//! the write before. mimalloc has no option for that, and the allocators that work so give less back to the system.
+//! mimalloc hands out all free blocks of a page before it reuses recently freed ones. A short-lived allocation
+//! therefore lands on a cache line that was last touched thousands of requests ago, and each write makes about a dozen
+//! such allocations. With a LIFO list, it reuses the cache line of the previous write. mimalloc has no option for this,
+//! and the allocators that behave this way return less memory to the operating system.
 //!
-//! Only threads that [ask for it](recycle) have lists.
+//! Only threads that call [`recycle`] use the lists.
 #![allow(unsafe_code, reason = "it is an allocator")]
 
 use std::alloc::{GlobalAlloc, Layout};
@@ -15,39 +16,39 @@ use mimalloc::MiMalloc;
 
 /// Sizes are rounded up to this, and all blocks are aligned to it.
 const STEP_BYTES: usize = 16;
-/// Larger blocks are filled line by line, which the processor foresees.
+/// The largest size that has a list. Larger blocks are filled sequentially, so the CPU prefetches them.
 const SMALL_BYTES_MAX: usize = 2 << 10;
-/// A list has no more blocks, nor bytes: a thread keeps 4 MiB at the very most.
+/// The limits of one list, in blocks and in bytes. Together they keep a thread's lists below 4 MiB.
 const LIST_BLOCKS_MAX: usize = 64;
 const LIST_BYTES_MAX: usize = 32 << 10;
 
-/// For `#[global_allocator]`.
+/// The allocator, for use with `#[global_allocator]`.
 pub struct Allocator;
 
-/// Free blocks of one size. Each begins with the address of the next.
+/// A linked list of free blocks of one size. Each block begins with the address of the next.
 struct List {
     first: Cell<Option<NonNull<u8>>>,
-    /// Blocks that it still takes: none in a thread that does not recycle.
+    /// The remaining capacity in blocks. It is 0 in a thread that has not called `recycle`.
     room: Cell<usize>,
 }
 
-/// Empties the lists of a thread that ends.
+/// Empties a thread's lists when the thread exits.
 struct Ending;
 
 thread_local! {
-    /// Without a destructor, so that it is there for as long as the thread allocates.
+    /// Has no destructor, so that it stays accessible for as long as the thread can allocate.
     static LISTS: [List; SMALL_BYTES_MAX / STEP_BYTES] =
         const { [const { List { first: Cell::new(None), room: Cell::new(0) } }; SMALL_BYTES_MAX / STEP_BYTES] };
     static ENDING: Ending = const { Ending };
 }
 
-/// This thread keeps lists from now on, until it ends.
+/// Enables the free lists for the calling thread until it exits.
 pub fn recycle() {
     ENDING.with(|_| ());
     empty(|bytes, _| LIST_BLOCKS_MAX.min(LIST_BYTES_MAX / bytes));
 }
 
-/// Gives the blocks in this thread's lists back to mimalloc, which may then find their pages free.
+/// Returns the blocks in this thread's lists to mimalloc, so that it can free their pages.
 pub fn give_back() {
     empty(|_, room| room);
 }
@@ -58,12 +59,14 @@ impl Drop for Ending {
     }
 }
 
-/// `room` says what a list takes afterwards, given the size of its blocks and what it would take.
+/// Frees all blocks in this thread's lists. `room` computes each list's new capacity from its block size and its
+/// current capacity.
 fn empty(room: impl Fn(usize, usize) -> usize) {
     LISTS.with(|lists| {
         for (list, bytes) in lists.iter().zip((STEP_BYTES..).step_by(STEP_BYTES)) {
             while let Some(block) = list.pop() {
-                // SAFETY: mimalloc gave it out with the rounded layout of this list, and only the list had it.
+                // SAFETY: mimalloc allocated the block with this list's rounded layout, and the list was its only
+                // owner.
                 unsafe { MiMalloc.dealloc(block.as_ptr(), Layout::from_size_align_unchecked(bytes, STEP_BYTES)) }
             }
             list.room.set(room(bytes, list.room.get()));
@@ -75,35 +78,35 @@ impl List {
     #[inline]
     fn pop(&self) -> Option<NonNull<u8>> {
         let block = self.first.get()?;
-        // SAFETY: `push` has written an address there, and nobody else has had the block since.
+        // SAFETY: `push` wrote an address to the block, and the list has owned the block since.
         self.first.set(unsafe { block.cast().read() });
         self.room.set(self.room.get() + 1);
         Some(block)
     }
 
-    /// False when it has no room.
+    /// Adds a block to the list. Returns false if the list is full.
     ///
     /// # Safety
     ///
-    /// The block is of this list's size, and nobody uses it any more.
+    /// The block must have this list's size and must no longer be in use.
     #[inline]
     unsafe fn push(&self, block: *mut u8) -> bool {
         let Some(room) = self.room.get().checked_sub(1) else { return false };
-        // SAFETY: it is ours, aligned to a step, and at least a step long.
+        // SAFETY: the block is unused, aligned to `STEP_BYTES` and at least that long.
         unsafe { block.cast::<Option<NonNull<u8>>>().write(self.first.replace(NonNull::new(block))) };
         self.room.set(room);
         true
     }
 }
 
-/// The number of the list for such blocks, if there is one.
+/// Returns the index of the list for this layout, if it has one.
 #[inline]
 fn list_of(layout: Layout) -> Option<usize> {
     let below = layout.size().wrapping_sub(1);
     (below < SMALL_BYTES_MAX && layout.align() <= STEP_BYTES).then_some(below / STEP_BYTES)
 }
 
-/// What mimalloc is asked for: the same for all blocks of a list, so that any of them serves any request for that list.
+/// Returns the layout to request from mimalloc. All blocks of a list have the same layout, so they are interchangeable.
 #[inline]
 fn rounded(layout: Layout) -> Layout {
     // SAFETY: the alignment is a power of two, and the size is small.
@@ -111,19 +114,19 @@ fn rounded(layout: Layout) -> Layout {
         .map_or(layout, |list| unsafe { Layout::from_size_align_unchecked((list + 1) * STEP_BYTES, STEP_BYTES) })
 }
 
-// SAFETY: every block is mimalloc's, of the `rounded` layout, and has one owner at a time: the caller or a list. Any thread
-// may free what mimalloc gave to another.
+// SAFETY: every block comes from mimalloc with the `rounded` layout, and has one owner at a time: the caller or a list.
+// mimalloc allows any thread to free a block that another thread allocated.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let recycled = list_of(layout).and_then(|list| LISTS.with(|lists| lists[list].pop()));
-        // SAFETY: the size is not zero, as the caller's is not.
+        // SAFETY: the rounded size is not zero, because the caller's size is not.
         recycled.map_or_else(|| unsafe { MiMalloc.alloc(rounded(layout)) }, NonNull::as_ptr)
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller got the block for this layout, and gives it up.
+        // SAFETY: the caller allocated the block with this layout and no longer uses it.
         unsafe {
             if !list_of(layout).is_some_and(|list| LISTS.with(|lists| lists[list].push(block))) {
                 MiMalloc.dealloc(block, rounded(layout));
@@ -138,7 +141,7 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
-        // SAFETY: the caller vouches for the block and for both sizes; a new block overlaps no other.
+        // SAFETY: the caller guarantees that the block and both sizes are valid. A new block overlaps no other.
         unsafe {
             let new_layout = Layout::from_size_align_unchecked(new_size, layout.align());
             match (list_of(layout), list_of(new_layout)) {
@@ -176,7 +179,7 @@ mod tests {
     fn the_block_freed_last_is_the_next_and_a_thread_keeps_few_until_it_gives_them_back() {
         let churn = || drop(Vec::from_iter((1..5_000).flat_map(|bytes| [(); 8].map(|()| vec![1_u8; bytes]))));
         churn();
-        assert_eq!(kept_bytes(), 0, "it has not asked");
+        assert_eq!(kept_bytes(), 0, "the thread has not called recycle");
         recycle();
         let first = std::hint::black_box(vec![1_u8; 100]);
         let address = first.as_ptr().addr();
@@ -192,7 +195,7 @@ mod tests {
         churn();
         drop(Ending);
         churn();
-        assert_eq!(kept_bytes(), 0, "what an ending thread frees later does not stay");
+        assert_eq!(kept_bytes(), 0, "an exiting thread must not keep freed blocks");
     }
 
     proptest! {
@@ -204,7 +207,7 @@ mod tests {
             let mut blocks: [Option<(*mut u8, Layout)>; 12] = [None; 12];
             let last = (0..blocks.len()).map(|nth| (nth, 0, 1, 0));
             for (nth, step, bytes, shift) in steps.into_iter().chain(last) {
-                // SAFETY: each block is used within its layout, and until it is given up.
+                // SAFETY: each block is accessed only within its layout, and only until it is freed.
                 unsafe {
                     let holds = |block, bytes, byte| std::slice::from_raw_parts::<u8>(block, bytes).iter().all(|it| *it == byte);
                     let fresh = Layout::from_size_align(bytes, 1 << shift).unwrap();

@@ -1,7 +1,7 @@
-//! Whether a caller may do an operation.
+//! Authorization: decides whether a caller may perform an operation.
 //!
-//! A caller is judged by the permissions of the moment, not by those of its login. So a request that meets a change on its way
-//! through the log fails only when that change concerns it.
+//! The decision uses the current permissions, not those at the time of login. If users or roles change while a request
+//! is being committed, the request therefore fails only if the change affects it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,69 +9,71 @@ use alloc::vec::Vec;
 use crate::keys::{End, Union};
 use crate::{Auth, Error, Keys, ROOT, Role, User};
 
-/// Who asks.
+/// The identity behind a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Caller {
-    /// Has not said.
+    /// The request has no credentials.
     #[default]
     Nobody,
-    /// Has shown a token that means nothing.
+    /// The request has an invalid token.
     BadToken,
-    /// A member, of its own accord: it ends a lease, compacts, raises an alarm.
+    /// The request is a member's own, such as a lease expiry, a compaction or an alarm.
     Member,
-    /// Has proved this name.
+    /// An authenticated user.
     User(Arc<str>, Proof),
 }
 
-/// How a name was proved, and with that for how long the proof holds.
+/// How a user was authenticated, which determines how long the authentication stays valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Proof {
-    /// By a trusted certificate. There need be no such user.
+    /// By a trusted client certificate. The user need not exist.
     Certificate,
-    /// By a login at this revision. Holds until the password changes.
+    /// By a login at this auth revision. It is valid until the password changes or authentication is disabled.
     Login(u64),
-    /// By a token signed at this revision. As with etcd, it opens keys until the next change of any user or role.
+    /// By a token signed at this auth revision. As in etcd, it gives access to keys only until any user or role
+    /// changes.
     Signed(u64),
-    /// By a watch that was allowed at this revision. Outlives a password, but not its user.
+    /// By a watch that was authorized at this auth revision. It survives a password change, but not the user's
+    /// deletion.
     Watching(u64),
 }
 
-/// What is asked for, as far as permissions go.
+/// An operation, described by the permissions that it requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation<'a> {
-    /// Anybody may, even without a name.
+    /// Requires no authentication.
     Open,
-    /// Anybody with a name may.
+    /// Requires any authenticated user.
     Named,
-    /// Only with the role root.
+    /// Requires the root role.
     Admin,
-    /// See a user: oneself.
+    /// Reads a user. Users may read themselves.
     ShowUser(&'a str),
-    /// See a role: one's own.
+    /// Reads a role. Users may read their own roles.
     ShowRole(&'a str),
-    /// Learn anything about these keys.
+    /// Reads any information about these keys.
     Read(Keys<'a>),
-    /// Put or delete these keys.
+    /// Puts or deletes these keys.
     Write(Keys<'a>),
-    /// Revoke or renew a lease, or attach a key to it: takes the right to write all its keys.
+    /// Revokes a lease, keeps it alive or attaches a key to it. Requires write permission for all of its keys.
     UseLease(i64),
-    /// See the keys of a lease: takes the right to read them.
+    /// Lists the keys of a lease. Requires read permission for all of them.
     ShowLease(i64),
-    /// List the leases: takes the right to read the keys of all.
+    /// Lists the leases. Requires read permission for the keys of every lease.
     ShowLeases,
-    /// Each of these, such as the comparisons and both branches of a transaction.
+    /// Requires all of these, for example the comparisons and both branches of a transaction.
     All(Vec<Operation<'a>>),
 }
 
-/// Which keys hang on which lease.
+/// Gives access to the keys that are attached to each lease.
 pub trait Leases {
-    /// The first key of a lease that is not before `from`.
+    /// Returns the first key of a lease at or after `from`.
     fn key_from(&self, lease: i64, from: &[u8]) -> Option<Arc<[u8]>>;
-    /// Whether this holds of every lease.
+    /// Returns whether `holds` is true for every lease.
     fn all(&self, holds: &dyn Fn(i64) -> bool) -> bool;
 }
 
-/// For operations that name no lease.
+/// A placeholder for operations that involve no lease. Its methods panic.
 pub struct NoLeases;
 
 impl Leases for NoLeases {
@@ -85,7 +87,7 @@ impl Leases for NoLeases {
 }
 
 impl Auth {
-    /// Whether `caller` may do all of `operation` now.
+    /// Checks that `caller` currently has every permission that `operation` requires.
     pub fn authorise(&self, caller: &Caller, operation: &Operation<'_>, leases: &dyn Leases) -> Result<(), Error> {
         if !self.enabled || *operation == Operation::Open {
             return Ok(());
@@ -119,7 +121,7 @@ impl Operation<'_> {
     }
 }
 
-/// Of somebody who is not root.
+/// The permissions of a user without the root role.
 struct Rights<'a> {
     auth: &'a Auth,
     name: &'a str,
@@ -127,7 +129,7 @@ struct Rights<'a> {
     leases: &'a dyn Leases,
 }
 
-/// Which keys of a role are meant.
+/// Selects the readable or the writable keys of a role.
 type Side = fn(&Role) -> &Union;
 const READ: Side = |role| &role.readable;
 const WRITE: Side = |role| &role.writable;
@@ -150,12 +152,12 @@ impl Rights<'_> {
         if allowed { Ok(()) } else { Err(Error::Denied) }
     }
 
-    /// How far the role reaches that reaches furthest from `key`; none when no role has the key.
+    /// Returns the greatest end of any permitted range that contains `key`, or `None` if no role covers the key.
     fn reach(&self, side: Side, key: &[u8]) -> Option<End<&[u8]>> {
         self.user?.roles.iter().filter_map(|role| side(self.auth.role(role).ok()?).reach(key)).max()
     }
 
-    /// Whether the roles together have every key that could lie there. Of an empty range, its first key.
+    /// Returns whether the user's roles together cover the entire range. For an empty range, checks its first key.
     fn cover(&self, side: Side, keys: Keys<'_>) -> bool {
         let mut from = keys.key;
         loop {
@@ -166,7 +168,8 @@ impl Rights<'_> {
         }
     }
 
-    /// Takes a step for each permission, not for each key: a lease may have a million, and each put to it asks.
+    /// Checks all keys of a lease in one step per permission instead of one per key. A lease may have a million keys,
+    /// and every put with that lease runs this check.
     fn cover_lease(&self, side: Side, lease: i64) -> bool {
         let mut from: &[u8] = &[];
         while let Some(key) = self.leases.key_from(lease, from) {

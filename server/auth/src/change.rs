@@ -1,18 +1,20 @@
-//! Changes of users and roles. Of several faults the same one is named as by etcd, and the revision counts as etcd's does.
+//! Changes to users and roles. The auth revision increases as in etcd, and a request with several errors gets the same
+//! one as in etcd.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use crate::{Auth, Error, Keys, Permission, ROOT, Role, User};
 
-/// What all names, hashes and ranges may take together. Each change costs time by this size, on every member.
+/// The maximum total size of all names, password hashes and key ranges. Each change takes time proportional to that
+/// size on every member.
 pub const BYTES_MAX: usize = 16 << 20;
-/// Counted for each user, role, grant and permission on top of that.
+/// The overhead that is counted for each user, role, role grant and permission.
 const BYTES_EACH: usize = 32;
 
-/// One change.
+/// A change to users, roles or the authentication setting.
 #[derive(Clone, Debug)]
-#[expect(missing_docs, reason = "each is named after its call")]
+#[expect(missing_docs, reason = "each variant is named after its RPC")]
 pub enum Change<'a> {
     Enable,
     Disable,
@@ -28,7 +30,7 @@ pub enum Change<'a> {
 }
 
 impl Auth {
-    /// The users and roles after a change. Whether the caller may make it is [`Auth::authorise`]'s business.
+    /// Returns the state after a change. Use [`Auth::authorise`] first to check that the caller may make it.
     pub fn apply(&self, change: &Change<'_>) -> Result<Auth, Error> {
         let counts = match change {
             Change::Enable => false,
@@ -38,7 +40,7 @@ impl Auth {
         };
         let mut next = Auth { revision: self.revision + u64::from(counts), ..self.clone() };
         next.change(change)?;
-        assert!(!next.enabled || next.has_root().is_ok(), "somebody can always turn authentication off");
+        assert!(!next.enabled || next.has_root().is_ok(), "root must exist while authentication is enabled");
         if BYTES_MAX < next.bytes() { Err(Error::TooLarge) } else { Ok(next) }
     }
 
@@ -97,7 +99,7 @@ impl Auth {
         Ok(())
     }
 
-    /// What the role had for exactly these keys is replaced.
+    /// Grants a permission, replacing any permission that the role has for exactly the same range.
     fn grant(&mut self, role: &str, new: &Permission) -> Result<(), Error> {
         if new.key.is_empty() || new.keys().is_empty() {
             return Err(Error::EmptyRange);
@@ -124,7 +126,7 @@ impl Auth {
         self.users.get_mut(name).map(Arc::make_mut).ok_or(Error::UserNotFound)
     }
 
-    /// What counts against [`BYTES_MAX`].
+    /// Returns the size that counts against [`BYTES_MAX`].
     pub(crate) fn bytes(&self) -> usize {
         let users = self.users().flat_map(|(name, user)| {
             user.roles

@@ -1,38 +1,38 @@
-//! Why a caller or a change is refused. The words for clients are the server's.
+//! Authentication and authorization errors. The server maps them to the texts that clients see.
 
-/// Why a caller or a change is refused. Nothing has changed.
+/// The reason why a request or a change was rejected. The state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
     /// The caller, or a new user, has no name.
     UserEmpty,
-    /// The token is unknown, or void by now. Log in again.
+    /// The token is unknown or no longer valid. The client must log in again.
     InvalidToken,
     /// Users or roles have changed since the token was signed. Log in again.
     OldRevision,
-    /// The caller's roles do not allow it.
+    /// The caller's roles do not permit the operation.
     Denied,
-    /// Add the user root first.
+    /// Authentication cannot be enabled without the root user.
     NoRootUser,
-    /// Grant the role root to the user root first.
+    /// Authentication cannot be enabled unless the root user has the root role.
     NoRootRole,
-    /// Root stays root while authentication is on.
+    /// The root user and role cannot be deleted, and root cannot lose that role, while authentication is enabled.
     RootIsNeeded,
-    /// There is such a user already.
+    /// The user already exists.
     UserExists,
-    /// There is no such user.
+    /// The user does not exist.
     UserNotFound,
-    /// A role needs a name.
+    /// The role name is empty.
     RoleEmpty,
-    /// There is such a role already.
+    /// The role already exists.
     RoleExists,
-    /// There is no such role.
+    /// The role does not exist.
     RoleNotFound,
     /// The user does not have the role.
     RoleNotGranted,
-    /// A permission must be about at least one key.
+    /// A permission must cover at least one key.
     EmptyRange,
     /// The role has no permission with exactly this key and end.
     PermissionNotGranted,
-    /// Users and roles would take more than [`crate::BYTES_MAX`]. Delete some.
+    /// Users and roles would exceed [`crate::BYTES_MAX`]. Delete some first.
     TooLarge,
 }

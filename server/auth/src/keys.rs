@@ -1,4 +1,4 @@
-//! Ranges of keys as clients write them, and unions of them.
+//! Key ranges in the form that clients send, and unions of such ranges.
 
 use alloc::vec::Vec;
 
@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 pub struct Keys<'a> {
     /// The first key.
     pub key: &'a [u8],
-    /// The first key beyond. Empty: `key` alone. One zero byte: no end.
+    /// The exclusive end. If it is empty, the range is only `key`. A single zero byte means no upper bound.
     pub range_end: &'a [u8],
 }
 
@@ -24,23 +24,24 @@ impl<'a> Keys<'a> {
         Keys { key, range_end: &[] }
     }
 
-    /// Of a range. That of one key is not after its beginning: whatever holds the key reaches it.
+    /// Returns the end of the range. For a single key the result is not after the key, so any range that contains the
+    /// key also reaches this end.
     pub(crate) fn end(self) -> End<&'a [u8]> {
         if self.range_end == [0] { End::Open } else { End::Before(self.range_end) }
     }
 
-    /// It ends before it begins.
+    /// Returns whether the range ends at or before its start.
     pub(crate) fn is_empty(self) -> bool {
         !self.range_end.is_empty() && self.end() <= End::Before(self.key)
     }
 }
 
-/// Ranges in order, none of which touches another.
+/// Sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Union(Vec<(Vec<u8>, End<Vec<u8>>)>);
 
 impl Union {
-    /// Of ranges that come in the order of their first keys.
+    /// Builds the union of ranges that are sorted by their first keys.
     pub(crate) fn of<'a>(ranges: impl Iterator<Item = Keys<'a>>) -> Union {
         let mut merged: Vec<(Vec<u8>, End<Vec<u8>>)> = Vec::new();
         for keys in ranges.filter(|keys| !keys.is_empty()) {

@@ -1,9 +1,10 @@
-//! Users, roles, and who may do what. Pure: part of the replicated state.
+//! Role-based access control (RBAC): users, roles and permissions. This is replicated state, and does no I/O.
 //!
-//! [`Auth`] changes by [`Auth::apply`] alone, and [`Auth::authorise`] is the one place where anything is allowed: a member asks
-//! it when a call comes in, and every member asks it again when the call's entry is applied.
+//! [`Auth`] changes only through [`Auth::apply`], and [`Auth::authorise`] makes every access decision. A member calls
+//! it when a request arrives, and every member calls it again when the request's Raft entry is applied.
 //!
-//! Absent: passwords and tokens. A user has a hash that means nothing here, and a [`Caller`] has proved its name already.
+//! This crate does not verify passwords or tokens. A user's password hash is opaque here, and a [`Caller`] is already
+//! authenticated.
 #![cfg_attr(not(test), no_std)]
 
 extern crate alloc;
@@ -25,19 +26,20 @@ pub use error::Error;
 pub use keys::Keys;
 pub use role::{Access, Permission, Role};
 
-/// The role that may do everything, whether or not it was added; and the user who must have it while authentication is on.
+/// The name of the root role and the root user. The role permits everything, even if it was never added. The user must
+/// have it while authentication is enabled.
 pub const ROOT: &str = "root";
 
-/// Somebody who can log in.
+/// A user account.
 #[derive(Clone, PartialEq, Eq)]
 pub struct User {
-    /// Of the password. Empty while there is no password; none for a user who is never to have one.
+    /// The password hash. It is empty if no password is set yet, and `None` if the user can never have one.
     pub hash: Option<Vec<u8>>,
-    /// By name.
+    /// The names of the user's roles.
     pub roles: BTreeSet<String>,
-    /// The revision that added the user. Whoever had the name before was somebody else.
+    /// The auth revision at which the user was added. This distinguishes it from earlier users with the same name.
     pub added_at: u64,
-    /// Logins before this revision are void: the password changed there, or authentication was turned off.
+    /// Logins before this auth revision are invalid, because the password changed or authentication was disabled.
     pub logins_from: u64,
 }
 
@@ -57,7 +59,7 @@ impl Default for Auth {
 }
 
 impl Auth {
-    /// From its parts, as they were stored.
+    /// Restores the state from its stored parts.
     pub fn restore(
         enabled: bool,
         revision: u64,
@@ -73,12 +75,12 @@ impl Auth {
         if BYTES_MAX < auth.bytes() || i64::try_from(revision).is_err() { Err(Error::TooLarge) } else { Ok(auth) }
     }
 
-    /// Whether callers must say who they are.
+    /// Returns whether authentication is enabled.
     pub fn is_enabled(&self) -> bool {
         self.enabled
     }
 
-    /// Counts the changes, from 1.
+    /// Returns the auth revision, which counts changes and starts at 1.
     pub fn revision(&self) -> u64 {
         self.revision
     }

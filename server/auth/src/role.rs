@@ -1,4 +1,4 @@
-//! A role: permissions as they were granted, and the keys that they come to.
+//! Roles: the permissions as they were granted, and the key ranges that they add up to.
 
 use alloc::vec::Vec;
 
@@ -7,18 +7,18 @@ use crate::keys::{Keys, Union};
 /// What a permission allows. Writing does not include reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Get, compare, watch, see previous values.
+    /// Allows gets, comparisons, watches and reading previous values.
     Read,
-    /// Put and delete.
+    /// Allows puts and deletions.
     Write,
-    /// Both.
+    /// Allows both reading and writing.
     ReadWrite,
 }
 
-/// What may be done to a key or a range.
+/// A permission for a key or a range of keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permission {
-    /// What may be done.
+    /// The type of access.
     pub access: Access,
     /// As [`Keys::key`].
     pub key: Vec<u8>,
@@ -27,13 +27,13 @@ pub struct Permission {
 }
 
 impl Permission {
-    /// What it is about.
+    /// Returns the keys that the permission covers.
     pub fn keys(&self) -> Keys<'_> {
         Keys { key: &self.key, range_end: &self.range_end }
     }
 }
 
-/// Permissions that users can be given together.
+/// A set of permissions that can be granted to users.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
     permissions: Vec<Permission>,
@@ -42,14 +42,14 @@ pub struct Role {
 }
 
 impl Role {
-    /// With these permissions.
+    /// Creates a role with these permissions.
     pub fn new(mut permissions: Vec<Permission>) -> Role {
         permissions.sort_by(|a, b| a.key.cmp(&b.key));
         let all_but = |access| Union::of(permissions.iter().filter(|it| it.access != access).map(Permission::keys));
         Role { readable: all_but(Access::Write), writable: all_but(Access::Read), permissions }
     }
 
-    /// By first key, then as they were granted.
+    /// Returns the permissions, ordered by first key and then by the order in which they were granted.
     pub fn permissions(&self) -> &[Permission] {
         &self.permissions
     }

@@ -1,4 +1,4 @@
-//! Who may do what: against a look at every single key, and by example.
+//! Tests authorization with examples, and against a model that checks every key individually.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
