@@ -1,11 +1,11 @@
-//! What an endpoint's URL says. The forms are etcd's: `host:port`, `http[s]://host:port`, `unix[s]:[//]path`.
+//! Parses endpoint URLs. The accepted forms are etcd's: `host:port`, `http[s]://host:port` and `unix[s]:[//]path`.
 
 use crate::error::{Error, Result};
 use crate::options::ConnectOptions;
 
 #[cfg_attr(madsim, allow(dead_code, reason = "a simulation has no sockets"))]
 pub(crate) struct Address<'a> {
-    /// Host and port, or a path.
+    /// The host and port, or the path of a Unix socket.
     pub place: &'a str,
     pub is_unix: bool,
     pub has_tls: bool,
@@ -36,12 +36,13 @@ impl<'a> Address<'a> {
         Ok(Address { place, is_unix, has_tls })
     }
 
-    /// For `:authority`.
+    /// Returns the value of the HTTP/2 `:authority` header.
     pub fn authority(&self) -> &'a str {
         if self.is_unix || self.place.contains('/') { "localhost" } else { self.place }
     }
 
-    /// To whom the member's certificate must be made out. A socket may be called `HOST:PORT`, too; otherwise it is on `localhost`.
+    /// Returns the name that the member's certificate must be issued for. For a Unix socket, that is `HOST` if the
+    /// socket file is named `HOST:PORT`, and `localhost` otherwise.
     #[cfg(not(madsim))]
     pub fn host(&self) -> &'a str {
         let name = self.place.rsplit('/').next().unwrap_or_default();

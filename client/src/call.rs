@@ -1,10 +1,10 @@
-//! What is called, and what the client may do about a failure of it.
+//! Describes a call: its gRPC method, its metadata and its retry policy.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-/// A method with its metadata.
+/// A gRPC method with its metadata and retry policy.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Call<'a> {
@@ -17,29 +17,31 @@ pub struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// A call that must not happen twice, such as `/etcdserverpb.KV/Put`. It is sent again only if it is known not to have
-    /// happened. As a stream it stays on its member while the connection lives.
+    /// Describes a call that must not be applied twice, such as `/etcdserverpb.KV/Put`. It is retried only if it is
+    /// known not to have been applied. A stream stays on its member as long as the connection is open.
     pub fn write(path: &'a str) -> Self {
         Call { path, writes: true, is_repeatable: false, needs_leader: false, timeout: None, metadata: Vec::new() }
     }
 
-    /// A call that does no harm twice. It is sent again after any passing failure, and taken off a member that fails its
-    /// health check: a stream then ends with `Unavailable`. A refusal speaks of the last attempt alone.
+    /// Describes a call that is safe to repeat. It is retried after any transient failure, and it is moved off a member
+    /// that fails its health check; a stream then ends with `Unavailable`. [`Error::Refused`](crate::Error::Refused)
+    /// describes only the last attempt.
     pub fn read(path: &'a str) -> Self {
         Call { writes: false, is_repeatable: true, ..Call::write(path) }
     }
 
-    /// Whether a member without a leader is to refuse it, or to end the stream (`hasleader`).
+    /// Sets whether a member without a leader rejects the call or ends the stream (the `hasleader` metadata).
     pub fn with_leader(self, needs_leader: bool) -> Self {
         Call { needs_leader, ..self }
     }
 
-    /// In place of the client's time-out. The member is told of it. Of a stream it bounds the opening alone.
+    /// Overrides the client's timeout for this call. A unary call sends the timeout to the member. For a stream, the
+    /// timeout applies only to opening it.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Call { timeout: Some(timeout), ..self }
     }
 
-    /// One more header, with its value as it is on the wire.
+    /// Adds a metadata header. The value is sent as given, without encoding.
     pub fn with_metadata(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.metadata.push((name.to_ascii_lowercase(), Bytes::copy_from_slice(value.as_ref())));
         self

@@ -1,17 +1,18 @@
-//! The one seam to the world: whatever gives a stream of bytes for a URL.
+//! The client's only I/O interface: a [`Connector`] turns a URL into a byte stream.
 
 use std::io;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A stream of bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Makes connections, in place of sockets and TLS: through a tunnel, or a simulated network.
+/// Opens connections instead of the built-in sockets and TLS, for example through a tunnel or a simulated network.
 pub trait Connector: Send + Sync {
-    /// Connects to an endpoint, named as it was given to the client. The client bounds the time.
+    /// Connects to an endpoint. `url` is the endpoint exactly as it was given to the client. The client applies the
+    /// connect timeout.
     fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>>;
 }

@@ -1,7 +1,7 @@
-//! Why a call failed, by what its caller may do next.
+//! The client's errors, classified by what the caller may do next.
 //!
-//! What a member's answer means is decided here and nowhere else. An answer counts as "not done" only if it is known to be given
-//! before anything is changed; all others leave the call in doubt.
+//! Only this module interprets a member's error status. An error counts as "not applied" only if members are known to
+//! return it before they change anything. Any other error leaves the outcome of the call unknown (in doubt).
 
 use std::fmt;
 
@@ -10,18 +10,18 @@ use tonic::{Code, Status};
 /// The result of a call.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// Why a call failed. The status is the member's, or the client's own where none answered.
+/// The reason why a call failed. The status comes from the member, or from the client if no member responded.
 #[derive(Clone, Debug)]
 pub enum Error {
-    /// It was not done, and asking again will not help.
+    /// The call was rejected and not applied. Retrying will not help.
     Refused(Status),
-    /// It was not done, for no member could take it in time. It is safe to ask again.
+    /// The call was not applied, because no member could accept it in time. It is safe to retry.
     Unavailable(Status),
-    /// It may have been done, or may yet be. Find out before you repeat a write.
+    /// The outcome is unknown: the call may have been applied, or may be applied later. Check before you retry a write.
     InDoubt(Status),
 }
 
-/// A member says these before it looks at a request, and another one might take it.
+/// Errors that a member returns before it processes a request. Another member might accept the request.
 const NOT_HERE: [&str; 5] = [
     "etcdserver: no leader",
     "etcdserver: too many requests",
@@ -30,7 +30,8 @@ const NOT_HERE: [&str; 5] = [
     "evenkeel: too many watch",
 ];
 
-/// Refusals under codes that leave a doubt otherwise. "Database space exceeded" is not one: etcd says that of writes it has done.
+/// Definite rejections whose status codes would otherwise mean an unknown outcome. "Database space exceeded" is not
+/// among them, because etcd also returns it for writes that it has applied.
 const REFUSALS: [&str; 6] = [
     "etcdserver: unhealthy cluster",
     "grpc: received message",
@@ -40,34 +41,36 @@ const REFUSALS: [&str; 6] = [
     "evenkeel: users and roles would take",
 ];
 
-/// A new token helps.
+/// Errors that a new auth token resolves.
 const STALE_TOKEN: [&str; 3] =
     ["etcdserver: invalid auth token", "etcdserver: revision of auth store is old", "etcdserver: user name is empty"];
 
 impl Error {
-    /// The gRPC status.
+    /// Returns the gRPC status.
     pub fn status(&self) -> &Status {
         let (Error::Refused(status) | Error::Unavailable(status) | Error::InDoubt(status)) = self;
         status
     }
 
-    /// The code of the status.
+    /// Returns the gRPC status code.
     pub fn code(&self) -> Code {
         self.status().code()
     }
 
-    /// The text of the status, such as `etcdserver: permission denied`.
+    /// Returns the status message, such as `etcdserver: permission denied`.
     pub fn message(&self) -> &str {
         self.status().message()
     }
 
-    /// False promises that the call has changed nothing and never will. (A session, lock or campaign is several calls: it may
-    /// leave a lease that runs out, or a key that the client is about to delete.)
+    /// Returns whether the call may have taken effect. False guarantees that it has changed nothing and never will.
+    ///
+    /// A session, lock or campaign consists of several calls. Even if this method returns false, it can leave behind a
+    /// lease that will expire or a key that the client is about to delete.
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Error::InDoubt(_))
     }
 
-    /// What a member means by `status`.
+    /// Classifies a status that a member returned.
     pub(crate) fn answered(status: Status) -> Error {
         use Code::*;
         let is_among = |texts: &[&str]| texts.iter().any(|text| status.message().starts_with(text));
@@ -96,14 +99,15 @@ impl Error {
         Error::InDoubt(Status::internal(text))
     }
 
-    /// It lies with the member or the way there: elsewhere or later the same call may succeed.
+    /// Returns whether the error is transient: the member or the network caused it, so the same call may succeed later
+    /// or on another member.
     pub(crate) fn is_passing(&self) -> bool {
         match self {
             Error::Refused(_) => false,
             Error::Unavailable(_) => true,
             Error::InDoubt(status) => match status.code() {
                 Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::DataLoss => true,
-                // Errors of Go that etcd passes on as they are.
+                // These are Go errors that etcd passes on without a status code.
                 Code::Unknown => ["context ", "raft"].iter().any(|text| status.message().starts_with(text)),
                 _ => false,
             },

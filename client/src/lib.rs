@@ -1,8 +1,8 @@
-//! A client for Evenkeel and etcd that stands failures.
+//! A fault-tolerant client for Evenkeel and etcd.
 //!
-//! From the top: `api/` has the typed calls of [`Client`]; `raw/` decides about attempts, tokens and resuming; `balancer/` chooses a
-//! member; `link/` is one connection. Bytes come from a [`Connector`], time from tokio and chance from a seed, so the same code runs
-//! in the simulator.
+//! The crate has four layers. `api/` contains the typed methods of [`Client`]. `raw/` handles retries, auth tokens and
+//! the resumption of watches. `balancer/` chooses a member, and `link/` implements one connection. I/O goes through a
+//! [`Connector`], time comes from tokio and randomness from a seed, so the same code runs in the simulator.
 //!
 #![doc = include_str!("../../docs/client.md")]
 
@@ -36,7 +36,7 @@ pub use raw::watch::Watcher;
 pub use tls::TlsOptions;
 pub use tonic::{Code, Status};
 
-/// Locks are taken in destructors, where a second panic would end the process.
+/// Locks a mutex and ignores poisoning. Destructors take locks, and a second panic there would abort the process.
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

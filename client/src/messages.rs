@@ -1,4 +1,4 @@
-//! What all streams of answers have in common.
+//! The type that all response streams share.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -7,8 +7,9 @@ use futures_util::stream::{BoxStream, Stream, StreamExt};
 
 use crate::error::Result;
 
-/// Answers, one after the other; a [`Stream`] too. An error is the last of them. Dropping it ends the call.
-#[must_use = "dropping it ends the call"]
+/// A stream of responses, which also implements [`Stream`]. An error ends the stream. Dropping the stream cancels the
+/// call.
+#[must_use = "the call is canceled if the stream is dropped"]
 pub struct Messages<T>(BoxStream<'static, Result<T>>);
 
 impl<T> Messages<T> {
@@ -16,7 +17,7 @@ impl<T> Messages<T> {
         Messages(Box::pin(stream.fuse()))
     }
 
-    /// The next answer, or None after the last. Safe to cancel: nothing is lost.
+    /// Returns the next response, or `None` after the last. The future is safe to cancel: no response is lost.
     pub async fn message(&mut self) -> Result<Option<T>> {
         self.0.next().await.transpose()
     }

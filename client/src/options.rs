@@ -1,4 +1,4 @@
-//! How a client connects, and how long it waits for what. The defaults stand failures without tuning.
+//! Connection options and timeouts. The defaults tolerate failures without tuning.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use crate::connector::Connector;
 #[cfg(not(madsim))]
 use crate::tls::TlsOptions;
 
-/// A bug that clients of etcd have had, planted for the simulator to find.
+/// A mutant: a bug that etcd clients have had, which tests can enable to verify that the simulator detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// All calls go to the first endpoint that takes a connection, whatever it answers.
+    /// All calls go to the first endpoint that accepts a connection, even if it returns errors.
     StaysOnPartitionedMember,
-    /// Silence is never held against an endpoint, and no pings are sent.
+    /// Missing responses never mark an endpoint as unhealthy, and no pings are sent.
     NeverLeavesBlackHole,
-    /// A watch asks for no leader, and stays where it is while its connection lives.
+    /// A watch does not require a leader, and stays on its member as long as the connection is open.
     WatchHangsWithoutLeader,
-    /// A write that may have happened is sent again, as a read is.
+    /// A write with an unknown outcome is retried like a read.
     RepeatsDoubtfulWrite,
 }
 
@@ -68,85 +68,90 @@ impl Default for ConnectOptions {
 }
 
 impl ConnectOptions {
-    /// The defaults.
+    /// Returns the default options.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Logs in, and again whenever the token no longer holds. Works while authentication is off, too.
+    /// Authenticates as this user, and does so again whenever the token becomes invalid. This also works while
+    /// authentication is disabled.
     pub fn with_user(self, name: impl Into<String>, password: impl Into<String>) -> Self {
         Self { user: Some((name.into(), password.into())), ..self }
     }
 
-    /// Shows a token that was made elsewhere.
+    /// Uses an auth token that was obtained elsewhere.
     pub fn with_token(self, token: impl Into<String>) -> Self {
         Self { token: Some(token.into()), ..self }
     }
 
-    /// Certificates for `https://` and `unixs://` endpoints, and for those without a scheme.
+    /// Sets the TLS options for `https://` and `unixs://` endpoints and for endpoints without a scheme.
     #[cfg(not(madsim))]
     pub fn with_tls(self, tls: TlsOptions) -> Self {
         Self { tls: Some(tls), ..self }
     }
 
-    /// The time for a call with all its attempts, and for opening a stream. `Duration::MAX` is none. Default: 10 s.
+    /// Sets the timeout for a call, including all its attempts, and for opening a stream. `Duration::MAX` disables the
+    /// timeout. Default: 10 s.
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
 
-    /// The time for a connection, up to the member's first word. Default: 5 s.
+    /// Sets the timeout for establishing a connection, until the member's HTTP/2 settings arrive. Default: 5 s.
     pub fn with_connect_timeout(self, connect_timeout: Duration) -> Self {
         Self { connect_timeout, ..self }
     }
 
-    /// Pings a connection in use that was silent for `interval`, and gives it up after `timeout` more. Default: 10 s and 5 s.
-    /// etcd closes connections that ping more often than every 5 s.
+    /// Pings a connection that is in use and has been silent for `interval`, and closes it if it stays silent for
+    /// another `timeout`. Default: 10 s and 5 s. etcd closes connections that ping more often than every 5 s.
     pub fn with_keep_alive(self, interval: Duration, timeout: Duration) -> Self {
         Self { ping_interval: Some(interval), ping_timeout: timeout, ..self }
     }
 
-    /// Sends no pings.
+    /// Disables keep-alive pings.
     pub fn without_keep_alive(self) -> Self {
         Self { ping_interval: None, ..self }
     }
 
-    /// Checks a member every `interval` while a watch or read waits there, and whenever a call has waited for `patience`. The check may
-    /// take `patience` as well. Default: 5 s and 1 s.
+    /// Checks a member's health every `interval` while a watch or a read is waiting on it, and whenever a call has
+    /// waited for `patience`. `patience` is also the timeout of the check. Default: 5 s and 1 s.
     pub fn with_health_check(self, interval: Duration, patience: Duration) -> Self {
         Self { check_interval: interval, patience, ..self }
     }
 
-    /// Pauses between attempts double from `first` to `longest`, less up to half by chance. Default: 25 ms and 1 s.
+    /// Sets the backoff between attempts. It doubles from `first` up to `longest`, and random jitter shortens it by up
+    /// to half. Default: 25 ms and 1 s.
     pub fn with_backoff(self, first: Duration, longest: Duration) -> Self {
         Self { backoff: (first, longest), ..self }
     }
 
-    /// Whether calls that need a leader say so (`hasleader`), so that a member without one refuses them. Default: true.
+    /// Sets whether calls that need a leader send the `hasleader` metadata, which makes a member without a leader
+    /// reject them. Default: true.
     pub fn with_require_leader(self, require_leader: bool) -> Self {
         Self { require_leader, ..self }
     }
 
-    /// Compresses requests and accepts compressed answers.
+    /// Compresses requests with gzip and accepts compressed responses.
     pub fn with_gzip(self) -> Self {
         Self { gzip: true, ..self }
     }
 
-    /// The largest answer that is taken. Default: 2 GiB.
+    /// Sets the maximum size of a response message. Default: 2 GiB.
     pub fn with_max_decoding_message_size(self, bytes: usize) -> Self {
         Self { answer_bytes_max: bytes, ..self }
     }
 
-    /// Makes connections in place of sockets and TLS. A simulation must give one.
+    /// Uses this connector instead of the built-in sockets and TLS. A simulation must set one.
     pub fn with_connector(self, connector: Arc<dyn Connector>) -> Self {
         Self { connector: Some(connector), ..self }
     }
 
-    /// Decides the pauses, and where the round begins: at endpoint `seed % count`. Default: from the system; 0 in a simulation.
+    /// Seeds the backoff jitter and selects the first endpoint of the round robin, `seed % count`. Default: a random
+    /// seed from the operating system, or 0 in a simulation.
     pub fn with_seed(self, seed: u64) -> Self {
         Self { seed: Some(seed), ..self }
     }
 
-    /// Plants bugs: `is_on` is asked wherever one would act.
+    /// Enables mutants. The client calls `is_on` at each point where a mutant would change its behavior.
     #[cfg(feature = "mutants")]
     pub fn with_mutants(self, is_on: Arc<dyn Fn(Mutant) -> bool + Send + Sync>) -> Self {
         Self { mutants: Some(is_on), ..self }
@@ -157,7 +162,7 @@ impl ConnectOptions {
     }
 }
 
-/// Shows no password, token or key.
+/// The output omits passwords, tokens and keys.
 impl std::fmt::Debug for ConnectOptions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let user = self.user.as_ref().map(|(name, _)| name);

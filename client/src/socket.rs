@@ -1,4 +1,5 @@
-//! Connections where no connector is given: TCP or a unix socket, with TLS or without. Names are resolved anew each time.
+//! The default transport, used when no connector is set: TCP or a Unix socket, with or without TLS. Host names are
+//! resolved again for each connection.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::address::Address;
 use crate::connector::Duplex;
 use crate::options::ConnectOptions;
 
-/// The start that each address of a name has on the next.
+/// The delay between connection attempts to successive addresses of one host name.
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> io::Result<Box<dyn Duplex>> {
@@ -32,12 +33,13 @@ pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> 
     }
 }
 
-/// Begins at any of the addresses, so that a bad one is not the first for ever, and waits for none that is silent.
-#[allow(clippy::disallowed_methods, reason = "real sockets are in no simulation")]
+/// Connects to the first address that accepts. The attempts start at a random address, so that a bad one is not always
+/// first, and they overlap, so that an unresponsive address does not block the others.
+#[allow(clippy::disallowed_methods, reason = "simulations do not use real sockets")]
 async fn reach(place: &str) -> io::Result<TcpStream> {
     let mut addresses: Vec<_> = tokio::net::lookup_host(place).await?.collect();
     let first = (getrandom::u32().unwrap_or_default() as usize).checked_rem(addresses.len());
-    addresses.rotate_left(first.ok_or_else(|| io::Error::other("the name has no address"))?);
+    addresses.rotate_left(first.ok_or_else(|| io::Error::other("the host name resolves to no address"))?);
     let mut dials = Vec::new();
     for (rank, address) in (0u32..).zip(addresses) {
         dials.push(Box::pin(async move {

@@ -1,5 +1,5 @@
-//! Time as the runtime tells it, counted from the making of a client. Sums saturate at [`NEVER`].
-#![allow(clippy::disallowed_methods, reason = "in a simulation tokio's Instant is std's, and tells simulated time")]
+//! The runtime's clock, measured from the creation of the client. Additions saturate at [`NEVER`].
+#![allow(clippy::disallowed_methods, reason = "in a simulation tokio's Instant is std's, and returns simulated time")]
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep};
 
-/// Neither this moment nor a later one comes, and no timer is set for it.
+/// A time that is never reached. No timer is set for this time or a later one.
 pub(crate) const NEVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl Clock {
     }
 }
 
-/// A sleep that is cheap to poll often: the simulator's sets one more timer each time.
+/// A sleep that is cheap to poll often. The simulator's own sleep registers another timer on every poll.
 pub(crate) struct Timer {
     pub at: Duration,
     sleep: Option<Pin<Box<Sleep>>>,
@@ -48,7 +48,7 @@ impl Future for Timer {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Timer { sleep: Some(sleep), told, .. } = self.get_mut() else { return Poll::Pending };
         if cfg!(madsim) && !sleep.is_elapsed() {
-            // Not `will_wake`, whose answer may depend on how the program was compiled.
+            // Avoid `will_wake`: its result can depend on how the program was compiled, which would break determinism.
             if told.as_ref().is_some_and(|told| told.data() == cx.waker().data()) {
                 return Poll::Pending;
             }

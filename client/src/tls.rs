@@ -1,7 +1,8 @@
-//! Whom a client trusts, and what it shows.
+//! TLS configuration: the trusted certificate authorities (CAs) and the client certificate.
 //!
-//! Files are read for every connection, so certificates, keys and authorities can be replaced while the client runs. A pair that
-//! is half replaced costs one attempt. No session is resumed: it would carry the old certificate on.
+//! Files are read for every new connection, so certificates, keys and CAs can be rotated while the client runs. If only
+//! one file of a certificate and key pair has been replaced, that connection attempt fails. TLS session resumption is
+//! not used, because a resumed session would keep the old certificate.
 #![allow(clippy::disallowed_methods, reason = "reads certificates")]
 
 use std::io;
@@ -13,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 
 use crate::connector::Duplex;
 
-/// Certificates, all in PEM. Without an authority those of the system are trusted.
+/// TLS certificates and keys, all in PEM format. If no CA is set, the system's root certificates are trusted.
 #[derive(Clone, Default)]
 #[must_use]
 pub struct TlsOptions {
@@ -29,10 +30,10 @@ enum Pem {
 }
 
 impl Pem {
-    /// Everything of one kind: at least one.
+    /// Reads all PEM objects of type `T`. Fails if there is none.
     fn read<T: PemObject>(&self, kind: &str) -> io::Result<Vec<T>> {
         let (text, name) = match self {
-            Pem::Text(text) => (Ok(text.clone()), "the given text".into()),
+            Pem::Text(text) => (Ok(text.clone()), "the given PEM data".into()),
             Pem::File(path) => (std::fs::read(path), path.to_string_lossy()),
         };
         match text.and_then(|text| T::pem_slice_iter(&text).collect::<Result<Vec<T>, _>>().map_err(io::Error::other)) {
@@ -43,34 +44,34 @@ impl Pem {
 }
 
 impl TlsOptions {
-    /// Trusts the system's authorities, and shows no certificate.
+    /// Returns options that trust the system's root certificates and present no client certificate.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Trusts these authorities.
+    /// Trusts these CA certificates.
     pub fn ca_certificate(mut self, pem: impl Into<Vec<u8>>) -> Self {
         self.authorities.push(Pem::Text(pem.into()));
         self
     }
 
-    /// Trusts the authorities that are in this file when a connection is made.
+    /// Trusts the CA certificates in this file, which is read for each new connection.
     pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.authorities.push(Pem::File(path.into()));
         self
     }
 
-    /// Shows this certificate, with its chain.
+    /// Presents this client certificate chain, with its private key.
     pub fn identity(self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Self {
         Self { identity: Some((Pem::Text(certificate.into()), Pem::Text(key.into()))), ..self }
     }
 
-    /// Shows the certificate that is in these files when a connection is made.
+    /// Presents the client certificate chain and key in these files, which are read for each new connection.
     pub fn identity_files(self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { identity: Some((Pem::File(certificate.into()), Pem::File(key.into()))), ..self }
     }
 
-    /// Expects this name of every member, in place of the host of its endpoint.
+    /// Verifies every member's certificate against this name instead of the endpoint's host.
     pub fn domain_name(self, name: impl Into<String>) -> Self {
         Self { domain_name: Some(name.into()), ..self }
     }
@@ -78,7 +79,8 @@ impl TlsOptions {
     pub(crate) async fn secure(&self, socket: Box<dyn Duplex>, host: &str) -> io::Result<Box<dyn Duplex>> {
         let name = self.domain_name.as_deref().unwrap_or(host).to_owned();
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
-        // A file may be on a disk that hangs, and the system's authorities are hundreds of them.
+        // Use a blocking thread: a file may be on a stalled disk, and the system has hundreds of root certificates to
+        // load.
         let options = self.clone();
         let config = tokio::task::spawn_blocking(move || options.config()).await.map_err(io::Error::other)??;
         Ok(Box::new(tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, socket).await?))

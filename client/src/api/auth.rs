@@ -1,4 +1,4 @@
-//! Users, roles and permissions. How a client logs in is in `raw/login.rs`.
+//! The Auth service: users, roles and permissions. The client's own authentication is in `raw/login.rs`.
 
 pub use authpb::permission::Type as PermissionType;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
@@ -8,17 +8,17 @@ use super::{Client, bytes, read, write};
 use crate::error::Result;
 
 impl Client {
-    /// Turns authentication on. There must be a user root with the role root.
+    /// Enables authentication. The user `root` must exist and have the role `root`.
     pub async fn auth_enable(&self) -> Result<AuthEnableResponse> {
         self.call(write("/etcdserverpb.Auth/AuthEnable"), pb::AuthEnableRequest {}).await
     }
 
-    /// Turns authentication off.
+    /// Disables authentication.
     pub async fn auth_disable(&self) -> Result<AuthDisableResponse> {
         self.call(write("/etcdserverpb.Auth/AuthDisable"), pb::AuthDisableRequest {}).await
     }
 
-    /// Whether authentication is on.
+    /// Returns whether authentication is enabled.
     pub async fn auth_status(&self) -> Result<AuthStatusResponse> {
         self.call(read("/etcdserverpb.Auth/AuthStatus"), pb::AuthStatusRequest {}).await
     }
@@ -38,12 +38,12 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/UserAdd"), request).await
     }
 
-    /// The roles of a user.
+    /// Returns the roles of a user.
     pub async fn user_get(&self, name: impl Into<String>) -> Result<UserGetResponse> {
         self.call(read("/etcdserverpb.Auth/UserGet"), pb::AuthUserGetRequest { name: name.into() }).await
     }
 
-    /// All users.
+    /// Lists all users.
     pub async fn user_list(&self) -> Result<UserListResponse> {
         self.call(read("/etcdserverpb.Auth/UserList"), pb::AuthUserListRequest {}).await
     }
@@ -53,7 +53,7 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/UserDelete"), pb::AuthUserDeleteRequest { name: name.into() }).await
     }
 
-    /// Changes a password. A client goes on logging in with the one that it was made with.
+    /// Changes a user's password. The client keeps authenticating with the password that it was created with.
     pub async fn user_change_password(
         &self,
         name: impl Into<String>,
@@ -64,7 +64,7 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/UserChangePassword"), request).await
     }
 
-    /// Gives a user a role.
+    /// Grants a role to a user.
     pub async fn user_grant_role(
         &self,
         user: impl Into<String>,
@@ -74,7 +74,7 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/UserGrantRole"), request).await
     }
 
-    /// Takes a role from a user.
+    /// Revokes a role from a user.
     pub async fn user_revoke_role(
         &self,
         name: impl Into<String>,
@@ -84,17 +84,17 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/UserRevokeRole"), request).await
     }
 
-    /// Adds a role that may do nothing.
+    /// Adds a role without permissions.
     pub async fn role_add(&self, name: impl Into<String>) -> Result<RoleAddResponse> {
         self.call(write("/etcdserverpb.Auth/RoleAdd"), pb::AuthRoleAddRequest { name: name.into() }).await
     }
 
-    /// What a role may do.
+    /// Returns the permissions of a role.
     pub async fn role_get(&self, role: impl Into<String>) -> Result<RoleGetResponse> {
         self.call(read("/etcdserverpb.Auth/RoleGet"), pb::AuthRoleGetRequest { role: role.into() }).await
     }
 
-    /// All roles.
+    /// Lists all roles.
     pub async fn role_list(&self) -> Result<RoleListResponse> {
         self.call(read("/etcdserverpb.Auth/RoleList"), pb::AuthRoleListRequest {}).await
     }
@@ -104,7 +104,7 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/RoleDelete"), pb::AuthRoleDeleteRequest { role: role.into() }).await
     }
 
-    /// Lets a role do more.
+    /// Grants a permission to a role.
     pub async fn role_grant_permission(
         &self,
         name: impl Into<String>,
@@ -114,7 +114,7 @@ impl Client {
         self.call(write("/etcdserverpb.Auth/RoleGrantPermission"), request).await
     }
 
-    /// Takes back the permission that has this very key or range.
+    /// Revokes the role's permission for exactly this key or range.
     pub async fn role_revoke_permission(
         &self,
         role: impl Into<String>,
@@ -130,13 +130,13 @@ impl Client {
 }
 
 options! {
-    /// For [`Client::user_add`].
+    /// Options for [`Client::user_add`].
     UserAddOptions(pb::AuthUserAddRequest) {
-        /// The user is known by certificate alone.
+        /// Creates a user without a password, who can authenticate only with a TLS client certificate.
         with_no_pwd() => options = Some(authpb::UserAddOptions { no_password: true });
     }
 
-    /// For [`Client::role_revoke_permission`].
+    /// Options for [`Client::role_revoke_permission`].
     RoleRevokePermissionOptions(pb::AuthRoleRevokePermissionRequest) + range {}
 }
 
@@ -148,57 +148,57 @@ impl RoleRevokePermissionOptions {
 }
 
 views! {
-    /// What may be done to a key, or a range of keys.
+    /// A permission to read or write a key or a range of keys.
     Permission(authpb::Permission) { get_type = perm_type: i32, key: bytes, range_end: bytes }
 }
 
 impl Permission {
-    /// For one key.
+    /// Creates a permission for one key.
     pub fn new(kind: PermissionType, key: impl Into<Vec<u8>>) -> Self {
         Permission { get_type: kind.into(), key: bytes(key), ..Default::default() }
     }
 
-    /// To read and watch.
+    /// Creates a permission to read and watch the key.
     pub fn read(key: impl Into<Vec<u8>>) -> Self {
         Self::new(PermissionType::Read, key)
     }
 
-    /// To put and delete.
+    /// Creates a permission to put and delete the key.
     pub fn write(key: impl Into<Vec<u8>>) -> Self {
         Self::new(PermissionType::Write, key)
     }
 
-    /// Both.
+    /// Creates a permission to read and write the key.
     pub fn read_write(key: impl Into<Vec<u8>>) -> Self {
         Self::new(PermissionType::Readwrite, key)
     }
 
-    /// For all keys from the key up to, but without, `end`.
+    /// Extends the permission to the range from the key (inclusive) to `end` (exclusive).
     pub fn with_range_end(self, end: impl Into<Vec<u8>>) -> Self {
         self.over(Range::Until(bytes(end)))
     }
 
-    /// For all keys that begin with the key.
+    /// Extends the permission to all keys that have the key as a prefix.
     pub fn with_prefix(self) -> Self {
         self.over(Range::Prefix)
     }
 
-    /// For all keys from the key on.
+    /// Extends the permission to all keys that are greater than or equal to the key.
     pub fn with_from_key(self) -> Self {
         self.over(Range::From)
     }
 
-    /// For all keys there are.
+    /// Extends the permission to all keys.
     pub fn with_all_keys(self) -> Self {
         self.over(Range::All)
     }
 
-    /// Whether it is for the keys that begin with its key.
+    /// Returns whether the permission covers exactly the keys that have its key as a prefix.
     pub fn is_prefix(&self) -> bool {
         *self == self.clone().with_prefix()
     }
 
-    /// Whether its range has no end.
+    /// Returns whether the permission's range has no upper bound.
     pub fn is_from_key(&self) -> bool {
         self.range_end == ZERO
     }
@@ -214,36 +214,36 @@ impl Permission {
 }
 
 answers! {
-    /// Of [`Client::auth_enable`].
+    /// The response of [`Client::auth_enable`].
     AuthEnableResponse(pb::AuthEnableResponse) {}
-    /// Of [`Client::auth_disable`].
+    /// The response of [`Client::auth_disable`].
     AuthDisableResponse(pb::AuthDisableResponse) {}
-    /// Of [`Client::auth_status`].
+    /// The response of [`Client::auth_status`].
     AuthStatusResponse(pb::AuthStatusResponse) { enabled: bool, auth_revision: u64 }
-    /// Of [`Client::user_add`].
+    /// The response of [`Client::user_add`].
     UserAddResponse(pb::AuthUserAddResponse) {}
-    /// Of [`Client::user_get`].
+    /// The response of [`Client::user_get`].
     UserGetResponse(pb::AuthUserGetResponse) { roles: [String] }
-    /// Of [`Client::user_list`].
+    /// The response of [`Client::user_list`].
     UserListResponse(pb::AuthUserListResponse) { users: [String] }
-    /// Of [`Client::user_delete`].
+    /// The response of [`Client::user_delete`].
     UserDeleteResponse(pb::AuthUserDeleteResponse) {}
-    /// Of [`Client::user_change_password`].
+    /// The response of [`Client::user_change_password`].
     UserChangePasswordResponse(pb::AuthUserChangePasswordResponse) {}
-    /// Of [`Client::user_grant_role`].
+    /// The response of [`Client::user_grant_role`].
     UserGrantRoleResponse(pb::AuthUserGrantRoleResponse) {}
-    /// Of [`Client::user_revoke_role`].
+    /// The response of [`Client::user_revoke_role`].
     UserRevokeRoleResponse(pb::AuthUserRevokeRoleResponse) {}
-    /// Of [`Client::role_add`].
+    /// The response of [`Client::role_add`].
     RoleAddResponse(pb::AuthRoleAddResponse) {}
-    /// Of [`Client::role_get`].
+    /// The response of [`Client::role_get`].
     RoleGetResponse(pb::AuthRoleGetResponse) { permissions = perm: [Permission] }
-    /// Of [`Client::role_list`].
+    /// The response of [`Client::role_list`].
     RoleListResponse(pb::AuthRoleListResponse) { roles: [String] }
-    /// Of [`Client::role_delete`].
+    /// The response of [`Client::role_delete`].
     RoleDeleteResponse(pb::AuthRoleDeleteResponse) {}
-    /// Of [`Client::role_grant_permission`].
+    /// The response of [`Client::role_grant_permission`].
     RoleGrantPermissionResponse(pb::AuthRoleGrantPermissionResponse) {}
-    /// Of [`Client::role_revoke_permission`].
+    /// The response of [`Client::role_revoke_permission`].
     RoleRevokePermissionResponse(pb::AuthRoleRevokePermissionResponse) {}
 }

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster.
+//! The Cluster service: lists and changes the cluster's membership.
 
 use evenkeel_proto::etcdserverpb as pb;
 use tonic::Status;
@@ -11,18 +11,18 @@ use crate::error::{Error, Result};
 const LIST: &str = "/etcdserverpb.Cluster/MemberList";
 
 impl Client {
-    /// The members, as one of them knows them. Needs no leader.
+    /// Lists the members, as known to the member that serves the call. The call does not need a leader.
     pub async fn member_list(&self) -> Result<MemberListResponse> {
         self.call(Call::read(LIST), pb::MemberListRequest { linearizable: false }).await
     }
 
-    /// Replaces the endpoints by what the voting members advertise.
+    /// Replaces the client's endpoints with the client URLs that the voting members advertise.
     pub async fn sync_endpoints(&self) -> Result<()> {
         let list: MemberListResponse = self.call(read(LIST), pb::MemberListRequest { linearizable: true }).await?;
         let urls = list.members.into_iter().filter(|member| !member.is_learner).flat_map(|member| member.client_urls);
         let has_tls =
             |url: &String| Address::parse(url, &self.channel.balancer.options).ok().map(|address| address.has_tls);
-        // A client that speaks TLS alone goes on doing so.
+        // If all current endpoints use TLS, do not add plaintext endpoints.
         let needs_tls = self.endpoints().iter().all(|url| has_tls(url) == Some(true));
         let urls: Vec<String> = urls.filter(|url| has_tls(url).is_some_and(|has| has || !needs_tls)).collect();
         if urls.is_empty() {
@@ -34,7 +34,7 @@ impl Client {
         Ok(())
     }
 
-    /// Adds a member, which the others will reach at these URLs.
+    /// Adds a member with these peer URLs.
     pub async fn member_add<E: AsRef<str>, S: AsRef<[E]>>(
         &self,
         urls: S,
@@ -44,45 +44,45 @@ impl Client {
         self.call(write("/etcdserverpb.Cluster/MemberAdd"), request).await
     }
 
-    /// Removes a member for good.
+    /// Removes a member permanently.
     pub async fn member_remove(&self, id: u64) -> Result<MemberRemoveResponse> {
         self.call(write("/etcdserverpb.Cluster/MemberRemove"), pb::MemberRemoveRequest { id }).await
     }
 
-    /// Changes where the others reach a member.
+    /// Changes the peer URLs of a member.
     pub async fn member_update(&self, id: u64, urls: impl Into<Vec<String>>) -> Result<MemberUpdateResponse> {
         self.call(write("/etcdserverpb.Cluster/MemberUpdate"), pb::MemberUpdateRequest { id, peer_urls: urls.into() })
             .await
     }
 
-    /// Makes a voter of a learner that has caught up.
+    /// Promotes a learner to a voting member. The learner must have caught up with the leader.
     pub async fn member_promote(&self, id: u64) -> Result<MemberPromoteResponse> {
         self.call(write("/etcdserverpb.Cluster/MemberPromote"), pb::MemberPromoteRequest { id }).await
     }
 }
 
 options! {
-    /// For [`Client::member_add`].
+    /// Options for [`Client::member_add`].
     MemberAddOptions(pb::MemberAddRequest) {
-        /// It does not vote until it is promoted.
+        /// Adds the member as a learner, which does not vote until it is promoted.
         with_is_learner() => is_learner = true;
     }
 }
 
 views! {
-    /// A member. It has no name and no URLs for clients until it has started.
+    /// A cluster member. Its name and client URLs are empty until it has started.
     Member(pb::Member) { id: u64, name: str, peer_urls: [String], client_urls: [String], is_learner: bool }
 }
 
 answers! {
-    /// Of [`Client::member_list`].
+    /// The response of [`Client::member_list`].
     MemberListResponse(pb::MemberListResponse) { members: [Member] }
-    /// Of [`Client::member_add`].
+    /// The response of [`Client::member_add`].
     MemberAddResponse(pb::MemberAddResponse) { member: (Member), member_list = members: [Member] }
-    /// Of [`Client::member_remove`].
+    /// The response of [`Client::member_remove`].
     MemberRemoveResponse(pb::MemberRemoveResponse) { members: [Member] }
-    /// Of [`Client::member_update`].
+    /// The response of [`Client::member_update`].
     MemberUpdateResponse(pb::MemberUpdateResponse) { members: [Member] }
-    /// Of [`Client::member_promote`].
+    /// The response of [`Client::member_promote`].
     MemberPromoteResponse(pb::MemberPromoteResponse) { members: [Member] }
 }

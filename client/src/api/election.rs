@@ -1,4 +1,5 @@
-//! Elections, shared with `etcdctl elect` and etcd's Election service: a lock whose holder shows a value.
+//! Leader election, compatible with `etcdctl elect` and etcd's Election service. An election is a lock whose holder
+//! publishes a value.
 
 use std::collections::VecDeque;
 
@@ -9,12 +10,13 @@ use super::queue::{by_age, events, prefix, revision};
 use super::*;
 use crate::messages::Messages;
 
-/// Leaders and their values, as they change.
+/// A stream that reports each change of the leader or of its value.
 pub type ObserveStream = Messages<LeaderResponse>;
 
 impl Client {
-    /// Waits until elected. Leadership lasts until [`Client::resign`] or the end of the lease. Safe to cancel.
-    /// After an error that leaves a doubt, revoke the lease.
+    /// Waits until the caller is elected. Leadership lasts until [`Client::resign`] is called or the lease ends.
+    ///
+    /// The future is safe to cancel. If the call fails with [`Error::InDoubt`], revoke the lease.
     pub async fn campaign(
         &self,
         name: impl Into<Vec<u8>>,
@@ -25,7 +27,7 @@ impl Client {
         Ok(CampaignResponse { header, leader: Some(leader) })
     }
 
-    /// Shows another value. Refused with `election: not leader` if leadership has ended.
+    /// Updates the leader's value. Fails with `election: not leader` if the leadership has ended.
     pub async fn proclaim(
         &self,
         value: impl Into<Vec<u8>>,
@@ -39,19 +41,20 @@ impl Client {
         }
     }
 
-    /// Lets the next candidate lead.
+    /// Gives up leadership, so that the next candidate is elected.
     pub async fn resign(&self, options: Option<ResignOptions>) -> Result<ResignResponse> {
         let leader = given(options.unwrap_or_default().request.leader)?;
         Ok(ResignResponse { header: self.leave(&leader.key, Some(leader.rev)).await? })
     }
 
-    /// Who leads. Refused with `election: no leader` if nobody does.
+    /// Returns the current leader's key and value. Fails with `election: no leader` if there is no leader.
     pub async fn leader(&self, name: impl Into<Vec<u8>>) -> Result<LeaderResponse> {
         let first = self.first(&prefix(&name.into())).await?;
         if first.kv.is_some() { Ok(first) } else { Err(Error::Refused(Status::not_found("election: no leader"))) }
     }
 
-    /// The present leader, what it proclaims, and then the next. One that has come and gone in between is not told.
+    /// Streams the current leader's value, each value that it proclaims, and then the same for later leaders. A leader
+    /// whose leadership begins and ends between two reported leaders can be skipped.
     pub async fn observe(&self, name: impl Into<Vec<u8>>) -> Result<ObserveStream> {
         let mut observer = Observer {
             client: self.clone(),
@@ -71,16 +74,17 @@ impl Client {
 }
 
 fn given(leader: Option<pb::LeaderKey>) -> Result<LeaderKey> {
-    leader.map(LeaderKey::from).ok_or_else(|| Error::invalid("give the key of the campaign: with_leader"))
+    leader.map(LeaderKey::from).ok_or_else(|| Error::invalid("the leader key is missing; set it with with_leader"))
 }
 
 struct Observer {
     client: Client,
     prefix: Vec<u8>,
-    /// Those of one response at most.
+    /// Updates that have not been delivered yet. They come from at most one watch response.
     news: VecDeque<LeaderResponse>,
     leader: Option<KeyValue>,
-    /// Of the leader's key, or of all while nobody leads. None: look who leads.
+    /// A watch on the leader's key, or on the whole prefix while there is no leader. `None` means that the next step
+    /// must look up the leader.
     changes: Option<WatchStream>,
 }
 
@@ -128,26 +132,26 @@ impl Observer {
 }
 
 options! {
-    /// For [`Client::proclaim`].
+    /// Options for [`Client::proclaim`].
     ProclaimOptions(pb::ProclaimRequest) {
-        /// What the campaign gave. Must be given.
+        /// Sets the leader key that [`Client::campaign`] returned. This option is required.
         with_leader(leader: LeaderKey) => leader = Some(leader.into_wire());
     }
 
-    /// For [`Client::resign`].
+    /// Options for [`Client::resign`].
     ResignOptions(pb::ResignRequest) {
-        /// What the campaign gave. Must be given.
+        /// Sets the leader key that [`Client::campaign`] returned. This option is required.
         with_leader(leader: LeaderKey) => leader = Some(leader.into_wire());
     }
 }
 
 views! {
-    /// Proof of leadership: it lasts as long as the key exists that was created at `rev`.
+    /// Proof of leadership. It is valid as long as the key that was created at revision `rev` exists.
     LeaderKey(pb::LeaderKey) { name: bytes, key: bytes, rev: i64, lease: i64 }
 }
 
 impl LeaderKey {
-    /// An empty one, to rebuild one that was stored.
+    /// Creates an empty leader key. Use the `with_*` methods to rebuild a stored one.
     pub fn new() -> Self {
         Self::default()
     }
@@ -172,17 +176,17 @@ impl LeaderKey {
         Self { lease, ..self }
     }
 
-    /// Guards a transaction against leadership that was lost unnoticed.
+    /// Returns a transaction condition that is true only while this leadership lasts.
     pub fn is_held(&self) -> Compare {
         Compare::create_revision(self.key(), CompareOp::Equal, self.rev)
     }
 
-    /// The name, if it is UTF-8.
+    /// Returns the name as a string. Fails if it is not UTF-8.
     pub fn name_str(&self) -> Result<&str> {
         text(&self.name)
     }
 
-    /// The key, if it is UTF-8.
+    /// Returns the key as a string. Fails if it is not UTF-8.
     pub fn key_str(&self) -> Result<&str> {
         text(&self.key)
     }
@@ -193,25 +197,25 @@ impl LeaderKey {
 }
 
 answers! {
-    /// Of [`Client::campaign`].
+    /// The response of [`Client::campaign`].
     CampaignResponse(pb::CampaignResponse) { leader: (LeaderKey) }
-    /// Of [`Client::proclaim`].
+    /// The response of [`Client::proclaim`].
     ProclaimResponse(pb::ProclaimResponse) {}
-    /// Of [`Client::resign`].
+    /// The response of [`Client::resign`].
     ResignResponse(pb::ResignResponse) {}
     /// A leader's key and value.
     LeaderResponse(pb::LeaderResponse) { kv: (KeyValue) }
 }
 
 impl CampaignResponse {
-    /// Moves the proof out.
+    /// Takes the leader key out of the response.
     pub fn take_leader(&mut self) -> Option<LeaderKey> {
         self.leader.take()
     }
 }
 
 impl LeaderResponse {
-    /// Moves the key and value out.
+    /// Takes the key-value pair out of the response.
     pub fn take_kv(&mut self) -> Option<KeyValue> {
         self.kv.take()
     }

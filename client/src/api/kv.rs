@@ -1,4 +1,4 @@
-//! Keys: put, get, delete, compact.
+//! The KV service: put, get, delete and compact.
 
 use bytes::Bytes;
 use evenkeel_proto::{etcdserverpb as pb, mvccpb};
@@ -29,7 +29,7 @@ impl Client {
         self.call(write("/etcdserverpb.KV/DeleteRange"), options.unwrap_or_default().for_key(bytes(key))).await
     }
 
-    /// Forgets the history before a revision.
+    /// Compacts the store, which discards the history before `revision`.
     pub async fn compact(&self, revision: i64, options: Option<CompactionOptions>) -> Result<CompactionResponse> {
         let request = pb::CompactionRequest { revision, ..options.unwrap_or_default().request };
         self.call(write("/etcdserverpb.KV/Compact"), request).await
@@ -37,11 +37,11 @@ impl Client {
 }
 
 options! {
-    /// For [`Client::put`].
+    /// Options for [`Client::put`].
     PutOptions(pb::PutRequest) {
-        /// The key ends with this lease.
+        /// Attaches the key to a lease. The key is deleted when the lease ends.
         with_lease(lease: i64) => lease = lease;
-        /// Tells what was there before.
+        /// Returns the previous key-value pair in the response.
         with_prev_key() => prev_kv = true;
         /// Keeps the value of the key, which must exist.
         with_ignore_value() => ignore_value = true;
@@ -49,39 +49,40 @@ options! {
         with_ignore_lease() => ignore_lease = true;
     }
 
-    /// For [`Client::get`].
+    /// Options for [`Client::get`].
     GetOptions(pb::RangeRequest) + range {
-        /// So many keys at most.
+        /// Returns at most `limit` keys.
         with_limit(limit: i64) => limit = limit;
-        /// As it was at this revision.
+        /// Reads the keys as they were at this revision.
         with_revision(revision: i64) => revision = revision;
-        /// In another order than by key.
+        /// Sorts the result. By default it is sorted by key.
         with_sort(target: SortTarget, order: SortOrder) => sort_target = target.into(), sort_order = order.into();
-        /// Answered by one member alone, without a leader too. May be stale, even older than the last such answer.
+        /// Makes the read serializable: one member serves it locally, even without a leader. The result can be stale,
+        /// and even older than that of an earlier serializable read.
         with_serializable() => serializable = true;
-        /// Without values.
+        /// Returns the keys without their values.
         with_keys_only() => keys_only = true;
-        /// The count alone.
+        /// Returns only the number of keys.
         with_count_only() => count_only = true;
-        /// Keys last changed at this revision or later.
+        /// Returns only keys that were last modified at this revision or later.
         with_min_mod_revision(revision: i64) => min_mod_revision = revision;
-        /// Keys last changed at this revision or earlier.
+        /// Returns only keys that were last modified at this revision or earlier.
         with_max_mod_revision(revision: i64) => max_mod_revision = revision;
-        /// Keys created at this revision or later.
+        /// Returns only keys that were created at this revision or later.
         with_min_create_revision(revision: i64) => min_create_revision = revision;
-        /// Keys created at this revision or earlier.
+        /// Returns only keys that were created at this revision or earlier.
         with_max_create_revision(revision: i64) => max_create_revision = revision;
     }
 
-    /// For [`Client::delete`].
+    /// Options for [`Client::delete`].
     DeleteOptions(pb::DeleteRangeRequest) + range {
-        /// Tells what was deleted.
+        /// Returns the deleted key-value pairs in the response.
         with_prev_key() => prev_kv = true;
     }
 
-    /// For [`Client::compact`].
+    /// Options for [`Client::compact`].
     CompactionOptions(pb::CompactionRequest) {
-        /// Answers only when the old versions are gone from storage.
+        /// Makes the call wait until the compacted revisions have been removed from storage.
         with_physical() => physical = true;
     }
 }
@@ -93,62 +94,62 @@ impl PutOptions {
 }
 
 views! {
-    /// One version of a key. It shares the memory of the answer that brought it.
+    /// A key-value pair at one revision. It shares its memory with the response that contained it.
     KeyValue(mvccpb::KeyValue) {
         key: bytes,
         value: bytes,
         create_revision: i64,
         mod_revision: i64,
-        /// Counts from 1, and anew after a deletion.
+        /// The version starts at 1, increases with each put, and starts at 1 again after a deletion.
         version: i64,
-        /// 0 is none.
+        /// The value 0 means that the key has no lease.
         lease: i64,
     }
 }
 
 answers! {
-    /// Of [`Client::put`].
+    /// The response of [`Client::put`].
     PutResponse(pb::PutResponse) { prev_key = prev_kv: (KeyValue) }
-    /// Of [`Client::get`].
+    /// The response of [`Client::get`].
     GetResponse(pb::RangeResponse) {
         kvs: [KeyValue],
-        /// The limit cut the answer short.
+        /// It is true if the limit truncated the result.
         more: bool,
-        /// Keys in the whole range, whatever the limit and the filters.
+        /// It is the number of keys in the range, regardless of the limit and the filters.
         count: i64,
     }
-    /// Of [`Client::delete`].
+    /// The response of [`Client::delete`].
     DeleteResponse(pb::DeleteRangeResponse) { deleted: i64, prev_kvs: [KeyValue] }
-    /// Of [`Client::compact`].
+    /// The response of [`Client::compact`].
     CompactionResponse(pb::CompactionResponse) {}
 }
 
 impl KeyValue {
-    /// The key, if it is UTF-8.
+    /// Returns the key as a string. Fails if it is not UTF-8.
     pub fn key_str(&self) -> Result<&str> {
         text(&self.key)
     }
 
-    /// The value, if it is UTF-8.
+    /// Returns the value as a string. Fails if it is not UTF-8.
     pub fn value_str(&self) -> Result<&str> {
         text(&self.value)
     }
 
-    /// Both, in memory of their own.
+    /// Returns copies of the key and the value that do not share memory with the response.
     pub fn into_key_value(self) -> (Vec<u8>, Vec<u8>) {
         (self.key.to_vec(), self.value.to_vec())
     }
 }
 
 impl PutResponse {
-    /// Moves the earlier version out.
+    /// Takes the previous key-value pair out of the response.
     pub fn take_prev_key(&mut self) -> Option<KeyValue> {
         self.prev_key.take()
     }
 }
 
 impl GetResponse {
-    /// Moves the keys out.
+    /// Takes the key-value pairs out of the response.
     pub fn take_kvs(&mut self) -> Vec<KeyValue> {
         std::mem::take(&mut self.kvs)
     }

@@ -1,6 +1,7 @@
-//! Leases. Times are in seconds.
+//! The Lease service. All TTLs are in seconds.
 //!
-//! Each renewal is a call of its own, not a message on a standing stream: so it has a deadline, and fails over like any read.
+//! Each keep-alive (renewal) is a separate call, not a message on a long-lived stream. It therefore has a deadline and
+//! fails over to another member like any read.
 
 use evenkeel_proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
@@ -10,25 +11,26 @@ use super::{Client, read, write};
 use crate::error::{Error, Result};
 use crate::messages::Messages;
 
-/// Answers to renewals that wait to be read. Later ones are dropped.
+/// The maximum number of unread keep-alive responses. Further responses are dropped.
 const UNREAD_MAX: usize = 1024;
 
-/// One answer for each [`LeaseKeeper::keep_alive`].
+/// A stream with one response for each call of [`LeaseKeeper::keep_alive`].
 pub type LeaseKeepAliveStream = Messages<LeaseKeepAliveResponse>;
 
 impl Client {
-    /// Makes a lease. [`Client::session`] also keeps it alive.
+    /// Grants a lease. Use [`Client::session`] for a lease that is kept alive automatically.
     pub async fn lease_grant(&self, ttl: i64, options: Option<LeaseGrantOptions>) -> Result<LeaseGrantResponse> {
         let request = pb::LeaseGrantRequest { ttl, ..options.unwrap_or_default().request };
         self.call(write("/etcdserverpb.Lease/LeaseGrant"), request).await
     }
 
-    /// Ends a lease, and deletes its keys.
+    /// Revokes a lease and deletes the keys that are attached to it.
     pub async fn lease_revoke(&self, id: i64) -> Result<LeaseRevokeResponse> {
         self.call(write("/etcdserverpb.Lease/LeaseRevoke"), pb::LeaseRevokeRequest { id }).await
     }
 
-    /// Renews a lease, which must exist, and gives the means to do so again.
+    /// Renews a lease once, and returns a handle for further renewals and the stream of their responses. Fails if the
+    /// lease does not exist.
     pub async fn lease_keep_alive(&self, id: i64) -> Result<(LeaseKeeper, LeaseKeepAliveStream)> {
         if self.renew(id).await?.ttl <= 0 {
             return Err(no_such_lease());
@@ -38,7 +40,7 @@ impl Client {
         Ok((LeaseKeeper { client: self.clone(), id, answers }, Messages::new(unread)))
     }
 
-    /// What a lease has left.
+    /// Returns the remaining TTL of a lease.
     pub async fn lease_time_to_live(
         &self,
         id: i64,
@@ -48,7 +50,7 @@ impl Client {
         self.call(read("/etcdserverpb.Lease/LeaseTimeToLive"), request).await
     }
 
-    /// All leases.
+    /// Lists all leases.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse> {
         self.call(read("/etcdserverpb.Lease/LeaseLeases"), pb::LeaseLeasesRequest {}).await
     }
@@ -63,7 +65,7 @@ pub(super) fn no_such_lease() -> Error {
     Error::Refused(Status::not_found("etcdserver: requested lease not found"))
 }
 
-/// Renews a lease when it is told to.
+/// A handle that renews a lease on request.
 #[derive(Clone, Debug)]
 pub struct LeaseKeeper {
     client: Client,
@@ -72,13 +74,15 @@ pub struct LeaseKeeper {
 }
 
 impl LeaseKeeper {
-    /// The lease.
+    /// Returns the lease ID.
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// Renews it once. The answer is in the stream when this returns, unless 1,024 wait there unread: a lease that is
-    /// gone is an error then.
+    /// Renews the lease once. When this method returns, the response is in the stream.
+    ///
+    /// If the stream already holds 1,024 unread responses, the response is dropped. In that case the method fails if
+    /// the lease no longer exists.
     pub async fn keep_alive(&self) -> Result<()> {
         let answer = self.client.renew(self.id).await?;
         let is_gone = answer.ttl <= 0;
@@ -87,13 +91,13 @@ impl LeaseKeeper {
 }
 
 options! {
-    /// For [`Client::lease_grant`].
+    /// Options for [`Client::lease_grant`].
     LeaseGrantOptions(pb::LeaseGrantRequest) {
-        /// In place of an id that the member chooses.
+        /// Sets the lease ID. By default the member chooses one.
         with_id(id: i64) => id = id;
     }
 
-    /// For [`Client::lease_time_to_live`].
+    /// Options for [`Client::lease_time_to_live`].
     LeaseTimeToLiveOptions(pb::LeaseTimeToLiveRequest) {
         /// Lists the keys of the lease.
         with_keys() => keys = true;
@@ -101,19 +105,19 @@ options! {
 }
 
 answers! {
-    /// Of [`Client::lease_grant`]. The time may be longer than was asked for.
+    /// The response of [`Client::lease_grant`]. The TTL can be longer than the requested one.
     LeaseGrantResponse(pb::LeaseGrantResponse) { id: i64, ttl: i64 }
-    /// Of [`Client::lease_revoke`].
+    /// The response of [`Client::lease_revoke`].
     LeaseRevokeResponse(pb::LeaseRevokeResponse) {}
-    /// Of [`LeaseKeeper::keep_alive`]. A time of 0 says that there is no such lease.
+    /// The response of [`LeaseKeeper::keep_alive`]. A TTL of 0 means that the lease does not exist.
     LeaseKeepAliveResponse(pb::LeaseKeepAliveResponse) { id: i64, ttl: i64 }
-    /// Of [`Client::lease_time_to_live`]. A time of -1 says that there is no such lease.
+    /// The response of [`Client::lease_time_to_live`]. A TTL of -1 means that the lease does not exist.
     LeaseTimeToLiveResponse(pb::LeaseTimeToLiveResponse) { id: i64, ttl: i64, granted_ttl: i64, keys: [Vec<u8>] }
-    /// Of [`Client::leases`].
+    /// The response of [`Client::leases`].
     LeaseLeasesResponse(pb::LeaseLeasesResponse) { leases: [LeaseStatus] }
 }
 
 views! {
-    /// A lease in a list.
+    /// One lease in the response of [`Client::leases`].
     LeaseStatus(pb::LeaseStatus) { id: i64 }
 }

@@ -1,4 +1,6 @@
-//! Locks, shared with `etcdctl lock` and etcd's Lock service. The owner is a lease: who asks again with the same lease has it already.
+//! Distributed locks, compatible with `etcdctl lock` and etcd's Lock service.
+//!
+//! A lock is owned by a lease, so a second request with the holder's lease succeeds without waiting.
 
 use bytes::Bytes;
 use evenkeel_proto::v3lockpb as pb;
@@ -6,12 +8,15 @@ use evenkeel_proto::v3lockpb as pb;
 use super::{Client, Compare, LeaderKey, ResponseHeader, bytes};
 use crate::error::Result;
 
-/// Of a lock that is taken without a lease, as in etcd.
+/// The TTL of the lease that is granted for a lock if the caller gives none. etcd uses the same value.
 const TTL_SECONDS: i64 = 60;
 
 impl Client {
-    /// Waits for the lock, first come, first served. It is held until [`Client::unlock`] or the end of its lease; without a lease,
-    /// for up to a minute. Safe to cancel: the place in the queue is given up. After an error that leaves a doubt, revoke a lease that you gave.
+    /// Waits for the lock. Waiters acquire it in the order of their arrival. The lock is held until [`Client::unlock`]
+    /// is called or its lease ends. If no lease is given, it is held for at most one minute.
+    ///
+    /// The future is safe to cancel: the caller then leaves the queue. If you gave a lease and the call fails with
+    /// [`Error::InDoubt`](crate::Error::InDoubt), revoke the lease.
     pub async fn lock(&self, name: impl Into<Vec<u8>>, options: Option<LockOptions>) -> Result<LockResponse> {
         let (name, lease) = (bytes(name), options.unwrap_or_default().request.lease);
         let session = if lease == 0 { Some(self.session(TTL_SECONDS).await?) } else { None };
@@ -33,14 +38,14 @@ impl Client {
 }
 
 options! {
-    /// For [`Client::lock`].
+    /// Options for [`Client::lock`].
     LockOptions(pb::LockRequest) {
-        /// The owner, as a rule that of a [`Session`](super::Session).
+        /// Sets the lease that owns the lock, usually the lease of a [`Session`](super::Session).
         with_lease(lease: i64) => lease = lease;
     }
 }
 
-/// Of [`Client::lock`].
+/// The response of [`Client::lock`].
 #[derive(Clone, Debug)]
 pub struct LockResponse {
     header: Option<ResponseHeader>,
@@ -48,23 +53,24 @@ pub struct LockResponse {
 }
 
 impl LockResponse {
-    /// Its revision is greater than that of every earlier holder: a fencing token for other systems.
+    /// Returns the response header. Its revision is greater than that of every earlier holder, so other systems can use
+    /// it as a fencing token.
     pub fn header(&self) -> Option<&ResponseHeader> {
         self.header.as_ref()
     }
 
-    /// The lock is held as long as this key exists.
+    /// Returns the lock's key. The lock is held as long as this key exists.
     pub fn key(&self) -> &[u8] {
         self.place.key()
     }
 
-    /// Guards a transaction against a lock that was lost unnoticed.
+    /// Returns a transaction condition that is true only while the lock is held.
     pub fn is_held(&self) -> Compare {
         self.place.is_held()
     }
 }
 
 answers! {
-    /// Of [`Client::unlock`].
+    /// The response of [`Client::unlock`].
     UnlockResponse(pb::UnlockResponse) {}
 }

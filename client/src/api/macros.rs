@@ -1,7 +1,9 @@
-//! What all answers and options have in common, written once.
+//! Macros that generate the response types and the option builders.
 
-/// Types that are made of a message, with a method for each field. A field is `bytes`, `str`, `[T]` for a list, `(T)` for what may
-/// be missing, `{T}` for an enumeration, or a number or truth value. `name = other` takes it from a field of another name.
+/// Defines types that are converted from a protobuf message and have a getter for each field.
+///
+/// A field's kind is `bytes`, `str`, `[T]` for a list, `(T)` for an optional value, `{T}` for an enumeration, or a
+/// numeric or Boolean type. `name = other` reads the field `name` from the protobuf field `other`.
 macro_rules! views {
     ($($(#[$doc:meta])* $name:ident($wire:ty) { $($(#[$about:meta])* $field:ident $(= $from:ident)?: $kind:tt),* $(,)? })*) => {$(
         $(#[$doc])*
@@ -11,7 +13,7 @@ macro_rules! views {
         }
 
         impl $name {$(
-            #[doc = concat!("Its `", stringify!($field), "`.")]
+            #[doc = concat!("Returns the `", stringify!($field), "` field.")]
             $(#[$about])*
             pub fn $field(&self) -> views!(@shown $kind) {
                 views!(@show $kind self.$field)
@@ -55,14 +57,15 @@ macro_rules! views {
     (@take $kind:tt $value:expr) => { $value };
 }
 
-/// Views that begin with a header.
+/// Like `views!`, but adds the `header` field that every response has.
 macro_rules! answers {
     ($($(#[$doc:meta])* $name:ident($wire:ty) { $($fields:tt)* })*) => {
         views! { $($(#[$doc])* $name($wire) { header: ($crate::api::ResponseHeader), $($fields)* })* }
     };
 }
 
-/// Builders of a request: each method sets fields of it. Those that name a range of keys say `+ range`.
+/// Defines request builders. Each method sets fields of the request. `+ range` adds the methods that select a range of
+/// keys.
 macro_rules! options {
     ($($(#[$doc:meta])* $name:ident($wire:ty) $(+ $range:ident)? {
         $($(#[$about:meta])* $method:ident($($argument:ident: $type:ty),*) => $($field:ident = $value:expr),+;)*
@@ -76,7 +79,7 @@ macro_rules! options {
         }
 
         impl $name {
-            /// The defaults.
+            /// Returns the default options.
             pub fn new() -> Self {
                 Self::default()
             }
@@ -88,22 +91,22 @@ macro_rules! options {
             })*
 
             $(
-            /// All keys from the key up to, but without, `end`.
+            /// Selects the range from the key (inclusive) to `end` (exclusive).
             pub fn with_range(self, end: impl Into<Vec<u8>>) -> Self {
                 Self { $range: $crate::api::range::Range::Until($crate::api::bytes(end)), ..self }
             }
 
-            /// All keys that begin with the key.
+            /// Selects all keys that have the key as a prefix.
             pub fn with_prefix(self) -> Self {
                 Self { $range: $crate::api::range::Range::Prefix, ..self }
             }
 
-            /// All keys from the key on.
+            /// Selects all keys that are greater than or equal to the key.
             pub fn with_from_key(self) -> Self {
                 Self { $range: $crate::api::range::Range::From, ..self }
             }
 
-            /// All keys there are.
+            /// Selects all keys.
             pub fn with_all_keys(self) -> Self {
                 Self { $range: $crate::api::range::Range::All, ..self }
             }

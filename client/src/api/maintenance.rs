@@ -1,4 +1,4 @@
-//! Care of members. Most calls are about the member that gets them, and need no leader.
+//! The Maintenance service. Most calls apply to the member that receives them and do not need a leader.
 
 use std::time::Duration;
 
@@ -15,28 +15,29 @@ use crate::link::Shape;
 use crate::messages::Messages;
 use crate::raw::decode;
 
-/// The pieces of a backup. It is whole only if they end without an error.
+/// The chunks of a snapshot file. The file is complete only if the stream ends without an error.
 pub type SnapshotStreaming = Messages<SnapshotResponse>;
 
 impl Client {
-    /// How one member is. Choose it with [`Client::at`].
+    /// Returns the status of one member. Select the member with [`Client::at`].
     pub async fn status(&self) -> Result<StatusResponse> {
         self.call(Call::read("/etcdserverpb.Maintenance/Status"), pb::StatusRequest {}).await
     }
 
-    /// Has one member give free space back, however long that takes. Choose it with [`Client::at`].
+    /// Defragments one member, which releases unused disk space. The call has no timeout. Select the member with
+    /// [`Client::at`].
     pub async fn defragment(&self) -> Result<DefragmentResponse> {
         self.channel.ready().await?;
         let call = Call::write("/etcdserverpb.Maintenance/Defragment").with_timeout(Duration::MAX);
         self.call(call, pb::DefragmentRequest {}).await
     }
 
-    /// The hash of all that one member stores.
+    /// Returns a hash of one member's entire store.
     pub async fn hash(&self) -> Result<HashResponse> {
         self.call(Call::read("/etcdserverpb.Maintenance/Hash"), pb::HashRequest {}).await
     }
 
-    /// The hash of one member's keys up to a revision; 0 is the newest.
+    /// Returns a hash of one member's keys up to `revision`. The revision 0 means the latest.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse> {
         self.call(Call::read("/etcdserverpb.Maintenance/HashKV"), pb::HashKvRequest { revision }).await
     }
@@ -56,7 +57,8 @@ impl Client {
         .await
     }
 
-    /// A backup: the blobs, one after the other, are the file of `etcdctl snapshot save`. It cannot go on at another member.
+    /// Downloads a backup. The concatenated blobs are the same snapshot file that `etcdctl snapshot save` writes. An
+    /// interrupted download cannot resume on another member.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming> {
         let (rest, first) =
             self.channel.begin(&Call::write("/etcdserverpb.Maintenance/Snapshot"), Shape::Download(&[])).await?;
@@ -69,7 +71,7 @@ impl Client {
         })))
     }
 
-    /// Hands leadership to a member. The leader must be among the endpoints.
+    /// Transfers leadership to a member. The current leader must be one of the client's endpoints.
     pub async fn move_leader(&self, target_id: u64) -> Result<MoveLeaderResponse> {
         let mut last = Error::unsent("no endpoints are given");
         for endpoint in self.endpoints() {
@@ -86,7 +88,7 @@ impl Client {
         Err(last)
     }
 
-    /// Checks, begins or cancels the cluster's way down to a version, such as `3.6`.
+    /// Validates, enables or cancels a downgrade of the cluster to a version such as `3.6`.
     pub async fn downgrade(&self, action: DowngradeAction, version: impl Into<String>) -> Result<DowngradeResponse> {
         let request = pb::DowngradeRequest { action: action.into(), version: version.into() };
         self.call(write("/etcdserverpb.Maintenance/Downgrade"), request).await
@@ -94,28 +96,28 @@ impl Client {
 }
 
 options! {
-    /// For [`Client::alarm`].
+    /// Options for [`Client::alarm`].
     AlarmOptions(pb::AlarmRequest) {
-        /// The member whose alarm it is.
+        /// Sets the ID of the member that the alarm belongs to.
         with_member(member: u64) => member_id = member;
     }
 }
 
 views! {
-    /// An alarm that is raised.
+    /// An active alarm of one member.
     AlarmMember(pb::AlarmMember) { member_id: u64, alarm: {AlarmType} }
 }
 
 answers! {
-    /// Of [`Client::status`].
+    /// The response of [`Client::status`].
     StatusResponse(pb::StatusResponse) {
         version: str,
         storage_version: str,
         db_size: i64,
-        /// Bytes in use.
+        /// It is the number of bytes in use.
         raft_used_db_size = db_size_in_use: i64,
         db_size_quota: i64,
-        /// 0 is none.
+        /// The value 0 means that the member knows of no leader.
         leader: u64,
         raft_index: u64,
         raft_term: u64,
@@ -123,18 +125,18 @@ answers! {
         errors: [String],
         is_learner: bool,
     }
-    /// Of [`Client::defragment`].
+    /// The response of [`Client::defragment`].
     DefragmentResponse(pb::DefragmentResponse) {}
-    /// Of [`Client::hash`].
+    /// The response of [`Client::hash`].
     HashResponse(pb::HashResponse) { hash: u32 }
-    /// Of [`Client::hash_kv`].
+    /// The response of [`Client::hash_kv`].
     HashKvResponse(pb::HashKvResponse) { hash: u32, compact_version = compact_revision: i64, hash_revision: i64 }
-    /// Of [`Client::alarm`].
+    /// The response of [`Client::alarm`].
     AlarmResponse(pb::AlarmResponse) { alarms: [AlarmMember] }
-    /// A piece of a backup. The checksum comes after the piece that says that no bytes remain.
+    /// One chunk of a snapshot file. The checksum follows the chunk whose `remaining_bytes` is 0.
     SnapshotResponse(pb::SnapshotResponse) { blob: bytes, remaining_bytes: u64 }
-    /// Of [`Client::move_leader`].
+    /// The response of [`Client::move_leader`].
     MoveLeaderResponse(pb::MoveLeaderResponse) {}
-    /// Of [`Client::downgrade`].
+    /// The response of [`Client::downgrade`].
     DowngradeResponse(pb::DowngradeResponse) { version: str }
 }

@@ -1,5 +1,7 @@
-//! The typed calls, a file for each service, named as in the `etcd-client` crate. They translate, and say which calls may be repeated;
-//! what to do about failures is decided below.
+//! The typed API, with one file for each service and the names of the `etcd-client` crate.
+//!
+//! The methods convert requests and responses and declare which calls are safe to retry. The layers below handle
+//! failures.
 
 #[macro_use]
 mod macros;
@@ -46,8 +48,10 @@ pub struct Client {
 }
 
 impl Client {
-    /// Returns when one of the endpoints has answered, and the user is logged in. Fails when each has failed once: to begin before
-    /// the cluster is up, make a client from [`Channel::balanced`].
+    /// Connects to a cluster. Returns when one endpoint has responded and the user, if any, is authenticated.
+    ///
+    /// Fails when every endpoint has failed once. To create a client before the cluster is up, convert a
+    /// [`Channel::balanced`] into a `Client`.
     pub async fn connect<E: AsRef<str>, S: AsRef<[E]>>(
         endpoints: S,
         options: Option<ConnectOptions>,
@@ -64,29 +68,30 @@ impl Client {
         Ok(channel.into())
     }
 
-    /// A client of one member alone, which makes one attempt at each call: for `status`, `defragment` and their like.
+    /// Returns a client that uses only this endpoint and makes one attempt for each call. Use it for calls that apply
+    /// to one member, such as `status` and `defragment`.
     pub fn at(&self, endpoint: &str) -> Client {
         Client { channel: self.channel.at(endpoint), turns: self.turns.clone() }
     }
 
-    /// The level below.
+    /// Returns the underlying channel, for raw calls.
     pub fn channel(&self) -> &Channel {
         &self.channel
     }
 
-    /// The endpoints in use.
+    /// Returns the current endpoints.
     pub fn endpoints(&self) -> Vec<String> {
         self.channel.endpoints()
     }
 
-    /// Uses this one too.
+    /// Adds an endpoint.
     pub async fn add_endpoint(&self, endpoint: impl AsRef<str>) -> Result<()> {
         Address::parse(endpoint.as_ref(), &self.channel.balancer.options)?;
         self.channel.balancer.change_urls(&|urls| urls.push(endpoint.as_ref().to_owned()));
         Ok(())
     }
 
-    /// Uses this one no more. Its calls are finished, and its watches move.
+    /// Removes an endpoint. Its unary calls in flight complete, and its watches move to another endpoint.
     pub async fn remove_endpoint(&self, endpoint: impl AsRef<str>) -> Result<()> {
         self.channel.balancer.change_urls(&|urls| urls.retain(|url| url != endpoint.as_ref()));
         Ok(())
@@ -110,13 +115,13 @@ impl std::fmt::Debug for Client {
     }
 }
 
-/// What is made of a message.
+/// A response type that is converted from a protobuf message.
 trait Answer: From<Self::Wire> {
     type Wire: Message + Default;
 }
 
 views! {
-    /// Who answered, and at which revision of the store.
+    /// Identifies the member that responded and the store's revision at that time.
     ResponseHeader(pb::ResponseHeader) { cluster_id: u64, member_id: u64, revision: i64, raft_term: u64 }
 }
 

@@ -1,8 +1,10 @@
-//! The queue behind locks and elections, with the keys of etcd's own recipes: `NAME/LEASE`, the lease in hexadecimal. The oldest key
-//! has its turn, and every other waits for the one before it.
+//! The wait queue that implements locks and elections. It uses the same keys as etcd's concurrency recipes:
+//! `NAME/LEASE`, with the lease ID in hexadecimal. The oldest key holds the lock, and every other key waits for its
+//! predecessor.
 //!
-//! Each write compares the `mod_revision` that was read just before. So a deletion can be repeated: a copy that arrives
-//! late cannot take the key from its next holder. A creation cannot: a late copy would put a key into the queue of which nobody knows.
+//! Each write is conditional on the `mod_revision` that was read just before. A deletion is therefore safe to retry,
+//! because a delayed duplicate cannot delete the key of a later holder. A creation is not safe to retry, because a
+//! delayed duplicate could add a key that no caller knows about.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -15,12 +17,14 @@ use super::*;
 use crate::locked;
 use crate::raw::watch::refusal;
 
-/// Times that a key may change between reading and writing it. Only holders of the same lease write it.
+/// How often to try a write when the key keeps changing between the read and the write. Only holders of the same lease
+/// write the key.
 const RACES_MAX: usize = 16;
-/// Time-outs after which a key that was given up is left to its lease.
+/// The number of retries after which the client stops deleting an abandoned key. The key then ends with its lease.
 const WITHDRAWALS_MAX: u32 = 100;
 
-/// Keys with which a caller of this client queues. The next with the same key waits until the one before has cleaned up.
+/// The keys that callers of this client are queuing with. A second caller with the same key waits until the first has
+/// cleaned up.
 #[derive(Default)]
 pub(super) struct Turns {
     taken: Mutex<BTreeSet<Bytes>>,
@@ -56,12 +60,12 @@ pub(super) fn revision(header: &Option<ResponseHeader>) -> i64 {
     header.as_ref().map_or(0, ResponseHeader::revision)
 }
 
-/// The oldest or the youngest key of a queue.
+/// Returns options that select the oldest (ascending) or the newest (descending) key of a queue.
 pub(super) fn by_age(order: SortOrder) -> GetOptions {
     GetOptions::new().with_prefix().with_sort(SortTarget::Create, order).with_limit(1)
 }
 
-/// The next events of a watch. None: compaction took them, so look anew.
+/// Returns the next watch response. `None` means that the events were compacted, so the caller must read again.
 pub(super) async fn events(stream: &mut WatchStream) -> Result<Option<WatchResponse>> {
     match stream.message().await? {
         Some(response) if response.canceled && response.compact_revision == 0 => Err(refusal(&response.cancel_reason)),
@@ -70,11 +74,12 @@ pub(super) async fn events(stream: &mut WatchStream) -> Result<Option<WatchRespo
 }
 
 fn contended() -> Error {
-    Error::InDoubt(Status::aborted("somebody else keeps writing the key of this lease"))
+    Error::InDoubt(Status::aborted("another holder of this lease keeps modifying its key"))
 }
 
 impl Client {
-    /// Queues, and waits for the turn. If this fails or is dropped, a key that it has made is deleted.
+    /// Joins the queue and waits until the key is first. If the future fails or is dropped, a key that it created is
+    /// deleted.
     pub(super) async fn queue(
         &self,
         name: Bytes,
@@ -82,14 +87,14 @@ impl Client {
         lease: i64,
     ) -> Result<(LeaderKey, Option<ResponseHeader>)> {
         if lease == 0 {
-            return Err(Error::invalid("a lease is needed"));
+            return Err(Error::invalid("a lease is required"));
         }
         let key = bytes([prefix(&name), format!("{lease:x}").into_bytes()].concat());
         let turn = Turn::take(&self.turns, &key).await;
         let known = self.get(&key[..], None).await?.kvs.pop();
         let ((tell, entered), (keep, kept)) = (oneshot::channel(), oneshot::channel());
         let client = self.clone();
-        // A task, for it must go on when its caller does not.
+        // A separate task does the write, so that cleanup still runs if the caller's future is dropped.
         tokio::spawn(async move {
             let (key, was_absent) = (&turn.1, known.is_none());
             let entered = client.enter(key, &value, lease, known).await;
@@ -98,7 +103,7 @@ impl Client {
                 Err(error) => (None, was_absent && error.may_have_happened()),
             };
             _ = tell.send(entered);
-            // A key that was there before may be a holder's.
+            // Do not delete a key that already existed, because it may belong to the current holder.
             if kept.await.is_err() && is_new {
                 client.withdraw(key, rev).await;
             }
@@ -118,7 +123,7 @@ impl Client {
         }
     }
 
-    /// Pauses after an error that will pass; gives back any other.
+    /// Backs off after a transient error. Returns any other error, and every error of a pinned channel.
     pub(super) async fn sit_out(&self, error: Error, failures: &mut u32) -> Result<()> {
         let balancer = &self.channel.balancer;
         if balancer.is_pinned || !error.is_passing() {
@@ -129,7 +134,7 @@ impl Client {
         Ok(())
     }
 
-    /// Writes the key, even if it is there. Gives its `create_revision`, and whether it is new.
+    /// Writes the key, even if it exists. Returns its `create_revision` and whether this call created it.
     async fn enter(&self, key: &[u8], value: &[u8], lease: i64, mut known: Option<KeyValue>) -> Result<(i64, bool)> {
         for _ in 0..RACES_MAX {
             let unchanged =
@@ -145,14 +150,15 @@ impl Client {
         Err(contended())
     }
 
-    /// The answer that shows the place to be the first; or None, when something has changed that may have made it so.
+    /// Returns the response that shows that `place` is first in the queue. Otherwise waits until its key or its
+    /// predecessor may have been deleted, and returns `None`.
     async fn move_up(&self, place: &LeaderKey) -> Result<Option<TxnResponse>> {
         let before =
             TxnOp::get(prefix(&place.name), Some(by_age(SortOrder::Descend).with_max_create_revision(place.rev - 1)));
         let answer = self.txn(Txn::new().when([place.is_held()]).and_then([before])).await?;
         if !answer.succeeded() {
             return Err(Error::Refused(Status::not_found(
-                "the lease has ended, or its key was deleted, while it waited",
+                "the lease has ended, or its key was deleted, during the wait",
             )));
         }
         let Some(before) = found(&answer)? else { return Ok(Some(answer)) };
@@ -168,7 +174,7 @@ impl Client {
         }
     }
 
-    /// Deletes the key, if it is the one that was created at `rev`, or else the one that is there now.
+    /// Deletes the key if it was created at `rev`. Without `rev`, deletes the key that exists when the call starts.
     pub(super) async fn leave(&self, key: &[u8], rev: Option<i64>) -> Result<Option<ResponseHeader>> {
         let mut answer = self.get(key, None).await?;
         let (mut known, mut header) = (answer.kvs.pop(), answer.header);
@@ -184,7 +190,7 @@ impl Client {
         Err(contended())
     }
 
-    /// Leaves with perseverance: a key that nobody waits with holds up all behind it.
+    /// Leaves the queue and retries after transient errors, because an abandoned key blocks all later waiters.
     async fn withdraw(&self, key: &[u8], rev: Option<i64>) {
         let mut failures = 0;
         while let Err(error) = self.leave(key, rev).await {
@@ -195,10 +201,10 @@ impl Client {
     }
 }
 
-/// What the transaction's one read has found.
+/// Returns the key that the transaction's only read found, if any.
 fn found(answer: &TxnResponse) -> Result<Option<KeyValue>> {
     match answer.op_responses().pop() {
         Some(TxnOpResponse::Get(mut read)) => Ok(read.kvs.pop()),
-        _ => Err(Error::garbled("the answer lacks what was read")),
+        _ => Err(Error::garbled("the transaction's response lacks the result of its read")),
     }
 }

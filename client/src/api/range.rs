@@ -1,4 +1,5 @@
-//! Ranges of keys as the protocol has them: a key and an end, where a zero byte is the least key and, as an end, no end.
+//! Key ranges in the protocol's encoding: a key and a range end. A single zero byte is the smallest key; as a range end
+//! it means that there is no upper bound.
 
 use bytes::Bytes;
 
@@ -15,7 +16,7 @@ pub(super) enum Range {
 }
 
 impl Range {
-    /// The key and the end.
+    /// Returns the `key` and `range_end` fields for this range.
     pub fn around(self, key: Bytes) -> (Bytes, Bytes) {
         let end = match self {
             Range::Key => Bytes::new(),

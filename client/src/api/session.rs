@@ -1,7 +1,7 @@
-//! A lease that is kept alive, and word when that has failed.
+//! Sessions: leases that are kept alive automatically and that report when they are lost.
 //!
-//! Its time is counted from when a renewal was *asked for*. So the owner gives the lease up no later than the cluster does, as long
-//! as their clocks run equally fast.
+//! The client counts the TTL from the moment it *started* a keep-alive call. It therefore considers the lease lost no
+//! later than the cluster expires it, provided that their clocks run at the same rate.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,13 +16,15 @@ use super::lease::no_such_lease;
 use crate::error::{Error, Result};
 use crate::locked;
 
-/// A lease is renewed so often in its time to live.
+/// The number of renewals per TTL.
 const RENEWALS: u32 = 3;
-/// Renewals that begin, evenly spread, in the time that is then left. Earlier ones go on: their member may be merely slow.
+/// The number of attempts at one renewal. They start at even intervals over the remaining TTL. An earlier attempt is
+/// not canceled when the next starts, because its member may only be slow.
 const ATTEMPTS: u32 = 3;
 
-/// A lease that is renewed until this is dropped. It then runs out; [`Session::close`] ends it at once.
-#[must_use = "dropping it lets the lease run out"]
+/// A lease that is kept alive until the session is dropped, after which it expires. [`Session::close`] revokes it
+/// immediately.
+#[must_use = "the lease expires if the session is dropped"]
 #[derive(Debug)]
 pub struct Session {
     client: Client,
@@ -33,16 +35,17 @@ pub struct Session {
 }
 
 impl Client {
-    /// Makes a lease of `ttl` seconds, and keeps it alive.
+    /// Grants a lease with a TTL of `ttl` seconds and keeps it alive.
     pub async fn session(&self, ttl: i64) -> Result<Session> {
         self.session_of(self.lease_grant(ttl, None).await?.id).await
     }
 
-    /// Keeps a lease alive that exists.
+    /// Keeps an existing lease alive.
     pub async fn session_of(&self, lease: i64) -> Result<Session> {
         for _ in 0..ATTEMPTS {
             let term = Term::renewed(self, lease).await?;
-            // An answer that took long leaves no time for the next.
+            // If the response took half of the TTL or more, too little time remains for the next renewal, so renew
+            // again.
             if self.channel.balancer.clock.now() < term.from + term.ttl / 2 {
                 let (lost, term) = (Arc::new(SetOnce::new()), Arc::new(Mutex::new(term)));
                 let (client, tell, kept) = (self.clone(), lost.clone(), term.clone());
@@ -55,12 +58,13 @@ impl Client {
 }
 
 impl Session {
-    /// The id of the lease.
+    /// Returns the lease ID.
     pub fn lease(&self) -> i64 {
         self.lease
     }
 
-    /// Waits until the lease is gone or may be: stop doing what it stood for. A revocation is noticed at the next renewal.
+    /// Waits until the lease has ended or may have ended. The caller must then stop all work that depends on the lease.
+    /// A revocation is noticed at the next renewal.
     pub async fn lost(&self) -> Error {
         while !self.is_lost() {
             let end = locked(&self.term).end();
@@ -73,7 +77,8 @@ impl Session {
         self.lost.get().cloned().unwrap_or_else(too_late)
     }
 
-    /// The same without waiting. It looks at the clock, so it is right even after the process has stalled.
+    /// Returns whether the lease has ended or may have ended. It reads the clock, so the result is correct even after
+    /// the process was paused.
     pub fn is_lost(&self) -> bool {
         if locked(&self.term).end() <= self.client.channel.balancer.clock.now() {
             _ = self.lost.set(too_late());
@@ -82,7 +87,7 @@ impl Session {
         self.lost.initialized()
     }
 
-    /// Revokes the lease, and with it its keys, locks and candidacies.
+    /// Revokes the lease, which deletes its keys, releases its locks and withdraws it from elections.
     pub async fn close(self) -> Result<()> {
         self.task.abort();
         self.client.lease_revoke(self.lease).await.map(drop)
@@ -95,7 +100,7 @@ impl Drop for Session {
     }
 }
 
-/// What a renewal has promised.
+/// The period for which a renewal guarantees that the lease does not expire.
 #[derive(Clone, Copy, Debug)]
 struct Term {
     from: Duration,

@@ -1,4 +1,4 @@
-//! Transactions. One that cannot write, in either branch and at any depth, is repeated like a read.
+//! Transactions. A transaction that contains no write, in either branch and at any depth, is retried like a read.
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
@@ -16,10 +16,11 @@ use crate::error::Result;
 const PATH: &str = "/etcdserverpb.KV/Txn";
 
 impl Client {
-    /// Compares, and does one of two lists of operations, all at one revision.
+    /// Evaluates the comparisons and then runs one of two lists of operations, all atomically.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse> {
         if let ([compare, ..], [], []) = (&txn.0.compare[..], &txn.0.success[..], &txn.0.failure[..]) {
-            // Comparisons alone count as serializable: a member that lags would say that a lost lock is held.
+            // The server treats a transaction without operations as serializable, so a lagging member could report that
+            // a lost lock is still held. Adding a read makes the transaction linearizable.
             let barrier = TxnOp::get(&compare.key[..], Some(GetOptions::new().with_count_only()));
             let answer: TxnResponse = self.call(read(PATH), txn.and_then([barrier]).0).await?;
             return Ok(TxnResponse { responses: Vec::new(), ..answer });
@@ -31,7 +32,7 @@ impl Client {
         self.call(call, txn.0).await
     }
 
-    /// One whose own write makes its comparison fail, so that a second copy does nothing.
+    /// Runs a transaction whose own write makes its comparison fail. A duplicate has no effect, so it is safe to retry.
     pub(super) async fn guarded_txn(&self, txn: Txn) -> Result<TxnResponse> {
         self.call(Call { is_repeatable: true, ..write(PATH) }, txn.0).await
     }
@@ -45,30 +46,30 @@ fn only_reads(txn: &pb::TxnRequest, counts: fn(&pb::RangeRequest) -> bool) -> bo
     })
 }
 
-/// For [`Client::txn`]. Each method adds to what is there.
+/// A transaction for [`Client::txn`]. Each builder method appends to what earlier calls added.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Txn(pb::TxnRequest);
 
 impl Txn {
-    /// Compares nothing and does nothing.
+    /// Creates an empty transaction.
     pub fn new() -> Txn {
         Txn::default()
     }
 
-    /// What must hold.
+    /// Adds comparisons.
     pub fn when(mut self, compares: impl Into<Vec<Compare>>) -> Txn {
         self.0.compare.extend(compares.into().into_iter().map(|compare| compare.0));
         self
     }
 
-    /// What is done if all holds.
+    /// Adds operations that run if all comparisons are true.
     pub fn and_then(mut self, operations: impl Into<Vec<TxnOp>>) -> Txn {
         append(&mut self.0.success, operations.into());
         self
     }
 
-    /// What is done otherwise.
+    /// Adds operations that run if any comparison is false.
     pub fn or_else(mut self, operations: impl Into<Vec<TxnOp>>) -> Txn {
         append(&mut self.0.failure, operations.into());
         self
@@ -79,7 +80,8 @@ fn append(branch: &mut Vec<pb::RequestOp>, operations: Vec<TxnOp>) {
     branch.extend(operations.into_iter().map(|operation| pb::RequestOp { request: Some(operation.0) }));
 }
 
-/// A condition on a key. Of one that does not exist all numbers are 0, and nothing holds of its value.
+/// A condition on a key. If the key does not exist, its version, revisions and lease are 0, and every comparison of its
+/// value is false.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Compare(pb::Compare);
@@ -95,37 +97,37 @@ impl Compare {
         })
     }
 
-    /// On how often it was written.
+    /// Compares the key's version, which is the number of puts since its creation.
     pub fn version(key: impl Into<Vec<u8>>, op: CompareOp, version: i64) -> Compare {
         Compare::new(bytes(key), op, CompareTarget::Version, TargetUnion::Version(version))
     }
 
-    /// On when it was created.
+    /// Compares the revision at which the key was created.
     pub fn create_revision(key: impl Into<Vec<u8>>, op: CompareOp, revision: i64) -> Compare {
         Compare::new(bytes(key), op, CompareTarget::Create, TargetUnion::CreateRevision(revision))
     }
 
-    /// On when it was last written.
+    /// Compares the revision at which the key was last modified.
     pub fn mod_revision(key: impl Into<Vec<u8>>, op: CompareOp, revision: i64) -> Compare {
         Compare::new(bytes(key), op, CompareTarget::Mod, TargetUnion::ModRevision(revision))
     }
 
-    /// On its value.
+    /// Compares the key's value.
     pub fn value(key: impl Into<Vec<u8>>, op: CompareOp, value: impl Into<Vec<u8>>) -> Compare {
         Compare::new(bytes(key), op, CompareTarget::Value, TargetUnion::Value(bytes(value)))
     }
 
-    /// On its lease.
+    /// Compares the key's lease ID.
     pub fn lease(key: impl Into<Vec<u8>>, op: CompareOp, lease: i64) -> Compare {
         Compare::new(bytes(key), op, CompareTarget::Lease, TargetUnion::Lease(lease))
     }
 
-    /// Must hold of all keys from the key up to, but without, `end`.
+    /// Requires the condition for every key from the key (inclusive) to `end` (exclusive).
     pub fn with_range(self, end: impl Into<Vec<u8>>) -> Compare {
         self.over(Range::Until(bytes(end)))
     }
 
-    /// Must hold of all keys that begin with the key.
+    /// Requires the condition for every key that has the key as a prefix.
     pub fn with_prefix(self) -> Compare {
         self.over(Range::Prefix)
     }
@@ -141,41 +143,41 @@ impl Compare {
 pub struct TxnOp(Request);
 
 impl TxnOp {
-    /// As [`Client::put`].
+    /// Creates a put operation, like [`Client::put`].
     pub fn put(key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>, options: Option<PutOptions>) -> TxnOp {
         TxnOp(Request::RequestPut(options.unwrap_or_default().for_pair(bytes(key), bytes(value))))
     }
 
-    /// As [`Client::get`].
+    /// Creates a read operation, like [`Client::get`].
     pub fn get(key: impl Into<Vec<u8>>, options: Option<GetOptions>) -> TxnOp {
         TxnOp(Request::RequestRange(options.unwrap_or_default().for_key(bytes(key))))
     }
 
-    /// As [`Client::delete`].
+    /// Creates a delete operation, like [`Client::delete`].
     pub fn delete(key: impl Into<Vec<u8>>, options: Option<DeleteOptions>) -> TxnOp {
         TxnOp(Request::RequestDeleteRange(options.unwrap_or_default().for_key(bytes(key))))
     }
 
-    /// As [`Client::txn`].
+    /// Creates a nested transaction, like [`Client::txn`].
     pub fn txn(txn: Txn) -> TxnOp {
         TxnOp(Request::RequestTxn(txn.0))
     }
 }
 
-/// What one operation gave.
+/// The response of one operation in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOpResponse {
-    /// Of [`TxnOp::put`].
+    /// The response of [`TxnOp::put`].
     Put(PutResponse),
-    /// Of [`TxnOp::get`].
+    /// The response of [`TxnOp::get`].
     Get(GetResponse),
-    /// Of [`TxnOp::delete`].
+    /// The response of [`TxnOp::delete`].
     Delete(DeleteResponse),
-    /// Of [`TxnOp::txn`].
+    /// The response of [`TxnOp::txn`].
     Txn(TxnResponse),
 }
 
-/// Of [`Client::txn`].
+/// The response of [`Client::txn`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnResponse {
     pub(super) header: Option<ResponseHeader>,
@@ -184,17 +186,17 @@ pub struct TxnResponse {
 }
 
 impl TxnResponse {
-    /// Its `header`.
+    /// Returns the response header.
     pub fn header(&self) -> Option<&ResponseHeader> {
         self.header.as_ref()
     }
 
-    /// Whether all comparisons held.
+    /// Returns whether all comparisons were true.
     pub fn succeeded(&self) -> bool {
         self.succeeded
     }
 
-    /// One for each operation of the branch that was taken.
+    /// Returns one response for each operation of the branch that ran.
     pub fn op_responses(&self) -> Vec<TxnOpResponse> {
         self.responses.clone()
     }

@@ -1,4 +1,4 @@
-//! Watches, typed. How they resume is in `raw/watch.rs`.
+//! The typed watch API. The code that resumes watches is in `raw/watch.rs`.
 
 use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use futures_util::TryStreamExt;
@@ -9,14 +9,16 @@ use crate::error::Result;
 use crate::messages::Messages;
 use crate::raw::watch::Watcher;
 
-/// The responses of a watch. One that says `canceled` is the last.
+/// The responses of a watch. A response with `canceled` set is the last one.
 pub type WatchStream = Messages<WatchResponse>;
 
 impl Client {
-    /// Returns when the watch is created. It tells every event once and in order, through all failures of members and connections,
-    /// unless compaction overtakes it: see [`WatchResponse::compact_revision`].
+    /// Starts a watch and returns when it has been created. The watch delivers every event exactly once and in order,
+    /// across member and connection failures, unless compaction removes events first: see
+    /// [`WatchResponse::compact_revision`].
     ///
-    /// Without a start revision it begins where its first member is, which may lag. To go on from a read, give that read's revision + 1.
+    /// Without a start revision, the watch starts after the current revision of the member that creates it, and that
+    /// member may lag. To continue from a read, start at the read's revision + 1.
     pub async fn watch(
         &self,
         key: impl Into<Vec<u8>>,
@@ -27,42 +29,44 @@ impl Client {
     }
 }
 
-/// Events to leave out.
+/// A kind of event that a watch omits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchFilterType {
-    /// Puts.
+    /// Omits put events.
     NoPut = 0,
-    /// Deletions.
+    /// Omits delete events.
     NoDelete = 1,
 }
 
 options! {
-    /// For [`Client::watch`].
+    /// Options for [`Client::watch`].
     WatchOptions(pb::WatchCreateRequest) + range {
-        /// The first revision wanted.
+        /// Starts the watch at this revision (inclusive).
         with_start_revision(revision: i64) => start_revision = revision;
-        /// A response without events now and then, when nothing happens.
+        /// Delivers periodic progress notifications (responses without events) while the watch is idle.
         with_progress_notify() => progress_notify = true;
-        /// Leaves these events out.
+        /// Omits these kinds of events.
         with_filters(filters: impl Into<Vec<WatchFilterType>>) =>
             filters = filters.into().into_iter().map(|filter| filter as i32).collect();
-        /// Each event tells what was there before.
+        /// Includes the previous key-value pair in each event.
         with_prev_key() => prev_kv = true;
-        /// The id in its responses.
+        /// Sets the watch ID that the responses contain.
         with_watch_id(id: i64) => watch_id = id;
-        /// A large revision may travel in several messages. They are joined before they are told, whatever their sum.
+        /// Lets the member split a large revision into several messages. The client reassembles them before it delivers
+        /// the response, regardless of their total size.
         with_fragment() => fragment = true;
     }
 }
 
 answers! {
-    /// The events of whole revisions; or none, for progress and at the end.
+    /// The events of one or more complete revisions. Progress notifications and the final response have no events.
     WatchResponse(pb::WatchResponse) {
         watch_id: i64,
         events: [Event],
         canceled: bool,
         cancel_reason: str,
-        /// If it is not 0, events were lost to compaction: read anew, and watch from there.
+        /// If it is not 0, events were lost to compaction. Read the keys again and watch from the revision of that
+        /// read.
         compact_revision: i64,
     }
 }
@@ -71,7 +75,7 @@ views! {
     /// One change of one key.
     Event(mvccpb::Event) {
         event_type = r#type: {EventType},
-        /// Of a deletion, the key and its `mod_revision` only.
+        /// A delete event contains only the key and its `mod_revision`.
         kv: (KeyValue),
         prev_kv: (KeyValue),
     }

@@ -1,8 +1,11 @@
-//! The task of one connection: dials, drives it, and checks the member's health beside that.
+//! The task of one connection. It dials the endpoint, drives the connection and checks the member's health.
 //!
-//! The check is a linearizable read, as that of `etcdctl endpoint health`: it passes only if the way to the member, its leader, a
-//! quorum and its state machine all work. Pings and gRPC's health service show none but the first. A slow call is never given up on
-//! suspicion, which would double the load of a cluster that is merely busy: only if its member fails the check and another is well.
+//! The health check is a linearizable read, like that of `etcdctl endpoint health`. It passes only if the network path,
+//! the leader, a quorum and the member's state machine all work. Pings and the gRPC health service test only the
+//! network path.
+//!
+//! A call is never moved just because it is slow, since that would double the load on a cluster that is merely busy. It
+//! is moved only if its member fails the health check and another member is healthy.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -18,7 +21,7 @@ use crate::link::{Attempt, BUSY, Driver, Exchange, Health, Link, Phase, Shape};
 use crate::options::{ConnectOptions, Mutant};
 use crate::time::Clock;
 
-/// Frees the endpoint for the next dial, however the task ends. Does not keep the client alive.
+/// A guard that frees the endpoint for the next dial, however the task ends. It does not keep the client alive.
 struct Dial {
     balancer: Weak<Balancer>,
     number: u64,
@@ -60,7 +63,7 @@ async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: C
     dial.has_lasted = lasted_at <= clock.now();
     if ended.map_err(|error| dial.trouble = error.to_string()).is_ok() {
         drop(dial);
-        // The calls that are left hear of a failure themselves.
+        // The remaining calls receive any error directly, so it is ignored here.
         _ = driver.until(Phase::Closed).await;
     }
 }
@@ -72,14 +75,14 @@ async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Re
         #[cfg(not(madsim))]
         None => crate::socket::connect(&address, options).await?,
         #[cfg(madsim)]
-        None => return Err(io::Error::other("a simulation has no sockets; give a connector")),
+        None => return Err(io::Error::other("a simulation has no sockets; set a connector with with_connector")),
     };
     let mut driver = Driver::new(Link::new(&address, options.clone(), clock), io);
     driver.until(Phase::Open).await?;
     Ok(driver)
 }
 
-/// Ends with the client.
+/// Runs health checks on the connection. Returns when the client has been dropped.
 async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
     let (mut failures, mut refuses_since) = (0u32, None);
     loop {
@@ -96,7 +99,7 @@ async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
         let now = link.clock.now();
         refuses_since = (health == Health::Doubted).then(|| refuses_since.unwrap_or(now));
         if !has_choice && refuses_since.is_some_and(|since| link.options.check_interval <= now - since) {
-            // Behind a name or a load balancer the next connection may reach another member.
+            // If the endpoint is a DNS name or a load balancer, a new connection may reach another member.
             link.retire();
         }
         link.set_health(health);
@@ -111,7 +114,8 @@ async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
     }
 }
 
-/// Needs no token: a member has caught up before it refuses a user.
+/// Runs one health check. It needs no token, because a member completes the linearizable read barrier before it rejects
+/// a user, so an authentication error also counts as healthy.
 async fn check(link: &Arc<Link>) -> Health {
     let request = pb::RangeRequest { key: "health".into(), count_only: true, ..Default::default() }.encode_to_vec();
     let call = Call::read("/etcdserverpb.KV/Range").with_leader(true);

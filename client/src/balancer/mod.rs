@@ -1,7 +1,8 @@
-//! Which member gets a call: round robin over the healthiest of those that are connected.
+//! The load balancer. It distributes calls round-robin over the healthiest connected members.
 //!
-//! Endpoints are dialled when a call finds them unconnected and their pause is over, and no call waits for that while another
-//! endpoint is up. A client that nobody uses dials nothing. Each connection has one task ([`connection`]).
+//! An endpoint is dialed when a call finds it disconnected and its backoff has elapsed. No call waits for that dial
+//! while another endpoint is connected, and an unused client dials nothing. Each connection has one task
+//! ([`connection`]).
 
 mod connection;
 
@@ -21,17 +22,17 @@ use crate::time::{Clock, NEVER};
 pub(crate) struct Balancer {
     pub options: Arc<ConnectOptions>,
     pub clock: Clock,
-    /// No pauses, and no health checks.
+    /// A pinned balancer does not back off and runs no health checks.
     pub is_pinned: bool,
     round: Mutex<Round>,
-    /// A connection has come or gone, or an endpoint.
+    /// Notified when a connection opens or closes, or when the list of endpoints changes.
     changed: Notify,
 }
 
 struct Round {
     endpoints: Vec<Endpoint>,
     turn: usize,
-    /// Numbers the dials and their failures, in order.
+    /// A counter that orders dials and dial failures.
     serial: u64,
     chance: Xoshiro256PlusPlus,
 }
@@ -39,14 +40,14 @@ struct Round {
 #[derive(Default)]
 struct Endpoint {
     url: String,
-    /// The dial whose task looks after it.
+    /// The serial number of the dial whose task manages this endpoint.
     dial: Option<u64>,
     link: Option<Arc<Link>>,
     rests_until: Duration,
-    /// Dials that failed and connections that did not last, in a row.
+    /// The number of consecutive failed dials and short-lived connections.
     failures: u32,
     last_failed_dial: u64,
-    /// Why it last had no connection.
+    /// Why the last dial failed or the last connection ended.
     trouble: Option<String>,
 }
 
@@ -58,21 +59,22 @@ impl Drop for Endpoint {
     }
 }
 
-/// What a caller settles for.
+/// The policy for choosing a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// The healthiest member.
+    /// Chooses the healthiest member, and waits for a connection until the deadline.
     Best,
-    /// The same, but an error once every endpoint has failed a dial.
+    /// Like `Best`, but fails as soon as a dial to every endpoint has failed.
     Now,
-    /// One that is well, or else any: it may be that those who answer quickly only refuse, and the others are merely slow.
+    /// Chooses a healthy member, or else any member. The members that respond quickly may only be rejecting calls,
+    /// while the silent ones may just be slow.
     Any,
 }
 
 impl Balancer {
     pub fn new(urls: &[String], options: Arc<ConnectOptions>, is_pinned: bool) -> Balancer {
         #[cfg(not(madsim))]
-        #[allow(clippy::disallowed_methods, reason = "clients that fail together must not come back together")]
+        #[allow(clippy::disallowed_methods, reason = "clients that fail together must not retry in lockstep")]
         let seed = options.seed.or_else(|| getrandom::u64().ok()).unwrap_or_default();
         #[cfg(madsim)]
         let seed = options.seed.unwrap_or_default();
@@ -88,7 +90,7 @@ impl Balancer {
         locked(&self.round).urls()
     }
 
-    /// Endpoints that stay keep their connections.
+    /// Changes the list of endpoints. Endpoints that remain keep their connections.
     pub fn change_urls(&self, change: &dyn Fn(&mut Vec<String>)) {
         let mut round = locked(&self.round);
         let mut urls = round.urls();
@@ -104,12 +106,12 @@ impl Balancer {
         self.changed.notify_waiters();
     }
 
-    /// How long to wait after so many failures in a row.
+    /// Returns the backoff after this number of consecutive failures.
     pub fn pause(&self, failures: u32) -> Duration {
         pause(&self.options, &mut locked(&self.round).chance, failures)
     }
 
-    /// A connection for one attempt.
+    /// Returns a connection for one attempt.
     pub async fn pick(self: &Arc<Self>, wish: Wish, deadline: Duration) -> Result<Arc<Link>> {
         let mut began = None;
         loop {
@@ -138,7 +140,8 @@ impl Balancer {
         }
     }
 
-    /// Not under the lock: a runtime that shuts down drops the task at once, and that takes the lock.
+    /// Spawns the connection tasks. The caller must not hold the lock: a runtime that is shutting down drops a new task
+    /// immediately, and the task's destructor takes the lock.
     fn dial(self: &Arc<Self>, dials: Vec<(u64, String)>) {
         for (dial, url) in dials {
             connection::spawn(self, dial, url);
@@ -149,14 +152,15 @@ impl Balancer {
         1 < locked(&self.round).endpoints.len()
     }
 
-    /// Whether calls have a good place to go to. Sees to it that they may have one the next time.
+    /// Returns whether any endpoint is healthy. Also starts the dials that are due, so that one may be healthy next
+    /// time.
     fn has_refuge(self: &Arc<Self>) -> bool {
         let dials = locked(&self.round).due(self.clock);
         self.dial(dials);
         locked(&self.round).endpoints.iter().any(|endpoint| endpoint.health() == Some(Health::Well))
     }
 
-    /// False if nobody wants it any more.
+    /// Registers a new connection. Returns false if its endpoint has been removed.
     fn connected(&self, dial: u64, link: &Arc<Link>) -> bool {
         let mut round = locked(&self.round);
         let Some(endpoint) = round.endpoints.iter_mut().find(|endpoint| endpoint.dial == Some(dial)) else {
@@ -217,7 +221,7 @@ impl Round {
         self.endpoints[index].link.clone()
     }
 
-    /// The dials to begin now, from the endpoint whose turn it is.
+    /// Returns the dials to start now, beginning with the next endpoint in round-robin order.
     fn due(&mut self, clock: Clock) -> Vec<(u64, String)> {
         let (count, mut dials) = (self.endpoints.len(), Vec::new());
         for step in 0..count {

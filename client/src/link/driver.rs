@@ -1,6 +1,6 @@
-//! Moves a connection's bytes and keeps its time. No lock is held while the socket is used.
+//! Performs a connection's socket I/O and runs its timer. No lock is held during socket I/O.
 //!
-//! However a driver ends, even by being dropped with its runtime, every call on the connection ends too.
+//! When a driver ends for any reason, including being dropped with its runtime, all calls on the connection end too.
 
 use std::future::poll_fn;
 use std::io;
@@ -15,11 +15,12 @@ use super::{Health, Link, Phase};
 use crate::connector::Duplex;
 use crate::time::{NEVER, Timer};
 
-/// The room for one read doubles from the first to the second while reads fill it.
+/// The initial and the maximum size of one read. The size doubles whenever a read fills the buffer.
 const READ_BYTES: (usize, usize) = (2 << 10, 256 << 10);
-/// Reads, or writes, before other tasks get their turn.
+/// The maximum number of consecutive reads or writes before the driver yields to other tasks.
 const ROUNDS_MAX: usize = 16;
-/// With more calls than this, callers that are ready to run go first, and share a write.
+/// With more open calls than this, the driver yields once before it writes, so that runnable callers can add their
+/// requests to the same write.
 const CROWD: usize = 8;
 
 pub(crate) struct Driver {
@@ -30,7 +31,7 @@ pub(crate) struct Driver {
     output: BytesMut,
     owes_flush: bool,
     has_yielded: bool,
-    /// Set anew only when it has rung or must ring earlier.
+    /// The timer is replaced only when it has fired or must fire earlier.
     timer: Timer,
 }
 
@@ -49,13 +50,13 @@ impl Driver {
         }
     }
 
-    /// Runs the connection until it has come at least so far. After an error it is closed.
+    /// Runs the connection until it has reached at least `phase`. An error closes the connection.
     pub async fn until(&mut self, phase: Phase) -> io::Result<()> {
         poll_fn(|cx| self.poll(cx, phase)).await.inspect_err(|error| self.link.state().close(&error.to_string()))
     }
 
     fn poll(&mut self, cx: &mut Context<'_>, phase: Phase) -> Poll<io::Result<()>> {
-        // Before the time is looked at: an answer that is here is not late.
+        // Read before checking deadlines, so that a response that has already arrived does not time out.
         let has_listened = self.read(cx)?;
         let mut state = self.link.state();
         state.driver = Some(cx.waker().clone());
@@ -82,7 +83,7 @@ impl Driver {
         Poll::Pending
     }
 
-    /// True if all was read, so that the socket wakes this task for more.
+    /// Reads available input. Returns true if the socket has no more data, in which case it will wake this task.
     fn read(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         for _ in 0..ROUNDS_MAX {
             if !self.link.state().core.wants_input() {
@@ -129,7 +130,7 @@ impl Driver {
         Poll::Pending
     }
 
-    /// True if the timer has rung.
+    /// Handles timeouts and resets the timer. Returns true if the timer fired.
     fn keep_time(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let has_rung = Pin::new(&mut self.timer).poll(cx).is_ready();
         let (mut state, mut health) = (self.link.state(), Health::Well);

@@ -1,7 +1,7 @@
-//! The caller's end of one attempt at a call. Dropping it gives the call up.
+//! The caller's side of one attempt at a call. Dropping it cancels the call.
 //!
-//! The member gets room to send only when the caller asks for a message and there is none: who reads slowly holds up its own stream,
-//! and no other.
+//! The client extends the stream's flow-control window only when the caller asks for a message and none is buffered. A
+//! slow reader therefore blocks only its own stream.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,19 +19,19 @@ use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::time::NEVER;
 
-/// Requests that may wait on one stream for the member to take them.
+/// The maximum number of request bytes that can be queued on one stream.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
 
-/// How a call begins, and until when its deadline holds.
+/// How a call starts, and how long its deadline applies.
 #[derive(Clone, Copy)]
 pub(crate) enum Shape<'a> {
-    /// The only request; until the end.
+    /// A unary call with its request. The deadline applies until the call ends.
     Unary(&'a [u8]),
-    /// The only request; until the first answer.
+    /// A server-streaming call with its only request. The deadline applies until the first response.
     Download(&'a [u8]),
-    /// The first request; until the first answer.
+    /// A bidirectional stream with its first request. The deadline applies until the first response.
     Dialogue(&'a [u8]),
-    /// Nothing is said, or waited for.
+    /// A stream that is opened without sending a request or waiting for a response.
     Open,
 }
 
@@ -40,11 +40,11 @@ pub(crate) struct Attempt<'a> {
     pub shape: Shape<'a>,
     pub token: &'a str,
     pub deadline: Duration,
-    /// There is a balancer, which wants to hear if the call is slow and may move it.
+    /// True unless the channel is pinned. The balancer then learns when the call is slow and may move it.
     pub is_balanced: bool,
 }
 
-/// The requests of a stream. Dropping it ends nothing.
+/// The sending half of a stream. Dropping it does not end the stream.
 #[derive(Clone)]
 pub struct Sender {
     link: Arc<Link>,
@@ -52,17 +52,17 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Queues a request. Fails if the stream has ended, or if 16 MiB wait already.
+    /// Queues a request. Fails if the stream has ended or if 16 MiB are already queued.
     pub fn send(&self, request: &impl prost::Message) -> Result<()> {
         self.send_bytes(&request.encode_to_vec())
     }
 
-    /// The same, encoded.
+    /// Like [`Self::send`], but takes an encoded request.
     pub fn send_bytes(&self, request: &[u8]) -> Result<()> {
         self.queue(framed(request, self.link.options.gzip), false)
     }
 
-    /// Says that no more requests come. Answers still do.
+    /// Closes the sending half of the stream. Responses can still be received.
     pub fn finish(&self) {
         _ = self.queue(Bytes::new(), true);
     }
@@ -81,7 +81,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Gives the call up.
+    /// Cancels the call.
     pub(crate) fn cancel(&self) {
         let mut state = self.link.state();
         state.end(self.stream, Ok(()));
@@ -98,12 +98,13 @@ fn framed(message: &[u8], gzip: bool) -> Bytes {
 pub(crate) struct Exchange {
     pub sender: Sender,
     deframer: Deframer,
-    /// What was granted and has not been taken into the deframer.
+    /// The bytes of flow-control window that were granted and have not yet been passed to the deframer.
     window_bytes: usize,
 }
 
 impl Exchange {
-    /// Makes the attempt, as far as its shape says. With it comes the first answer, empty if none was waited for.
+    /// Starts the attempt and waits for as much as its [`Shape`] requires. Also returns the first response, which is
+    /// empty for `Shape::Open`.
     pub async fn begin(link: &Arc<Link>, attempt: &Attempt<'_>) -> Result<(Exchange, Bytes)> {
         let mut exchange = Exchange::open(link, attempt)?;
         if matches!(attempt.shape, Shape::Open) {
@@ -124,7 +125,7 @@ impl Exchange {
         if deadline <= now {
             return Err(Error::Unavailable(Status::deadline_exceeded("no time was left to ask")));
         }
-        // Rounded up, so that it mostly is the text of the last call, which HPACK has kept.
+        // Round up to milliseconds, so that the header usually equals that of the previous call and HPACK can reuse it.
         let millis = deadline.saturating_sub(now).as_nanos().div_ceil(1_000_000).max(1) as u64;
         let timeout = (is_unary && deadline < NEVER).then(|| grpc::format_timeout(Duration::from_millis(millis)));
         let gzip = options.gzip.then_some("gzip");
@@ -176,7 +177,7 @@ impl Exchange {
         Ok(Exchange { sender: Sender { link: link.clone(), stream }, deframer, window_bytes: WINDOW_BYTES })
     }
 
-    /// The next answer. Nothing is lost if this is dropped.
+    /// Returns the next response. The future is safe to cancel.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         poll_fn(|cx| self.poll(cx)).await.inspect_err(|error| {
             if error.code() == tonic::Code::DeadlineExceeded {
@@ -233,7 +234,8 @@ impl Drop for Exchange {
         state.calls.remove(stream);
         state.flush();
         drop(state);
-        // Callers with less patience than the client would otherwise hide a silent member from it.
+        // Count a canceled wait against the member. Otherwise callers whose timeouts are shorter than the client's
+        // would prevent it from detecting an unresponsive member.
         if was_waiting {
             link.miss(Health::Doubted);
         }

@@ -1,10 +1,10 @@
-//! One connection to one member.
+//! One HTTP/2 connection to one member.
 //!
-//! Callers write their frames into the HTTP/2 core themselves, under a lock ([`exchange`]); one task moves the bytes and keeps the
-//! only timer ([`driver`]); [`state`] is what both see. So a call costs no task, channel or timer, and whatever was called since the
-//! last write leaves in the next.
+//! Callers write their frames directly into the HTTP/2 state machine, under a lock ([`exchange`]). One task performs
+//! the socket I/O and owns the only timer ([`driver`]). Both share the [`state`]. A call therefore needs no task,
+//! channel or timer of its own, and all requests since the last write are batched into the next one.
 //!
-//! Absent: retries, and any knowledge of other members.
+//! This layer does not retry and knows nothing about other members.
 
 mod driver;
 mod exchange;
@@ -22,36 +22,38 @@ use crate::address::Address;
 use crate::options::{ConnectOptions, Mutant};
 use crate::time::Clock;
 
-/// What a member may send on a stream that nobody reads.
+/// The flow-control window of a stream: how much a member may send before the caller reads.
 const WINDOW_BYTES: usize = 1 << 20;
 
-/// Says nothing about the member's health.
+/// The error message for a connection at its limit of concurrent streams. It does not indicate an unhealthy member.
 pub(crate) const BUSY: &str = "the member takes no more calls at once";
 
-/// The life of a connection, in order.
+/// The phases of a connection, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
-    /// The member has not spoken yet. That its system takes connections says nothing.
+    /// The member has not sent its HTTP/2 settings yet. An accepted TCP connection does not show that the process
+    /// works.
     Greeting,
     Open,
-    /// Finishes its calls, and takes no new ones.
+    /// The connection completes its calls in flight and accepts no new ones.
     Draining,
     Closed,
 }
 
-/// What is known of a member, best first. Calls make it worse; only a check makes it better.
+/// The known health of a member, best first. Failed or slow calls lower it, and only the health check loop raises it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
     Well,
-    /// It has failed a call, or is back from an absence.
+    /// A call to the member has failed, or the member has just reconnected.
     Doubted,
-    /// It keeps calls waiting. That is worse: a write that is refused can go elsewhere.
+    /// The member leaves calls waiting. This is worse than failing them, because a rejected write can be retried
+    /// elsewhere.
     Silent,
 }
 
 pub(crate) struct Link {
     state: Mutex<State>,
-    /// The health has become worse.
+    /// Notified when the health becomes worse.
     pub worsened: Notify,
     pub options: Arc<ConnectOptions>,
     pub clock: Clock,
@@ -81,7 +83,7 @@ impl Link {
         Locked::new(&self.state)
     }
 
-    /// None if it takes no calls.
+    /// Returns the member's health, or `None` if the connection does not accept calls.
     pub fn health(&self) -> Option<Health> {
         let state = self.state();
         (state.phase == Phase::Open).then_some(state.health)
@@ -91,7 +93,7 @@ impl Link {
         self.state().health = health;
     }
 
-    /// The member is no better than this.
+    /// Lowers the member's health to `health`, unless it is already that bad or worse.
     pub fn doubt(&self, health: Health) {
         let mut state = self.state();
         if state.health < health {
@@ -101,29 +103,30 @@ impl Link {
         }
     }
 
-    /// The same, for an answer that did not come.
+    /// Like `doubt`, for a response that did not arrive.
     fn miss(&self, health: Health) {
         if !self.options.has(Mutant::NeverLeavesBlackHole) {
             self.doubt(health);
         }
     }
 
-    /// Whether anybody waits here who could go elsewhere if the member were stuck.
+    /// Returns whether any open call could move to another member if this one were stuck.
     pub fn has_listeners(&self) -> bool {
         self.state().calls.values().any(|call| call.is_movable && call.end.is_none())
     }
 
-    /// A check begins.
+    /// Resets the record of which calls have received data. Called at the start of a health check.
     pub fn forget_arrivals(&self) {
         self.state().calls.values_mut().for_each(|call| call.is_answered = false);
     }
 
-    /// Ends the calls that can go on elsewhere. One whose answer is arriving stays: its size may be what kept the check waiting.
+    /// Ends the calls that can continue on another member. A call that is receiving data stays, because its large
+    /// response may be what delayed the health check.
     pub fn evict(&self) {
         self.state().evict("the member fails its health check", &|call| !call.is_answered);
     }
 
-    /// Takes no more calls, and closes after the last.
+    /// Stops accepting calls, and closes the connection after the last call has ended.
     pub fn retire(&self) {
         self.state().drain();
     }

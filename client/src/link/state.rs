@@ -1,4 +1,4 @@
-//! The calls on a connection, and what frames and time do to them. No I/O.
+//! The state of the calls on a connection, and how frames and timeouts change it. This module performs no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -18,34 +18,36 @@ pub(super) struct State {
     pub core: Connection,
     pub phase: Phase,
     pub health: Health,
-    /// Each is here until its caller lets go of it.
+    /// A call stays in this map until its caller drops it.
     pub calls: BTreeMap<StreamId, Pending>,
     alarms: BTreeSet<(Duration, StreamId)>,
     pub driver: Option<Waker>,
     woken: Vec<Waker>,
 }
 
-/// What has come for a call.
+/// The state of one call, including the data received for it.
 #[derive(Default)]
 pub(super) struct Pending {
     pub is_unary: bool,
     pub is_movable: bool,
     pub has_said_all: bool,
     pub deadline: Duration,
-    /// When it counts as slow, and after that its deadline.
+    /// The next time at which the call needs attention: first when it counts as slow, then its deadline.
     pub alarm: Option<Duration>,
-    /// A copy, so that an answer which is kept pins no read buffer. The stream's window bounds it.
+    /// The received data. It is copied, so that a retained response does not pin a read buffer. The stream's
+    /// flow-control window limits its size.
     pub data: BytesMut,
-    /// Data have come since the last check began.
+    /// Whether data has arrived since the last health check started.
     pub is_answered: bool,
     pub end: Option<Result<()>>,
     pub caller: Option<Waker>,
 }
 
-/// The state under its lock. Tasks are woken only when that is free: each would take it at once, and a runtime that shuts down
-/// may even drop them in place of waking.
+/// A lock guard for the state that wakes tasks only after it has released the lock. A woken task would immediately
+/// contend for the lock, and a runtime that is shutting down may drop the task instead, whose destructor takes the
+/// lock.
 pub(super) struct Locked<'a> {
-    // Dropped in this order.
+    // Fields are dropped in declaration order, so the lock is released first.
     state: MutexGuard<'a, State>,
     woken: Woken,
 }
@@ -112,7 +114,7 @@ impl State {
         self.alarms.first().map_or(NEVER, |(at, _)| *at).min(self.core.next_tick().unwrap_or(NEVER))
     }
 
-    /// Ends the calls whose time is up, and tells what the waiting says about the member.
+    /// Ends the calls whose deadline has passed. Returns the member's health as indicated by slow and expired calls.
     pub fn ring(&mut self, now: Duration) -> Health {
         let mut health = Health::Well;
         while let Some(&(_, stream)) = self.alarms.first().filter(|(at, _)| *at <= now) {
@@ -128,7 +130,7 @@ impl State {
         health
     }
 
-    /// The first end of a call counts. What came before it is still read.
+    /// Ends a call, unless it has already ended. The caller can still read the data that arrived earlier.
     pub fn end(&mut self, stream: StreamId, end: Result<()>) {
         let Some(call) = self.calls.get_mut(&stream).filter(|call| call.end.is_none()) else { return };
         call.end = Some(end);
@@ -188,7 +190,7 @@ impl State {
     }
 }
 
-/// How these headers end a call, if they do.
+/// Returns the result of the call if these headers end it.
 fn ending(headers: &Headers, is_last: bool) -> Option<Result<()>> {
     match (headers.get("grpc-status"), headers.get(":status")) {
         (Some(b"0"), _) => Some(Ok(())),
@@ -197,7 +199,7 @@ fn ending(headers: &Headers, is_last: bool) -> Option<Result<()>> {
             Some(Err(Error::answered(Status::new(Code::from_bytes(code), text))))
         }
         (None, Some(b"200") | None) => is_last.then(|| Err(Error::cut_off("the answer ends without a status"))),
-        // No member speaks here, but a proxy or some other server.
+        // This response comes from a proxy or another HTTP server, not from a member.
         (None, Some(status)) => {
             let text = format!("HTTP status {}", status.escape_ascii());
             let is_turned_away = matches!(status, b"401" | b"403" | b"404");

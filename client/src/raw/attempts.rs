@@ -1,6 +1,7 @@
-//! When a call is sent again: the one place that does so.
+//! The retry loop for calls.
 //!
-//! A write is, only if every attempt so far is known not to have happened. The deadline and the growing pauses bound the attempts.
+//! A write is retried only if every earlier attempt is known not to have been applied. The deadline and the exponential
+//! backoff limit the number of attempts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,13 @@ use crate::error::{Error, Result};
 use crate::link::{Attempt, Exchange, Shape};
 use crate::options::Mutant;
 
-/// For so many times the client's patience a call keeps away from silent members: long enough for an election among the others.
+/// A call avoids silent members for this multiple of the health check timeout (`patience`). That is long enough for the
+/// other members to elect a leader.
 const CHOOSY_FOR: u32 = 3;
 
 impl Channel {
-    /// The call and its first answer. Boxed, so that it is compiled once and its callers stay small.
+    /// Starts a call and returns it with its first response. The future is boxed, so that it is compiled once and the
+    /// callers' futures stay small.
     pub(crate) fn begin<'a>(
         &'a self,
         call: &'a Call<'a>,
@@ -48,7 +51,8 @@ impl Channel {
         })
     }
 
-    /// Gives the last error. `is_in_doubt` is set if any attempt may have happened.
+    /// Tries the call with one token until it succeeds or cannot be retried, and then returns the last error. Sets
+    /// `is_in_doubt` if any attempt may have been applied.
     pub(super) async fn attempts(
         &self,
         call: &Call<'_>,
@@ -69,7 +73,7 @@ impl Channel {
                 Err(error) => error,
             };
             *is_in_doubt |= error.may_have_happened();
-            // The first failure is most likely that member's alone.
+            // The first failure most likely affects only that member, so the first retry has no backoff.
             let next = if failures == 0 { clock.now() } else { clock.after(balancer.pause(failures)) };
             let is_safe =
                 || call.is_repeatable || !error.may_have_happened() || options.has(Mutant::RepeatsDoubtfulWrite);

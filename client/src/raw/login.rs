@@ -1,6 +1,7 @@
-//! The token that calls show. It is renewed when a member refuses it, once for all the calls that were refused.
+//! Obtains the auth token that calls send. When a member rejects the token, one login renews it for all rejected calls.
 //!
-//! A task logs in, not the caller: that may be a watch which nobody reads just now, and all others would wait for it.
+//! The login runs in its own task. If it ran in the caller's future, a watch that is not being polled could block all
+//! other calls.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -16,13 +17,14 @@ use crate::link::Shape;
 use crate::locked;
 use crate::options::ConnectOptions;
 
-/// New tokens for one call. More than one, for users and roles may change between a login and its call.
+/// The maximum number of new tokens for one call. One is not enough, because a change of users or roles between the
+/// login and the call can invalidate the token.
 pub(super) const LOGINS_MAX: u32 = 3;
-/// One login is tried no longer, so that its task ends even in a client without a time-out.
+/// The maximum duration of one login, so that its task ends even if the client has no timeout.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Login {
-    /// None: log in first. Empty: none is needed.
+    /// `None` means that the client must log in first. An empty token means that no token is needed.
     token: Mutex<Option<Arc<str>>>,
     under_way: Mutex<Weak<SetOnce<Result<Arc<str>>>>>,
 }
@@ -33,7 +35,7 @@ impl Login {
         Login { token: Mutex::new(token.map(Arc::from)), under_way: Default::default() }
     }
 
-    /// Begins with the same token, but waits for no login of this one.
+    /// Returns an independent login state that starts with the same token and does not wait for this one's logins.
     pub fn fork(&self) -> Login {
         Login { token: Mutex::new(self.known()), under_way: Default::default() }
     }
@@ -44,7 +46,8 @@ impl Login {
 }
 
 impl Channel {
-    /// Its errors are those of the call that needs the token: never in doubt.
+    /// Returns the token, logging in if necessary. The call that needs the token has not been sent yet, so errors are
+    /// never `InDoubt`.
     pub(super) async fn token(&self, deadline: Duration) -> Result<Arc<str>> {
         match self.login.known() {
             Some(token) => Ok(token),
@@ -69,9 +72,9 @@ impl Channel {
             let token = tokio::select! {
                 biased;
                 token = outcome.wait() => token.clone(),
-                () = self.balancer.clock.timer(deadline) => return Err(Error::unsent("no login in time")),
+                () = self.balancer.clock.timer(deadline) => return Err(Error::unsent("authentication timed out")),
             };
-            // Whoever began it may have had less time.
+            // If another caller started the login, its deadline may have been earlier than ours, so try again.
             if is_ours || !matches!(token, Err(Error::Unavailable(_))) {
                 return token;
             }
@@ -82,7 +85,8 @@ impl Channel {
         if let Some(token) = self.login.known() {
             return Ok(token);
         }
-        let (name, password) = self.balancer.options.user.clone().expect("only a user's token is ever missing");
+        let (name, password) =
+            self.balancer.options.user.clone().expect("the token is missing only if a user is configured");
         let request = pb::AuthenticateRequest { name, password }.encode_to_vec();
         let call = Call::read("/etcdserverpb.Auth/Authenticate").with_leader(true);
         let answer = self.attempts(&call, Shape::Unary(&request), "", deadline, &mut false).await;
@@ -96,9 +100,10 @@ impl Channel {
         Ok(token)
     }
 
-    /// Whether another token than `shown` would mend this error, and can be had. The next call then has one.
+    /// Returns whether a new token would resolve this error and can be obtained. If so, discards the token `shown`, so
+    /// that the next call logs in again.
     pub(super) fn drops_token(&self, error: &Error, shown: &Arc<str>) -> bool {
-        // Without a token a member goes by the name in the certificate.
+        // Without a token, the member identifies the user by the common name of the client certificate.
         let was_mistaken =
             shown.is_empty() && matches!(error, Error::Refused(status) if status.code() == Code::PermissionDenied);
         let helps = (error.is_about_the_token() || was_mistaken) && self.balancer.options.user.is_some();

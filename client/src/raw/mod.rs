@@ -1,4 +1,5 @@
-//! Any call by its path, with the messages of [`proto`]: for proxies, tools and what [`Client`](crate::Client) has no method for.
+//! Raw gRPC calls, addressed by method path and using the messages of [`proto`]. They are meant for proxies, for tools
+//! and for methods that [`Client`](crate::Client) does not offer.
 //!
 //! ```no_run
 //! use evenkeel_client::raw::proto::etcdserverpb as pb;
@@ -28,7 +29,8 @@ pub use crate::link::Sender;
 use crate::link::{Exchange, Shape};
 use crate::options::ConnectOptions;
 
-/// Connections to a cluster, made when first needed. Clones share them, and they close after the last clone and stream.
+/// A set of connections to a cluster, which are opened on first use. Clones share the connections, which close when the
+/// last clone and the last stream are dropped.
 #[derive(Clone)]
 pub struct Channel {
     pub(crate) balancer: Arc<Balancer>,
@@ -36,13 +38,13 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Spreads calls over the healthy endpoints, and tries again as far as [`Call`] allows.
+    /// Creates a channel that balances calls over the healthy endpoints and retries them as far as [`Call`] allows.
     pub fn balanced(endpoints: &[String], options: ConnectOptions) -> Channel {
         Channel::new(endpoints, options, false)
     }
 
-    /// Makes one attempt at each call, at one endpoint, without pauses or health checks. A call fails as soon as a dial does.
-    /// Only a token that no longer holds is renewed.
+    /// Creates a channel to one endpoint that makes one attempt for each call, without backoff or health checks. A call
+    /// fails as soon as a dial fails. It is retried only to replace an invalid auth token.
     pub fn pinned(endpoint: &str, options: ConnectOptions) -> Channel {
         Channel::new(&[endpoint.to_owned()], options, true)
     }
@@ -52,61 +54,63 @@ impl Channel {
         Channel { balancer: Arc::new(Balancer::new(endpoints, Arc::new(options), is_pinned)), login }
     }
 
-    /// A pinned channel with the same options and token, and a connection of its own.
+    /// Returns a pinned channel with the same options and token and its own connection.
     pub fn at(&self, endpoint: &str) -> Channel {
         let balancer = Balancer::new(&[endpoint.to_owned()], self.balancer.options.clone(), true);
         Channel { balancer: Arc::new(balancer), login: Arc::new(self.login.fork()) }
     }
 
-    /// Waits for a connection, and logs in. Fails as soon as every endpoint has failed once.
+    /// Waits for a connection and authenticates. Fails as soon as every endpoint has failed once.
     pub async fn ready(&self) -> Result<()> {
         let deadline = self.balancer.clock.after(self.balancer.options.timeout);
         self.balancer.pick(Wish::Now, deadline).await?;
         self.token(deadline).await.map(drop)
     }
 
-    /// The endpoints in use.
+    /// Returns the current endpoints.
     pub fn endpoints(&self) -> Vec<String> {
         self.balancer.urls()
     }
 
-    /// Replaces them. At those that go, calls are finished and watches move.
+    /// Replaces the endpoints. On removed endpoints, unary calls in flight complete and watches move to another
+    /// endpoint.
     pub fn set_endpoints(&self, endpoints: &[String]) {
         self.balancer.change_urls(&|urls| *urls = endpoints.to_vec());
     }
 
-    /// One request, one answer.
+    /// Makes a unary call.
     pub async fn unary<A: Message + Default>(&self, call: &Call<'_>, request: &impl Message) -> Result<A> {
         decode(self.unary_bytes(call, &request.encode_to_vec()).await?)
     }
 
-    /// The same, encoded.
+    /// Like [`Self::unary`], but with an encoded request and response.
     pub async fn unary_bytes(&self, call: &Call<'_>, request: &[u8]) -> Result<Bytes> {
         Ok(self.begin(call, Shape::Unary(request)).await?.1)
     }
 
-    /// Opens a stream, without waiting for the member to take it. It is not opened again when it breaks.
+    /// Opens a stream without waiting for the member to accept it. The stream is not reopened after a failure.
     pub async fn stream(&self, call: &Call<'_>) -> Result<(Sender, Receiver)> {
         let (receiver, _) = self.begin(call, Shape::Open).await?;
         Ok((receiver.exchange.sender.clone(), receiver))
     }
 }
 
-/// The answers of a stream. Dropping it gives the stream up.
+/// The receiving half of a stream. Dropping it cancels the stream.
 pub struct Receiver {
     exchange: Exchange,
     channel: Channel,
-    /// With which it was opened.
+    /// The auth token that the stream was opened with.
     token: Arc<str>,
 }
 
 impl Receiver {
-    /// The next answer, or None after a good end. Safe to cancel.
+    /// Returns the next response, or `None` if the stream ended successfully. The future is safe to cancel.
     pub async fn message<A: Message + Default>(&mut self) -> Result<Option<A>> {
         self.message_bytes().await?.map(decode).transpose()
     }
 
-    /// The same, encoded. An error says nothing about requests that were sent earlier.
+    /// Like [`Self::message`], but returns the encoded response. An error does not indicate whether earlier requests
+    /// were applied.
     pub async fn message_bytes(&mut self) -> Result<Option<Bytes>> {
         self.exchange.next().await.inspect_err(|error| _ = self.channel.drops_token(error, &self.token))
     }

@@ -1,7 +1,9 @@
-//! A watch that outlives its member: every event once, in order, or word that compaction has taken some.
+//! Watches that survive the failure of their member. A watch delivers every event exactly once and in order, or reports
+//! that compaction has removed events.
 //!
-//! It is a position, the first revision that its reader has not got, and a stream of its own that is opened again from there. Only
-//! whole revisions move the position, so fragments are joined first. There is no task and no queue: a watch does its work when it is read.
+//! Each watch has its own gRPC stream and a *position*, which is the first revision that the reader has not received.
+//! After a failure, the stream is reopened at the position. Only complete revisions advance the position, so fragments
+//! are reassembled first. A watch has no task and no queue: it does its work when it is polled.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,10 +23,10 @@ use crate::messages::Messages;
 use crate::options::Mutant;
 
 const PATH: &str = "/etcdserverpb.Watch/Watch";
-/// In an answer to a request for progress.
+/// The watch ID in the response to a progress request, which applies to the whole stream.
 const WHOLE_STREAM: i64 = -1;
 
-/// Steers a watch. Dropping it ends nothing.
+/// A handle that controls a watch. Dropping it does not end the watch.
 #[derive(Clone)]
 pub struct Watcher {
     id: i64,
@@ -47,7 +49,7 @@ struct Wishes {
 impl Wishes {
     fn tell(&self) {
         if let Some(sender) = self.sender.as_ref().filter(|_| self.wants_progress) {
-            // If the stream has broken, the next one is told.
+            // If the stream has failed, the request is sent again on the next stream.
             _ = sender
                 .send(&pb::WatchRequest { request_union: Some(RequestUnion::ProgressRequest(Default::default())) });
         }
@@ -55,18 +57,21 @@ impl Wishes {
 }
 
 impl Watcher {
-    /// The id in its responses.
+    /// Returns the watch ID that the responses contain.
     pub fn watch_id(&self) -> i64 {
         self.id
     }
 
-    /// Who created the watch, and at which revision.
+    /// Returns the header of the creation response, which identifies the member and its revision.
     pub fn header(&self) -> &pb::ResponseHeader {
         &self.header
     }
 
-    /// Asks for a response without events, up to whose revision all was told. A member ignores this while the watch is catching up,
-    /// and etcd also until something is written after the watch has resumed: ask again.
+    /// Requests a progress notification: a response without events that confirms that all events up to its revision
+    /// have been delivered.
+    ///
+    /// A member ignores the request while the watch is catching up. After a watch has resumed, etcd also ignores it
+    /// until the next write. Repeat the request if no notification arrives.
     pub async fn request_progress(&self) -> Result<()> {
         let mut wishes = locked(&self.steering.wishes);
         if wishes.sender.is_none() {
@@ -77,7 +82,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Ends the watch, whether or not a member can be reached. Its next response says `canceled`, and is the last.
+    /// Cancels the watch, even if no member is reachable. The next response has `canceled` set and is the last one.
     pub async fn cancel(&self) -> Result<()> {
         self.steering.canceled.notify_one();
         if let Some(sender) = locked(&self.steering.wishes).sender.take() {
@@ -88,12 +93,13 @@ impl Watcher {
 }
 
 impl Channel {
-    /// Returns when a member has created the watch. From then on it resumes, for as long as it is read, after every passing
-    /// failure; on a pinned channel it ends with it. A response that says `canceled` is the last.
+    /// Starts a watch and returns when a member has created it. As long as the stream is read, the watch resumes after
+    /// every transient failure. On a pinned channel, such a failure ends the watch instead. A response with `canceled`
+    /// set is the last one.
     pub async fn watch(&self, create: pb::WatchCreateRequest) -> Result<(Watcher, Messages<pb::WatchResponse>)> {
         let shows_progress = create.progress_notify;
         let told_before = if self.balancer.is_pinned { 0 } else { create.start_revision };
-        // Progress keeps the position of a quiet watch ahead of compaction.
+        // Always request progress notifications: they keep the position of an idle watch ahead of the compact revision.
         let mut create = pb::WatchCreateRequest { progress_notify: true, ..create };
         let (receiver, created) = self.create_watch(&create).await?;
         let header = created.header.unwrap_or_default();
@@ -153,7 +159,7 @@ impl Channel {
     }
 }
 
-/// A reason may be a status, as Go prints it.
+/// Converts a watch's cancel reason into an error. The reason can be a gRPC status in Go's text format.
 pub(crate) fn refusal(reason: &str) -> Error {
     let status = reason.strip_prefix("rpc error: code = ").and_then(|rest| rest.split_once(" desc = "));
     let (name, text) = status.unwrap_or(("", reason));
@@ -163,13 +169,14 @@ pub(crate) fn refusal(reason: &str) -> Error {
 
 struct Watch {
     watcher: Watcher,
-    /// Its `start_revision` is the position.
+    /// The request that reopens the watch. Its `start_revision` is the position.
     create: pb::WatchCreateRequest,
     receiver: Receiver,
     shows_progress: bool,
-    /// The position at which this stream took over. A member of etcd that lags may speak of earlier revisions.
+    /// The position at which the current stream was opened. A lagging etcd member may report earlier revisions, which
+    /// are ignored.
     told_before: i64,
-    /// Streams in a row that did not last, and when this one will have.
+    /// The number of consecutive short-lived streams. The count resets if the current stream lasts until `lasted_at`.
     failures: u32,
     lasted_at: Duration,
 }
@@ -208,7 +215,7 @@ impl Watch {
         }
     }
 
-    /// Moves the position. False if the response is nothing for the reader.
+    /// Advances the position. Returns false if the response must not be delivered to the reader.
     fn advance(&mut self, response: &mut pb::WatchResponse) -> bool {
         let position = &mut self.create.start_revision;
         if response.canceled {
@@ -225,7 +232,7 @@ impl Watch {
         }
         let revision = |event: &evenkeel_proto::mvccpb::Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         response.events.retain(|event| self.told_before <= revision(event));
-        // Not the header's revision: while a watch catches up that is ahead of the events.
+        // Use the last event's revision. While a watch is catching up, the header's revision is ahead of the events.
         let Some(last) = response.events.last() else { return false };
         *position = revision(last).saturating_add(1);
         true
