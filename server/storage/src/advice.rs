@@ -1,30 +1,31 @@
-//! What to do about data that cannot be read: one text for every message that says so.
+//! Recovery advice that is shared by all error messages about unreadable data.
 
-/// It must hold for a member of a cluster and for one alone, whose directory is the only copy of everything: nobody may
-/// be told to remove that. (`docs/recovery.md` has the steps.)
-pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not delete them. If the other members of its \
-     cluster have a quorum, move the data directory aside and start it with --initial-cluster-state existing --replace; if \
-     they have their data but no quorum, start the one with the newest data with --force-new-cluster; if it is \
-     the only member, restore a backup, or put back a copy of the directory that was made while it was stopped. \
-     `evenkeel util check --data-dir DIR` says what is lost, and `evenkeel util accept-loss --data-dir DIR` gives up lost \
-     WAL entries so that the member can start without them";
+/// The advice for corruption. It must be correct both for a member with peers and for a single-member cluster, whose
+/// data directory is the only copy, so it must never recommend deleting the directory. The manual's page on disaster
+/// recovery describes the steps.
+pub(crate) const DAMAGED: &str = "This member cannot trust its data. Do not delete the data directory. If the \
+     other members of its cluster have a quorum, move the data directory aside and start this member with \
+     --initial-cluster-state existing --replace. If they have their data but no quorum, start the member with the \
+     newest data with --force-new-cluster. If this is the only member, restore a backup, or a copy of the directory \
+     that was made while the member was stopped. `evenkeel util check --data-dir DIR` reports what is lost, and \
+     `evenkeel util accept-loss --data-dir DIR` discards lost WAL entries so that the member can start without them";
 
-/// A message without the general advice about corruption, for a report that gives its own.
+/// Returns `message` without the general advice about corruption, for reports that give their own advice.
 pub fn without_advice(message: &impl std::fmt::Display) -> String {
     let message = message.to_string();
     message.strip_suffix(DAMAGED).and_then(|rest| rest.strip_suffix(". ")).unwrap_or(&message).to_owned()
 }
 
-/// Nothing is wrong with them: to set them aside would lose them.
-pub(crate) const OTHER_FORMAT: &str = "it has a data format that this build does not know, so a newer build wrote it. The data are \
-     whole: start that build again";
+/// The advice for a newer data format. The data is intact, so moving it aside would lose it needlessly.
+pub(crate) const OTHER_FORMAT: &str = "a newer build wrote this file in a data format that this build does not know. \
+     The data is intact: start that build again";
 
 /// Why a header cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadHeader {
-    /// It is whole, and has the format of another release.
+    /// The header is intact but has the format of another release.
     OtherFormat,
-    /// It is not what was written.
+    /// The header is corrupt.
     Damaged(&'static str),
 }
 

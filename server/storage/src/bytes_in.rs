@@ -1,4 +1,4 @@
-//! Taking fixed-width little-endian numbers off the front of bytes that may be too short.
+//! Reads fixed-width little-endian integers from the front of a byte slice. Returns `None` if the slice is too short.
 
 pub(crate) fn take_u8(bytes: &mut &[u8]) -> Option<u8> {
     let (&first, rest) = bytes.split_first()?;

@@ -1,8 +1,9 @@
-//! A bounded cache of values, keyed by where they lie. A hit changes nothing in it, so a list pays no upkeep.
+//! A bounded cache of values, keyed by their location in the WAL. A hit does not reorder anything, so a large range
+//! request causes no bookkeeping.
 //!
-//! It has two parts, each first in, first out. Values that were just written are wanted for a moment, by watchers, and most
-//! of them never again: they have the small part. A value that had to be read from the log has shown that it is wanted, and
-//! comes into the large one. So writes alone never fill it, and never push out what is read.
+//! The cache has two FIFO partitions. The small one holds values that were just written: watchers need them briefly,
+//! and most are never read again. The large one holds values that had to be read from the WAL. Writes alone therefore
+//! never fill the cache and never evict values that are being read.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -10,32 +11,34 @@ use std::collections::VecDeque;
 use bytes::{Bytes, BytesMut};
 use hashbrown::HashTable;
 
-/// Segment and offset.
+/// A segment number and an offset in that segment.
 pub(crate) type Key = (u32, u32);
 
-/// Bytes a cached value costs beside its own.
+/// The overhead of one cached value in bytes.
 const SLOT_BYTES: usize = 96;
-/// Values that were just written have this part of the cache.
+/// The partition for newly written values gets 1/N of the cache.
 const WRITTEN_PART: usize = 8;
-/// A value longer than this part of its part is not kept.
+/// A value that is larger than 1/N of its partition is not cached.
 const LARGEST_PART: usize = 2;
-/// Small values share allocations of this size, or of a sixteenth of their part. They come and go together.
+/// Small values share allocations of this size, or of 1/16 of their partition if that is less. FIFO order means that
+/// the values of one allocation are evicted at about the same time.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The memory of one part.
+/// The memory accounting and allocation of one partition.
 #[derive(Default)]
 struct Room {
     limit_bytes: usize,
     bytes: usize,
-    /// What is left of the newest chunk.
+    /// The unused remainder of the newest chunk.
     chunk: BytesMut,
 }
 
-/// Values come in the order of the log, so they need no table: each write would touch two cold places of it.
+/// The partition for newly written values. They arrive in WAL order, so binary search replaces a hash table, in which
+/// each write would touch two cold cache lines.
 #[derive(Default)]
 struct Written {
     room: Room,
-    /// Ascending.
+    /// The locations of the values, in ascending order.
     places: VecDeque<u64>,
     values: VecDeque<Bytes>,
 }
@@ -43,9 +46,9 @@ struct Written {
 #[derive(Default)]
 struct Read {
     room: Room,
-    /// Oldest first, with what each costs.
+    /// The location and cost of each value, oldest first.
     queue: VecDeque<(u64, usize)>,
-    /// Never walked in its own order.
+    /// No behavior depends on this table's iteration order.
     values: HashTable<(u64, Bytes)>,
 }
 
@@ -87,7 +90,7 @@ impl Cache {
         self.written.get(number(key)).or_else(|| self.read.get(number(key)))
     }
 
-    /// Keeps a copy of a value that was just written, if it lies behind all others that were.
+    /// Caches a copy of a newly written value, unless its location is not after that of the previous one.
     pub fn written(&mut self, key: Key, value: &[u8]) {
         self.was_used.set(true);
         let Written { room, places, values } = &mut self.written;
@@ -96,20 +99,20 @@ impl Cache {
         }
         while room.limit_bytes < room.bytes + cost(value) {
             places.pop_front();
-            room.bytes -= cost(&values.pop_front().expect("it has bytes"));
+            room.bytes -= cost(&values.pop_front().expect("a partition over its limit is not empty"));
         }
         places.push_back(number(key));
         values.push_back(room.copy(value));
     }
 
-    /// Keeps a copy of a value that had to be read.
+    /// Caches a copy of a value that was read from the disk.
     pub fn read(&mut self, key: Key, value: &[u8]) {
         if self.get(key).is_some() || !self.read.room.takes(value) {
             return;
         }
         let Read { room, queue, values } = &mut self.read;
         while room.limit_bytes < room.bytes + cost(value) {
-            let (oldest, cost) = queue.pop_front().expect("it has bytes");
+            let (oldest, cost) = queue.pop_front().expect("a partition over its limit is not empty");
             room.bytes -= cost;
             if let Ok(found) = values.find_entry(hash(oldest), |(own, _)| *own == oldest) {
                 found.remove();
@@ -119,7 +122,7 @@ impl Cache {
         values.insert_unique(hash(number(key)), (number(key), room.copy(value)), |(place, _)| hash(*place));
     }
 
-    /// Forgets everything of a segment.
+    /// Evicts all values of a segment.
     pub fn forget(&mut self, segment: u32) {
         let (first, last) = (number((segment, 0)), number((segment, u32::MAX)));
         self.read.values.retain(|(place, _)| !(first..=last).contains(place));
@@ -129,7 +132,7 @@ impl Cache {
         room.bytes -= values.drain(gone).map(|value| cost(&value)).sum::<usize>();
     }
 
-    /// Gives all memory back, unless somebody has asked for a value or brought one since the last call.
+    /// Frees all memory, unless a value was looked up or inserted since the previous call.
     pub fn clear_if_unused(&mut self) {
         if !self.was_used.take() {
             *self = Cache::new(self.written.room.limit_bytes + self.read.room.limit_bytes);
@@ -157,7 +160,7 @@ impl Room {
         cost(value) <= self.limit_bytes / LARGEST_PART
     }
 
-    /// Counts it, too.
+    /// Copies a value and adds its cost to the partition's usage.
     fn copy(&mut self, value: &[u8]) -> Bytes {
         self.bytes += cost(value);
         let chunk_bytes = CHUNK_BYTES.min(self.limit_bytes / 16);

@@ -1,12 +1,12 @@
-//! The disk seam: every byte that must survive passes through [`Disk`] and [`File`].
+//! The disk I/O interface. All persistent data is read and written through [`Disk`] and [`File`].
 //!
-//! Paths are relative to the data directory. Calls that may have to wait for the medium return futures, those on
-//! names too: on a busy file system each may take seconds, and nobody may keep a runtime thread for that long.
-//! Nothing is durable before [`File::sync`] resolved, and a created, renamed or removed name is not durable
-//! before [`Disk::sync_dir`] of its directory resolved.
+//! Paths are relative to the data directory. Every operation that may block returns a future. That includes directory
+//! operations, which can take seconds on a busy file system and must not block a runtime thread. Data is not durable
+//! until [`File::sync`] has completed. The creation, renaming or removal of a file is not durable until
+//! [`Disk::sync_dir`] of its directory has completed.
 //!
-//! An error of any call is final for its caller: after a failed write or sync the state of the bytes is
-//! unknown, so the node stops. Nothing here is retried.
+//! This layer retries nothing. After a failed write or sync the contents of the file are unknown, so the member stops.
+//! The exception is a full disk during the write of a file that holds no acknowledged data, which callers may retry.
 
 use std::future::Future;
 use std::io;
@@ -16,69 +16,70 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// The outcome of a call, when it is there.
+/// The future result of a disk operation.
 pub type Pending<T = ()> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
 /// How [`Disk::open`] treats the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist; read only.
+    /// Opens an existing file for reading.
     Read,
-    /// Must exist; read and write.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// Created empty when absent, kept as it is when present; read and write.
+    /// Opens a file for reading and writing. A missing file is created, and an existing file is not truncated.
     Create,
 }
 
-/// A member's data directory. A call takes effect whether or not its future is awaited to the end; wait for it before
-/// you make one that rests on it.
+/// A member's data directory. An operation takes effect even if its future is dropped. Await an operation before you
+/// start another that depends on it.
 pub trait Disk: Send + Sync {
-    /// Creates a directory and its parents; an existing one is fine.
+    /// Creates a directory and its parents. Succeeds if the directory exists.
     fn create_dir_all(&self, dir: &str) -> Pending;
-    /// The plain file names in `dir`, sorted. An absent directory is `NotFound`.
+    /// Returns the sorted names of the regular files in `dir`. Fails with `NotFound` if the directory does not exist.
     fn list(&self, dir: &str) -> Pending<Vec<String>>;
     /// Opens a file.
     fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>>;
-    /// Renames a file, replacing the target. Atomic; durable after [`Disk::sync_dir`].
+    /// Renames a file atomically, replacing the target. The change is durable after [`Disk::sync_dir`].
     fn rename(&self, from: &str, to: &str) -> Pending;
-    /// Removes a file. Durable after [`Disk::sync_dir`].
+    /// Removes a file. The change is durable after [`Disk::sync_dir`].
     fn remove(&self, path: &str) -> Pending;
-    /// Makes the names in `dir` durable.
+    /// Makes the directory entries of `dir` durable.
     fn sync_dir(&self, dir: &str) -> Pending;
 }
 
-/// For whom a read is made.
+/// The priority of a read, expressed as who waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFor {
-    /// Everybody waits for it, as when an entry is applied: it is made before all others.
+    /// The whole member waits for the read, for example to apply an entry. It runs before all other reads.
     All,
-    /// One client, or something in the background. Such reads get equal shares of the disk.
+    /// One client or a background task waits for the read. Such reads get equal shares of the disk.
     One,
 }
 
-/// The outcomes of several reads, in the order in which they were asked for.
+/// The future results of several reads, in the order of the requested ranges.
 pub type Reading = Pin<Box<dyn Future<Output = Vec<io::Result<Bytes>>> + Send>>;
 
-/// One open file. Writes take effect in the order in which they were made, also when their futures are awaited in
-/// another order. All work begins with the call, not when its future is polled; reads stop when it is dropped.
-#[expect(clippy::len_without_is_empty, reason = "nobody asks, and it would be a second future")]
+/// An open file. Writes take effect in the order of the calls, even if their futures are awaited in another order. An
+/// operation starts when it is called, not when its future is polled. Dropping the future of a read cancels it.
+#[expect(clippy::len_without_is_empty, reason = "no caller needs is_empty")]
 pub trait File: Send + Sync {
-    /// The file's length in bytes, writes not yet durable included.
+    /// Returns the file's length in bytes, including writes that are not yet durable.
     fn len(&self) -> Pending<u64>;
-    /// Reads these ranges; one that reaches past the file's end fails with `UnexpectedEof`. What was written before the
-    /// call is seen, what is written later may be.
+    /// Reads these ranges. A range that extends past the end of the file fails with `UnexpectedEof`. The read sees all
+    /// writes made before the call, and may see later ones.
     fn read(&self, ranges: Vec<Range<u64>>, reader: ReadFor) -> Reading;
-    /// Writes `data` at `offset`, growing the file when needed. Visible to reads at once, durable after `sync`.
+    /// Writes `data` at `offset`, extending the file if necessary. The data is visible to reads immediately and durable
+    /// after `sync`.
     fn write_at(&self, offset: u64, data: Bytes) -> Pending;
-    /// Cuts or grows (with zeros) the file. Durable after `sync`.
+    /// Truncates the file or extends it with zeros. The change is durable after `sync`.
     fn set_len(&self, len: u64) -> Pending;
     /// Makes the file's bytes and length durable.
     fn sync(&self) -> Pending;
-    /// Writes and syncs in one go: one hand-over to the I/O thread instead of two.
+    /// Writes and then syncs, with one round trip to the I/O thread instead of two.
     fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending;
 }
 
-/// Reads one range of a file, as whoever scans it does.
+/// Reads one range of a file at normal priority.
 pub(crate) async fn read_at(file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
-    file.read(vec![range], ReadFor::One).await.pop().expect("an outcome for each range")
+    file.read(vec![range], ReadFor::One).await.pop().expect("a read returns one result for each range")
 }

@@ -1,8 +1,8 @@
-//! Files that keep etcd from starting on a directory of ours.
+//! Guard files that prevent etcd from starting on an Evenkeel data directory.
 //!
-//! When etcd finds no `.wal` file, it deletes its WAL directory, which holds all our values, and serves an empty store. That
-//! happens when an old image is rolled back. Before it does so, etcd 3.4 to 3.7 creates the directory `member/snap`, and it exits
-//! if a regular file has that name.
+//! If etcd finds no `.wal` file, it deletes its WAL directory, which holds all of Evenkeel's values, and serves an
+//! empty store. This could happen when a deployment is rolled back to an etcd image. Before the deletion, etcd 3.4 to
+//! 3.7 creates the directory `member/snap`, and it exits if a regular file has that name.
 
 use std::io;
 
@@ -11,8 +11,8 @@ use crate::wal::is_out_of_space;
 
 /// The empty file with the name of etcd's snapshot directory.
 pub const GUARD: &str = "snap";
-/// The file in a separate `--wal-dir`, which etcd may be given together with another data directory. etcd takes it for
-/// a WAL that it cannot read.
+/// The guard file in a separate `--wal-dir`, which etcd might be given together with another data directory. etcd
+/// treats the file as a WAL that it cannot read.
 pub(crate) const WAL_GUARD: &str = ".evenkeel.wal";
 
 /// Creates the guard unless it exists. Returns false if the disk is too full even for an empty file.

@@ -1,25 +1,33 @@
-//! Everything a member must not forget: its log, its values, its checkpoints.
+//! A member's persistent storage: the write-ahead log (WAL), the values and the checkpoints.
 //!
-//! - [`disk`]: the seam. Production brings [`real::RealDisk`], the simulator its own.
-//! - [`wal`]: the write-ahead log, written in batches, one sync each. It holds every entry exactly once, so it is
-//!   the value log as well.
-//! - [`value_log`]: reads values back out of log segments, through a bounded cache, and knows which segments
-//!   hold how much garbage.
-//! - [`checkpoint`]: the state machine's index and meta state as of one applied index, in one file.
-//! - [`guard`]: keeps etcd from starting on our files.
-//! - [`bbolt`]: etcd's database file, which is what a backup is.
+//! - [`disk`] defines the I/O interface. The server uses [`real::RealDisk`], and the simulator has its own
+//!   implementation.
+//! - [`wal`] is the WAL. It is written in batches, with one sync for each batch. It stores every entry exactly once,
+//!   and therefore also serves as the value log.
+//! - [`value_log`] reads values from WAL segments through a bounded cache, and tracks how much garbage each segment
+//!   holds.
+//! - [`checkpoint`] stores the state machine's key index and metadata as of one applied entry, in one file.
+//! - [`guard`] prevents etcd from starting on Evenkeel's files.
+//! - [`bbolt`] reads and writes etcd's database format, which is the format of snapshot files (backups).
 //!
-//! Restart = newest valid checkpoint + the log from the segment that checkpoint names ([`LogStart`]).
+//! Recovery loads the newest valid checkpoint and then replays the WAL from the segment that the checkpoint names
+//! ([`LogStart`]).
 //!
-//! What is promised: after a power loss at any moment, and with any part of what was not yet synced lost or torn,
-//! everything acknowledged is read back and opening never refuses. Rot of anything acknowledged is refused with
-//! file and offset, or is a read error; it is never served. The one exception is the newest batch, until the
-//! end file covers it ([`Wal::sync_end_file`]): corruption there looks like a torn write. A member of a cluster still learns
-//! which entries it may have lost ([`Wal::missing_entries`]).
+//! # Guarantees
 //!
-//! Deliberately absent: knowledge of what a payload means, retries (an I/O error is final, but for a file that does not
-//! fit on a full disk: whoever wrote it may try again), threads outside [`real`], and any state that differs between
-//! production and simulation.
+//! After a power loss at any moment, in which any unsynced data may be lost or torn, the WAL opens successfully and
+//! returns everything that was acknowledged.
+//!
+//! Corrupt data is never served. Corruption of acknowledged data causes an error with the file and the offset, either
+//! at startup or when the data is read. The one exception is the newest batch: until the end file covers it
+//! ([`Wal::sync_end_file`]), corruption there looks like a torn write. A member with peers still learns which entries
+//! it may have lost ([`Wal::missing_entries`]).
+//!
+//! # Non-goals
+//!
+//! This crate does not interpret payloads, starts no threads outside [`real`], and has no state that differs between
+//! production and simulation. It does not retry I/O. An I/O error is fatal, except that the caller may try again if a
+//! new file does not fit on a full disk.
 
 pub mod bbolt;
 pub mod checkpoint;
@@ -41,5 +49,5 @@ pub use value_log::{
 };
 pub use wal::{Batch, Committed, LogStart, Options, Place, Recovered, Release, Wal, WalError, is_out_of_space};
 
-/// The longest single record, in the log and in a checkpoint: 256 MiB.
+/// The maximum size of one record in the WAL or in a checkpoint: 256 MiB.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;

@@ -1,12 +1,14 @@
-//! The real disk: a data directory on the file system. The only file that names `std::fs`.
+//! The production implementation of [`Disk`]: a data directory on the file system. In this crate, only this module and
+//! its submodules use `std::fs`.
 //!
-//! One thread per disk does all writes and syncs, in the order in which they were asked for. A few others read, write the
-//! WAL's end file, and do what concerns names: see `real/pool.rs`. The caller's thread never waits for the medium; it only looks whether the page cache
-//! has what it asks for ([`file`]).
+//! One I/O thread for each disk performs writes and syncs in the order of submission. A small thread pool
+//! (`real/pool.rs`) performs reads, directory operations and the writes of the WAL's end file. The caller's thread does
+//! not wait for the device: it only tries to read from the page cache (`real/file.rs`).
 //!
-//! Directories get mode 0700, files 0600. A lock on the file `lock` keeps a second process out.
+//! Directories are created with mode 0700 and files with mode 0600. A lock on the file `lock` prevents a second process
+//! from using the directory.
 
-// The seam itself: everyone else goes through `Disk`.
+// This module implements `Disk`, which all other code must use instead of `std::fs`.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -31,24 +33,24 @@ use file::RealFile;
 use pool::{Job as Waiting, Place, Pool};
 
 const LOCK: &str = "lock";
-/// Jobs that may wait for the I/O thread; more make the caller wait.
+/// The capacity of the I/O thread's queue. When it is full, the caller blocks.
 const JOBS_MAX: usize = 1024;
-/// Threads that wait for everything else.
+/// The number of threads in the pool.
 const WAITING_THREADS: usize = 8;
 
-/// Why a data directory could not be taken into use.
+/// Why a data directory could not be opened.
 #[derive(Debug)]
 pub enum OpenError {
-    /// Another process has it.
+    /// Another process holds the directory's lock.
     Locked {
         /// The directory.
         dir: PathBuf,
     },
-    /// The file system refused.
+    /// A file system operation failed.
     Io {
         /// The path.
         path: PathBuf,
-        /// Its reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -58,7 +60,7 @@ impl fmt::Display for OpenError {
         match self {
             OpenError::Locked { dir } => write!(
                 f,
-                "data directory {} is in use by another process: stop that one, or choose another --data-dir",
+                "data directory {} is in use by another process: stop that process, or choose another --data-dir",
                 dir.display()
             ),
             OpenError::Io { path, source } => {
@@ -75,7 +77,7 @@ impl std::error::Error for OpenError {}
 /// A data directory, locked for this process.
 pub struct RealDisk {
     shared: Arc<Shared>,
-    /// The log's directory, where that is one of its own.
+    /// The WAL directory, if it is separate (`--wal-dir`).
     log: Option<Box<RealDisk>>,
 }
 
@@ -84,14 +86,15 @@ struct Shared {
     jobs: SyncSender<Job>,
     pool: Pool,
     unsafe_no_fsync: bool,
-    /// Held for as long as anyone can write.
+    /// The directory lock, which is held as long as any write is possible.
     _lock: Option<fs::File>,
 }
 
 type Job = Box<dyn FnOnce() + Send>;
 
 impl RealDisk {
-    /// Takes a directory into use; creates it when it is absent. With `unsafe_no_fsync`, nothing survives a power loss.
+    /// Opens and locks a data directory, and creates it if necessary. With `unsafe_no_fsync`, syncs are skipped, so a
+    /// power loss can lose any data.
     pub fn open(root: impl AsRef<Path>, unsafe_no_fsync: bool) -> Result<RealDisk, OpenError> {
         let root = root.as_ref().to_owned();
         let failed = |path: &Path| {
@@ -106,7 +109,7 @@ impl RealDisk {
         RealDisk::start(root, unsafe_no_fsync, Some(lock))
     }
 
-    /// Opens a directory that no member is using, to read it. Nothing is created, so it may be on a read-only file system.
+    /// Opens the directory of a stopped member for reading. Nothing is created, so the file system may be read-only.
     pub fn open_to_read(root: impl AsRef<Path>) -> Result<RealDisk, OpenError> {
         let root = root.as_ref().to_owned();
         let lock = match fs::File::open(root.join(LOCK)) {
@@ -126,7 +129,7 @@ impl RealDisk {
         Ok(RealDisk { shared: Arc::new(Shared { root, jobs, pool, unsafe_no_fsync, _lock: lock }), log: None })
     }
 
-    /// Whose threads work on a path, and where it is.
+    /// Returns the disk whose threads handle `path`, and the full path.
     fn find(&self, path: &str) -> (&Arc<Shared>, PathBuf) {
         match (&self.log, Path::new(path).strip_prefix(WAL_DIR)) {
             (Some(log), Ok(rest)) => (&log.shared, log.shared.root.join(rest)),
@@ -135,7 +138,7 @@ impl RealDisk {
     }
 }
 
-/// Waits until all that was asked for is done: after that, and when no file is open any more, the directory is free.
+/// Waits for all submitted operations. The directory is unlocked once they are done and all files are closed.
 impl Drop for RealDisk {
     fn drop(&mut self) {
         let (done, all_done) = sync_channel(1);
@@ -166,16 +169,16 @@ fn create_dirs(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Creates a directory with all above it. Their names survive a power loss, or a member would come back without its data
-/// and found a new cluster.
+/// Creates a directory and its parents durably. Otherwise a member could restart after a power loss without its data
+/// and bootstrap a new cluster.
 fn create_root(dir: &Path, unsafe_no_fsync: bool) -> io::Result<()> {
-    // Its own name always: whoever created it may have ended before the sync.
+    // Always sync the direct parent, because the process that created the directory may have exited before syncing.
     let missing = dir.ancestors().skip(1).take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).count();
     create_dirs(dir)?;
     for parent in dir.ancestors().skip(1).take(1 + missing).filter(|_| !unsafe_no_fsync) {
         let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
         match fs::File::open(parent).and_then(|parent| parent.sync_all()) {
-            // A directory that may not be read was not created here.
+            // A directory that cannot be read was not created by this function.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => break,
             synced => synced?,
         }
@@ -184,26 +187,26 @@ fn create_root(dir: &Path, unsafe_no_fsync: bool) -> io::Result<()> {
 }
 
 impl Shared {
-    /// Has the I/O thread do `work`.
+    /// Runs `work` on the I/O thread.
     fn submit(self: &Arc<Shared>, work: impl FnOnce() -> io::Result<()> + Send + 'static) -> Pending {
         let (done, outcome) = oneshot::channel();
-        // The job keeps the lock, and with it the directory, until it is done.
+        // The job keeps the directory locked until it is done.
         let shared = self.clone();
         let job = Box::new(move || {
             let result = work();
             drop(shared);
-            // Nobody may wait any more.
+            // The caller may have dropped the future.
             let _ = done.send(result);
         });
         let queued = self.jobs.send(job);
         Box::pin(async move {
-            let gone = || io::Error::other("the disk thread is gone");
+            let gone = || io::Error::other("the disk I/O thread has exited");
             queued.map_err(|_| gone())?;
             outcome.await.unwrap_or_else(|_| Err(gone()))
         })
     }
 
-    /// Has a thread of the pool do `work`, before what only one client waits for.
+    /// Runs `work` on the thread pool, ahead of reads with normal priority.
     fn apart<T: Send + 'static>(
         self: &Arc<Shared>,
         work: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static,
@@ -213,11 +216,11 @@ impl Shared {
         let job = Box::new(move || {
             let result = work(&shared);
             drop(shared);
-            // Nobody may wait any more.
+            // The caller may have dropped the future.
             let _ = done.send(result);
         });
         self.pool.submit(Place::Front, Waiting::Once(job));
-        Box::pin(async { outcome.await.unwrap_or_else(|_| Err(io::Error::other("a disk thread is gone"))) })
+        Box::pin(async { outcome.await.unwrap_or_else(|_| Err(io::Error::other("a disk I/O thread has exited"))) })
     }
 
     fn sync(&self, file: &fs::File) -> io::Result<()> {
@@ -274,7 +277,7 @@ impl Disk for RealDisk {
         let shared = disk.clone();
         let synced =
             disk.submit(move || if shared.unsafe_no_fsync { Ok(()) } else { fs::File::open(path)?.sync_all() });
-        // Who syncs the root may want to know that the disk answers: both must.
+        // A sync of the root directory also serves as a disk health probe, so it covers a separate WAL directory too.
         match self.log.as_ref().filter(|_| dir.is_empty()).map(|log| log.sync_dir("")) {
             Some(of_log) => Box::pin(async { synced.await.and(of_log.await) }),
             None => synced,

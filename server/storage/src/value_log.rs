@@ -1,12 +1,12 @@
-//! Values, read back out of log segments.
+//! The value log, which reads values from WAL segments.
 //!
-//! Shared by everyone who reads: all methods take `&self`. What is in memory is had at once; the rest takes the time that
-//! the disk needs (`value_log/reads.rs`).
-//! A value is served only if its CRC32C is the one its index entry carries; a mismatch is an error with file and
-//! offset, and the caller stops the node.
+//! All readers share one instance, so every method takes `&self`. Cached values are returned immediately, and the
+//! others are read from the disk (`value_log/reads.rs`). A value is returned only if its CRC32C matches the one in its
+//! key index entry. A mismatch is an error that names the file and the offset.
 //!
-//! It also knows per segment how many bytes the index still points to (*live*), so that segments without any can be
-//! freed and segments with few can be rewritten. The counts are the caller's: they start at 0 at every start.
+//! The value log also counts the *live* bytes of each segment, which are those that the key index still refers to. A
+//! segment without live bytes can be freed, and one with few can be rewritten. The caller maintains these counts, which
+//! start at 0 after every restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -23,10 +23,10 @@ mod reads;
 
 pub use reads::{Gathered, InMemory, Purpose, Wanted};
 
-/// Segments whose files are open at once. A log may have hundreds, and a process few descriptors.
+/// The maximum number of open segment files. A WAL can have hundreds of segments, and file descriptors are limited.
 pub const OPEN_SEGMENTS_MAX: usize = 32;
 
-/// The checksum that an index entry carries for its value.
+/// Computes the checksum that a key index entry stores for its value.
 pub fn value_crc(value: &[u8]) -> u32 {
     crc32c::crc32c(value)
 }
@@ -34,27 +34,28 @@ pub fn value_crc(value: &[u8]) -> u32 {
 /// Why a value could not be read.
 #[derive(Debug)]
 pub enum ValueError {
-    /// No such segment: it was freed, or never there. Pointing to it is a bug, or an index older than the log.
+    /// The segment was freed or never existed. A reference to it indicates a bug, or a key index that is older than the
+    /// WAL.
     Gone {
         /// The segment.
         segment: u32,
     },
-    /// The bytes are not the value: the disk lost or changed them. Stop the node.
+    /// The value is corrupt: its checksum does not match, or it extends past the written part of the segment.
     Damaged {
         /// The file.
         file: String,
-        /// Where in it.
+        /// The value's offset in the file.
         offset: u32,
-        /// How long the value should be.
+        /// The expected length of the value.
         len: u32,
     },
-    /// The disk refused. Stop the node.
+    /// The read failed with an I/O error.
     Io {
         /// The file.
         file: String,
-        /// Where in it.
+        /// The offset of the read.
         offset: u32,
-        /// The disk's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
@@ -62,9 +63,9 @@ pub enum ValueError {
 impl fmt::Display for ValueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ValueError::Gone { segment } => write!(f, "{}: this log segment is gone", segment::path(*segment)),
+            ValueError::Gone { segment } => write!(f, "{}: this WAL segment does not exist", segment::path(*segment)),
             ValueError::Damaged { file, offset, len } => {
-                write!(f, "{file}: the value of {len} bytes at offset {offset} is damaged. {DAMAGED}")
+                write!(f, "{file}: the value of {len} bytes at offset {offset} is corrupt. {DAMAGED}")
             }
             ValueError::Io { file, offset, source } => write!(f, "{file}: reading at offset {offset} failed: {source}"),
         }
@@ -73,27 +74,27 @@ impl fmt::Display for ValueError {
 
 impl std::error::Error for ValueError {}
 
-/// How a segment is used.
+/// The space usage of one segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentUse {
     /// The segment.
     pub segment: u32,
-    /// Length of its file.
+    /// The length of the segment's file.
     pub file_bytes: u32,
-    /// Bytes written to it (the file's length, when that is not known).
+    /// The bytes written to the segment, or the file's length if that is unknown.
     pub used_bytes: u32,
-    /// Bytes of values the index points to.
+    /// The total size of the values that the key index refers to.
     pub live_bytes: u64,
-    /// The log's next entry when the segment was begun.
+    /// The next log index at the time when the segment was started.
     pub next_index: Index,
-    /// No entry in it that still counts lies after this one.
+    /// An upper bound on the index of any entry in the segment that has not been overwritten.
     pub last_index: Index,
 }
 
 pub(crate) struct SegmentEntry {
-    /// None when it gave way to others.
+    /// The open file, or `None` if it was closed to stay within `OPEN_SEGMENTS_MAX`.
     pub file: Option<Arc<dyn File>>,
-    /// Then whoever still reads from it has it open.
+    /// A weak reference to the closed file, which is reused if a read in flight still has it open.
     pub given_up: Option<Weak<dyn File>>,
     pub file_bytes: u32,
     pub used: u32,
@@ -101,25 +102,25 @@ pub(crate) struct SegmentEntry {
     pub live_bytes: u64,
 }
 
-/// Reader and bookkeeper of the values in the log.
+/// Reads the values in the WAL and tracks the live bytes of each segment.
 pub struct ValueLog {
     disk: Arc<dyn Disk>,
     segments: Mutex<BTreeMap<u32, SegmentEntry>>,
-    /// Those whose files are open, the last used behind the others. Locked after `segments`.
+    /// The segments with open files, least recently used first. Lock `segments` before this mutex.
     open: Mutex<Vec<u32>>,
     cache: Mutex<Cache>,
     holds: Mutex<Holds>,
 }
 
-/// What is held: by number, the newest segment that existed when the hold was taken.
+/// The active holds. `upto` maps each hold's number to the newest segment that existed when it was taken.
 #[derive(Default)]
 struct Holds {
     next: u64,
     upto: BTreeMap<u64, u32>,
 }
 
-/// As long as it lives, no segment is freed that existed when it was taken: see [`ValueLog::hold`].
-#[must_use = "nothing is held once it is dropped"]
+/// A guard that prevents freeing any segment that existed when it was taken. See [`ValueLog::hold`].
+#[must_use = "the segments are released when the hold is dropped"]
 pub struct Hold {
     log: Arc<ValueLog>,
     number: u64,
@@ -131,7 +132,7 @@ impl Drop for Hold {
     }
 }
 
-/// A panic while a lock was held has ended the work it guarded; the tables themselves are whole after every call.
+/// Locks a mutex and ignores poisoning. The tables are consistent after every call, even one that panicked.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -147,7 +148,8 @@ impl ValueLog {
         }
     }
 
-    /// Keeps every segment there is now, whatever is released, for somebody who goes on reading an older state.
+    /// Prevents all current segments from being freed until the returned guard is dropped. Use it to keep reading an
+    /// older state.
     pub fn hold(self: &Arc<Self>) -> Hold {
         let newest = self.newest_segment().unwrap_or(0);
         let mut holds = lock(&self.holds);
@@ -165,12 +167,12 @@ impl ValueLog {
         lock(&self.holds).upto.values().max().copied()
     }
 
-    /// Keeps a copy of a value just written, which is likely to be read soon.
+    /// Caches a newly written value, which is likely to be read soon.
     pub fn remember(&self, segment: u32, offset: u32, value: &[u8]) {
         lock(&self.cache).written((segment, offset), value);
     }
 
-    /// Memory that cached values take.
+    /// Returns the memory that cached values use, in bytes.
     pub fn cached_bytes(&self) -> usize {
         lock(&self.cache).bytes()
     }
@@ -180,31 +182,32 @@ impl ValueLog {
         lock(&self.cache).clear_if_unused();
     }
 
-    /// The index points to `bytes` more in this segment.
+    /// Records that the key index refers to `bytes` more bytes in this segment.
     pub fn add_live(&self, segment: u32, bytes: u64) -> Result<(), ValueError> {
         let mut segments = lock(&self.segments);
         segments.get_mut(&segment).ok_or(ValueError::Gone { segment })?.live_bytes += bytes;
         Ok(())
     }
 
-    /// The index points to `bytes` less in this segment.
+    /// Records that the key index refers to `bytes` fewer bytes in this segment.
     ///
     /// # Panics
     ///
-    /// When more is taken away than was added: then the index and the log disagree, and a segment in use might be
-    /// freed.
+    /// Panics if more bytes are subtracted than were added. The key index and the WAL would then disagree, and a
+    /// segment that is in use might be freed.
     pub fn sub_live(&self, segment: u32, bytes: u64) {
         let mut segments = lock(&self.segments);
-        let entry = segments.get_mut(&segment).unwrap_or_else(|| panic!("segment {segment:x} lost bytes it never had"));
+        let entry = segments.get_mut(&segment).unwrap_or_else(|| panic!("unknown segment {segment:x}"));
         let left = entry.live_bytes.checked_sub(bytes);
-        entry.live_bytes =
-            left.unwrap_or_else(|| panic!("{bytes} bytes less than {} in {segment:x}", entry.live_bytes));
+        entry.live_bytes = left.unwrap_or_else(|| {
+            panic!("cannot subtract {bytes} from the {} live bytes of segment {segment:x}", entry.live_bytes)
+        });
     }
 
-    /// All segments in order.
+    /// Returns the usage of all segments, oldest first.
     pub fn segments(&self) -> Vec<SegmentUse> {
         let segments = lock(&self.segments);
-        // What the log had reached when the next segment was begun, no entry of this one lies behind.
+        // A segment has no valid entry after the index that the log had reached when the next segment was started.
         let next = segments.values().skip(1).map(|entry| entry.next_index.prev()).chain([Index(u64::MAX)]);
         (segments.iter().zip(next))
             .map(|((&segment, entry), last_index)| SegmentUse {
@@ -218,21 +221,21 @@ impl ValueLog {
             .collect()
     }
 
-    /// Segments that hold no live value at this moment, and will not: the one being written is none of them. Take it
-    /// together with a checkpoint's state.
+    /// Returns the finished segments that hold no live value, which excludes the segment being written. Call it at the
+    /// same time as you capture a checkpoint's state.
     pub fn unused_segments(&self) -> BTreeSet<u32> {
         let segments = lock(&self.segments);
         let finished = segments.iter().rev().skip(1);
         finished.filter(|(_, entry)| entry.live_bytes == 0).map(|(&segment, _)| segment).collect()
     }
 
-    /// Where a restart from a checkpoint of the state after `index` has to begin: the last segment begun when the
-    /// log had not yet gone past `index`. All that follows `index` was written there or later.
+    /// Returns where recovery from a checkpoint at `index` must start: the last segment that was started before the log
+    /// went past `index`. All entries after `index` are in that segment or a later one.
     pub fn log_start(&self, index: Index, term: Term) -> LogStart {
         let segments = lock(&self.segments);
         let begun_before = |entry: &SegmentEntry| entry.next_index <= index.next();
         let found = segments.iter().rev().find(|(_, entry)| begun_before(entry)).map(|(&segment, _)| segment);
-        let segment = found.or(segments.keys().next().copied()).expect("a log has a segment");
+        let segment = found.or(segments.keys().next().copied()).expect("a WAL has at least one segment");
         LogStart { segment, index, term }
     }
 
@@ -243,17 +246,18 @@ impl ValueLog {
         self.used_now(&mut segments, segment);
     }
 
-    /// Closes the files that were not used for longest, when there are too many.
+    /// Marks a segment as recently used, and closes the least recently used files if too many are open.
     fn used_now(&self, segments: &mut BTreeMap<u32, SegmentEntry>, segment: u32) {
         let mut open = lock(&self.open);
         if open.last() != Some(&segment) {
             open.retain(|other| *other != segment);
             open.push(segment);
         }
-        // Bytes on their way to the segment being written are seen through its writer's file alone.
+        // Never close the segment being written: queued writes are visible only through the writer's own file handle.
         let written = segments.keys().next_back().copied();
         while OPEN_SEGMENTS_MAX < open.len() {
-            let oldest = open.iter().position(|segment| Some(*segment) != written).expect("only one is written");
+            let oldest =
+                open.iter().position(|segment| Some(*segment) != written).expect("only one segment is being written");
             if let Some(entry) = segments.get_mut(&open.remove(oldest)) {
                 entry.given_up = entry.file.take().as_ref().map(Arc::downgrade);
             }

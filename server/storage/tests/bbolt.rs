@@ -1,4 +1,4 @@
-//! Files in bbolt's format. That etcd takes ours, and we take its, is in the server's tests.
+//! Tests of the bbolt reader and writer. The server's tests verify that etcd and Evenkeel can read each other's files.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Checkpoints: the old one or the new one after a crash at any step, and rot is never read.
+//! Tests of checkpoints: a crash at any step leaves either the old or the new one, and corrupt data is never returned.
 
 mod common;
 
@@ -106,7 +106,7 @@ fn rotten_newest_gives_way_to_an_older_one_and_says_so() {
     disk.edit(&path(9), |bytes| bytes[90_000] ^= 4);
     assert_eq!(read(&disk), (Some((7, old)), vec![9]));
     let error = run(newest(&disk, IDENTITY)).unwrap().rejected.remove(0).error.to_string();
-    assert!(error.starts_with("checkpoint/0000000000000009.ckpt: damaged at offset "), "{error}");
+    assert!(error.starts_with("checkpoint/0000000000000009.ckpt: corrupt at offset "), "{error}");
 }
 
 #[test]

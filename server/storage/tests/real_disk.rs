@@ -1,4 +1,4 @@
-//! The same log and checkpoints on a real file system.
+//! Tests of the WAL and checkpoints on a real file system.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "looks behind the seam")]
 
 mod common;
@@ -105,7 +105,10 @@ fn second_user_of_a_directory_is_told_so() {
     let second = RealDisk::open(dir.path().join("data"), false).map(|_| ()).unwrap_err();
     assert!(matches!(second, OpenError::Locked { .. }));
     let text = second.to_string();
-    assert!(text.contains("data is in use by another process: stop that one, or choose another --data-dir"), "{text}");
+    assert!(
+        text.contains("data is in use by another process: stop that process, or choose another --data-dir"),
+        "{text}"
+    );
     drop(first);
     drop(open(&dir));
 }

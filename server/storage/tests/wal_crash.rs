@@ -1,4 +1,5 @@
-//! Power loss at any moment: what was acknowledged comes back, nothing else does, and opening never refuses.
+//! Tests of power loss at any moment. The WAL must always open, recover everything that was acknowledged, and return
+//! nothing that was not written.
 
 mod common;
 

@@ -1,4 +1,5 @@
-//! Rot: refused with file and offset, or a read error; never served, never a panic. Torn by a crash: repaired.
+//! Tests of WAL corruption. It must cause an error with the file and the offset, at startup or on a read. Corrupt data
+//! must never be served or cause a panic. A write that a crash tore must be repaired.
 
 mod common;
 
@@ -51,7 +52,7 @@ fn expect_damaged(disk: &TestDisk, segment: u32, offset: u32) -> String {
     match open(disk, BEGINNING).map(|_| ()) {
         Err(error @ WalError::Damaged { .. }) => {
             let text = error.to_string();
-            let place = format!("{}: damaged at offset {offset}: ", path(segment));
+            let place = format!("{}: corrupt at offset {offset}: ", path(segment));
             assert!(text.starts_with(&place), "expected {place:?}, got {text:?}");
             assert!(text.contains("--replace") && text.contains("Do not delete"), "no advice: {text:?}");
             text
@@ -178,7 +179,7 @@ fn rot_is_told_from_a_torn_tail_even_when_both_happen() {
         bytes[torn as usize + 512..torn_end as usize].fill(0);
     });
     let text = expect_damaged(&built.disk, segment, bad);
-    assert!(text.contains(&format!("offset {torn} says that it was durable")), "{text}");
+    assert!(text.contains(&format!("offset {torn} shows that this data had been durable")), "{text}");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! A loss at the end of the WAL is noticed, bounded and remembered, and an operator can accept it.
+//! Tests of data loss at the end of the WAL. The loss must be detected, bounded and remembered, and an operator must be
+//! able to accept it.
 
 mod common;
 
@@ -115,7 +116,7 @@ fn a_corrupt_last_batch_is_refused_once_the_end_file_covers_it() {
     let Killed { disk, entries, last_batch, .. } = killed(3, true);
     flip(&disk, entries[2].1);
     let error = open(&disk).map(|_| ()).unwrap_err().to_string();
-    let place = format!("{}: damaged at offset {}: ", segment_path(1), last_batch.offset);
+    let place = format!("{}: corrupt at offset {}: ", segment_path(1), last_batch.offset);
     assert!(
         error.starts_with(&place) && error.contains("affects entry 3.") && error.contains("accept-loss"),
         "{error}"

@@ -1,4 +1,4 @@
-//! What the log does on a good day, and after the first failure.
+//! Tests of the WAL in normal operation and after its first I/O failure.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! What the log does on a disk that is full, and when there is room again.
+//! Tests of the WAL on a full disk, and after space becomes available again.
 
 mod common;
 

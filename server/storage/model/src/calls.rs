@@ -1,4 +1,4 @@
-//! The calls of the `Disk` seam, without waiting: names, reads, writes.
+//! The model's directory operations, reads and writes. They mirror the `Disk` trait but return immediately.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use super::inode::{Change, Inode, SECTOR_BYTES};
 use super::names::{Ino, NameChange, Target, ancestors, normal, parent};
 use super::store::Store;
 
-/// Reads of at least so many bytes may meet rot: scans do, reads of single values are too short.
+/// Only reads of at least this size can return a flipped bit. That includes scans but not reads of typical single
+/// values.
 const ROT_READ_BYTES: usize = 32 << 10;
 
 /// An open file of one process.
@@ -25,14 +26,14 @@ pub struct Handle {
 }
 
 impl Handle {
-    /// Both lead to one file, whatever it is called by now.
+    /// Returns whether both handles refer to the same file, even if it has been renamed.
     pub fn is_same_file(&self, other: &Handle) -> bool {
         self.ino == other.ino
     }
 }
 
 impl Store {
-    /// Creates a directory and its parents. Names of directories are durable like all names.
+    /// Creates a directory and its parents. Like files, they are durable only after a sync of their parent directory.
     pub fn create_dir_all(&mut self, epoch: u64, dir: &str) -> io::Result<()> {
         self.enter(epoch)?;
         let dir = normal(dir);
@@ -45,7 +46,7 @@ impl Store {
         Ok(())
     }
 
-    /// The plain file names in `dir`, sorted.
+    /// Returns the sorted names of the regular files in `dir`.
     pub fn list(&mut self, epoch: u64, dir: &str) -> io::Result<Vec<String>> {
         self.enter(epoch)?;
         match self.names.get(normal(dir)) {
@@ -75,14 +76,15 @@ impl Store {
         };
         let open = self.inodes.values().filter(|inode| 0 < inode.handles).count();
         if self.files_max <= open {
-            // No fault of the disk: nobody is excused by it.
+            // The open-file limit is not a disk fault, so it is not counted as one and does not excuse a member's
+            // failure.
             return Err(io::Error::from_raw_os_error(libc::EMFILE));
         }
         self.inode(ino).handles += 1;
         Ok(Handle { ino, path: path.to_owned(), epoch, writable: mode != OpenMode::Read })
     }
 
-    /// The same file once more; both have to be closed.
+    /// Duplicates a handle. Both handles must be closed.
     pub fn share(&mut self, handle: &Handle) -> Handle {
         if handle.epoch == self.epoch {
             self.inode(handle.ino).handles += 1;
@@ -90,24 +92,24 @@ impl Store {
         handle.clone()
     }
 
-    /// How long so many reads take that follow each other.
+    /// Draws the total duration of this number of consecutive reads.
     pub fn read_time(&mut self, reads: usize) -> Duration {
         let time = self.faults.slow_read.as_ref().unwrap_or(&self.usual.read);
         (0..reads).map(|_| self.choices.within(Choice::Read, time)).sum()
     }
 
-    /// How long a call on a name takes.
+    /// Draws the duration of a directory operation.
     pub fn name_time(&mut self) -> Duration {
         self.choices.within(Choice::Name, self.faults.slow_name.as_ref().unwrap_or(&self.usual.name))
     }
 
-    /// Looks at what reads see, as nobody but the simulator can: at once, whatever is wrong with the disk.
+    /// Reads from the page cache for the simulator's own inspection. It takes no time and ignores all faults.
     pub fn peek(&self, path: &str, offset: u64, len: usize) -> Option<Bytes> {
         let mut bytes = vec![0; len];
         self.inodes[&self.file_of(path)?].view.read(offset, &mut bytes).then(|| bytes.into())
     }
 
-    /// Ends the use of a handle.
+    /// Closes a handle.
     pub fn close(&mut self, handle: &Handle) {
         if handle.epoch == self.epoch {
             self.inode(handle.ino).handles -= 1;
@@ -132,7 +134,7 @@ impl Store {
         Ok(())
     }
 
-    /// Removes a name; the file stays while it is open.
+    /// Unlinks a file. Its contents remain as long as it is open.
     pub fn remove(&mut self, epoch: u64, path: &str) -> io::Result<()> {
         self.enter(epoch)?;
         self.file_of(path).ok_or(io::ErrorKind::NotFound)?;
@@ -165,7 +167,7 @@ impl Store {
         Ok(())
     }
 
-    /// Writes `data` at `offset`; seen at once, durable after a sync.
+    /// Writes `data` at `offset`. The data is visible immediately and durable after a sync.
     pub fn write(&mut self, handle: &Handle, offset: u64, data: Bytes) -> io::Result<()> {
         let end = offset.checked_add(data.len() as u64).ok_or(io::ErrorKind::InvalidInput)?;
         self.admit_change(handle, end)?;
@@ -178,7 +180,8 @@ impl Store {
         self.counters.silent_faults += u64::from(lands_at != offset);
         let inode = self.inode(handle.ino);
         inode.astray |= lands_at != offset;
-        // The last sector of a segment is rewritten with every batch, and says nothing about where the batches end.
+        // The trailer in a segment's last sector is rewritten with every batch, so its offset does not indicate where
+        // the batches end.
         let is_trailer = end == inode.view.len() && end - offset == SECTOR_BYTES;
         if !all_zero(&data) && !is_trailer {
             inode.last_write = offset;
@@ -187,7 +190,7 @@ impl Store {
         Ok(())
     }
 
-    /// Cuts or grows the file.
+    /// Truncates or extends the file.
     pub fn set_len(&mut self, handle: &Handle, len: u64) -> io::Result<()> {
         self.admit_change(handle, len)?;
         let seq = self.next_seq();
@@ -195,7 +198,7 @@ impl Store {
         Ok(())
     }
 
-    /// The gate of every call: dead processes and blown fuses end here.
+    /// Runs at the start of every operation. Fails if the calling process has died or the `fuse` fault has triggered.
     pub(super) fn enter(&mut self, epoch: u64) -> io::Result<()> {
         if epoch != self.epoch {
             return Err(dead());
@@ -227,5 +230,5 @@ impl Store {
 }
 
 pub(super) fn dead() -> io::Error {
-    io::Error::other("the process that opened this is dead")
+    io::Error::other("the process that opened this file has died")
 }

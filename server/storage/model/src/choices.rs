@@ -1,4 +1,4 @@
-//! What a disk leaves to chance, and who decides it.
+//! The disk model's random decisions, and the interface that supplies them.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -7,50 +7,51 @@ use std::time::Duration;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
-/// What is being decided. Who draws each kind on its own can change one, and leave the others as they were.
+/// The kind of a random decision. With a separate random stream for each kind, one kind can be changed without
+/// affecting the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Choice {
-    /// How long a sync takes,
+    /// The duration of a sync.
     Sync,
-    /// a read,
+    /// The duration of a read.
     Read,
-    /// a call on a name.
+    /// The duration of a directory operation.
     Name,
     /// Whether a write or a sync fails.
     Error,
-    /// In which way a power loss keeps changes.
+    /// Which policy decides the unsynced changes that survive a power loss.
     Keep,
-    /// How many of the oldest it keeps,
+    /// How many of the oldest unsynced changes survive.
     Prefix,
-    /// and whether the last of them is torn.
+    /// Whether the last surviving change is torn.
     Tear,
-    /// What becomes of one change.
+    /// Whether one change is lost, kept or torn.
     Op,
-    /// Whether a read finds a flipped bit, and which.
+    /// Whether a read returns a flipped bit, and which bit.
     Rot,
 }
 
-/// Decides for one disk.
+/// The source of random decisions for one disk.
 pub trait Choices: Send + Sync {
-    /// A number in `0..count`.
+    /// Returns a number in `0..count`.
     fn below(&self, choice: Choice, count: u64) -> u64;
-    /// True with probability `share`.
+    /// Returns true with probability `share`.
     fn chance(&self, choice: Choice, share: f64) -> bool;
-    /// A duration between both ends, which may be equal.
+    /// Returns a duration between the bounds of `range`, which may be equal.
     fn within(&self, choice: Choice, range: &Range<Duration>) -> Duration;
-    /// Whether the next sector of a torn write reaches the medium.
+    /// Returns whether the next sector of a torn write reaches the disk.
     fn keeps_sector(&self) -> bool;
 }
 
-/// All choices from one stream of numbers, for tests without a simulator.
+/// Draws all decisions from one seeded random number generator, for tests that do not use the simulator.
 pub struct Seeded {
     numbers: Mutex<Xoshiro256PlusPlus>,
-    /// Some seeds keep few sectors of a torn write, others nearly all.
+    /// The probability that a sector of a torn write survives. It depends on the seed.
     sectors_kept: f64,
 }
 
 impl Seeded {
-    /// The choices of this seed.
+    /// Creates the generator for this seed.
     pub fn new(seed: u64) -> Arc<Seeded> {
         let mut numbers = Xoshiro256PlusPlus::seed_from_u64(seed);
         Arc::new(Seeded { sectors_kept: numbers.random_range(0.1..0.9), numbers: Mutex::new(numbers) })

@@ -1,4 +1,4 @@
-//! The end of a process or of the power.
+//! Simulates process crashes and power loss.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,35 +11,35 @@ use super::store::Store;
 /// How a member went down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// The process died; the page cache, and with it every write, is still there.
+    /// The process died. The page cache survives, and with it every write.
     Kill,
-    /// The power failed; of what was not synced, this much is there.
+    /// The power failed. The field says which unsynced changes survive.
     PowerLoss(Keep),
 }
 
-/// What a power loss leaves of the changes that were not synced.
+/// Which unsynced changes survive a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// Everything: the disk is one that never loses what it took.
+    /// All changes survive.
     Everything,
-    /// Nothing.
+    /// No change survives.
     Nothing,
-    /// The oldest changes of the whole disk, the last of them perhaps torn.
+    /// The oldest changes across the whole disk survive. The last of them may be torn.
     Prefix,
-    /// Each change on its own: lost, kept, or torn.
+    /// Each change is independently lost, kept or torn.
     Subset,
-    /// One of the three before this, drawn.
+    /// One of `Nothing`, `Prefix` and `Subset`, chosen at random.
     Drawn,
 }
 
-/// What a crash did.
+/// The effects of a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CrashReport {
-    /// Changes of bytes and names that were not synced. They survive a kill.
+    /// The number of unsynced changes to files and directories. All of them survive a process crash.
     pub pending: usize,
-    /// Of these, how many reached the medium, torn ones included.
+    /// How many of the pending changes survived, including torn ones.
     pub kept: usize,
-    /// Of these, how many reached it in part.
+    /// How many of the surviving changes were torn.
     pub torn: usize,
 }
 
@@ -51,7 +51,7 @@ enum Fate {
 }
 
 impl Store {
-    /// Crashes the disk's machine. Every handle from before is dead afterwards.
+    /// Crashes the disk's machine. All existing handles become invalid.
     pub fn crash(&mut self, now: Duration, crash: Crash) -> CrashReport {
         self.settle(now);
         self.new_epoch();
@@ -117,7 +117,7 @@ impl Store {
             }
         }
         inode.view = inode.durable.clone();
-        inode.last_write = 0; // Nobody knows what is the last that is left.
+        inode.last_write = 0; // It is unknown which surviving write was the last.
         inode.astray = false;
         inode.handles = 0;
     }

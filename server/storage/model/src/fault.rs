@@ -1,4 +1,4 @@
-//! What can be wrong with a disk, switched while the run goes on.
+//! Disk faults, which can be turned on and off during a run.
 
 use std::fmt;
 use std::ops::Range;
@@ -9,28 +9,28 @@ use std::time::Duration;
 pub struct Faults {
     /// Syncs take this long instead of the disk's usual time.
     pub slow_sync: Option<Range<Duration>>,
-    /// So do reads.
+    /// Reads take this long instead of the usual time.
     pub slow_read: Option<Range<Duration>>,
-    /// And calls on names.
+    /// Directory operations take this long instead of the usual time.
     pub slow_name: Option<Range<Duration>>,
-    /// The share of writes that fail with EIO and change nothing.
+    /// The fraction of writes that fail with EIO and change nothing.
     pub write_error: f64,
-    /// The share of syncs that fail with EIO. What they should have made durable never will be, although reads
-    /// still see it: the page cache has forgotten that it is dirty.
+    /// The fraction of syncs that fail with EIO. The data that such a sync covered never becomes durable, although
+    /// reads still return it, because the page cache has marked it as clean.
     pub sync_error: f64,
-    /// Nothing can grow: ENOSPC for new files and longer files; overwriting works.
+    /// The disk is full. Creating or extending a file fails with ENOSPC, but overwriting works.
     pub full: bool,
-    /// Syncs begun from now on, or still under way, do not finish until this is switched off.
+    /// New syncs and syncs in flight do not complete until this fault is turned off.
     pub stuck: bool,
     /// Every n-th sync reports success and does nothing.
     pub lying_sync: Option<u64>,
     /// After this many more operations every operation fails, until the next crash.
     pub fuse: Option<u64>,
-    /// The next write reaches the medium this many bytes away from where it belongs; reads see it in place as
-    /// long as it is cached. Used once.
+    /// The next write reaches the disk this many bytes away from its intended offset. Reads return it at the intended
+    /// offset as long as it is cached. The fault applies to one write.
     pub misdirect: Option<i64>,
-    /// The share of long reads, such as a log's at a start, that find one bit flipped, anywhere but in what was written
-    /// last: damage there cannot be told from a write that was torn.
+    /// The fraction of long reads, such as the WAL scan at startup, that return one flipped bit. The bit is never in
+    /// the most recent write, where corruption cannot be distinguished from a torn write.
     pub rot: f64,
 }
 

@@ -1,4 +1,4 @@
-//! The bytes of one file, kept in pages; a page that was only ever written with zeros costs nothing.
+//! The contents of one file, stored in pages. A page that has only ever contained zeros uses no memory.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -60,8 +60,8 @@ impl Image {
         }
     }
 
-    /// Keeps the pages that end within `range` together with `other`, where both hold the same bytes: a file that is
-    /// only appended to is then in memory once.
+    /// Shares the pages that end within `range` with `other`, if their contents are equal. An append-only file then
+    /// needs memory for only one copy.
     pub fn share(&mut self, other: &Image, range: Range<u64>) {
         for page in range.start / PAGE_BYTES..range.end / PAGE_BYTES {
             if let (Some(ours), Some(theirs)) = (self.pages.get_mut(&page), other.pages.get(&page))
@@ -72,7 +72,7 @@ impl Image {
         }
     }
 
-    /// Cuts the image, or grows it with zeros.
+    /// Truncates the image or extends it with zeros.
     pub fn set_len(&mut self, len: u64) {
         if len < self.len {
             self.pages.split_off(&len.div_ceil(PAGE_BYTES));
@@ -100,7 +100,7 @@ impl Image {
         })
     }
 
-    /// The end of the last byte that is not zero.
+    /// Returns the offset after the last nonzero byte.
     pub fn used_len(&self) -> u64 {
         let last = |(page, bytes): (&u64, &Arc<Page>)| {
             bytes.iter().rposition(|byte| *byte != 0).map(|at| page * PAGE_BYTES + at as u64 + 1)
@@ -116,12 +116,13 @@ impl Image {
 
 /// True when every byte is zero. Members fill whole segments with zeros before they write to them.
 pub(super) fn all_zero(bytes: &[u8]) -> bool {
-    // Without a way out inside a chunk it is compared as one vector.
+    // There is no early exit within a chunk, so the compiler can vectorize the comparison.
     let (chunks, rest) = bytes.as_chunks::<64>();
     chunks.iter().all(|chunk| chunk.iter().fold(0, |any, byte| any | byte) == 0) && rest.iter().all(|byte| *byte == 0)
 }
 
-/// Cuts `len` bytes at `offset` along page borders: page number, range inside the page, range inside the buffer.
+/// Splits `len` bytes at `offset` at page boundaries. Yields the page number, the range in the page and the range in
+/// the buffer.
 fn pieces(offset: u64, len: usize) -> impl Iterator<Item = (u64, Range<usize>, Range<usize>)> {
     let mut done = 0;
     std::iter::from_fn(move || {

@@ -1,4 +1,4 @@
-//! One file: its two images and the changes that are in the first but not yet in the second.
+//! One file: its cached image, its durable image, and the changes that are cached but not yet durable.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -7,20 +7,20 @@ use bytes::Bytes;
 
 use super::image::Image;
 
-/// What a crash can tear: the unit in which a write reaches the medium.
+/// The unit that reaches the disk atomically. A crash can tear a write at these boundaries.
 pub(super) const SECTOR_BYTES: u64 = 512;
 
 /// A change of a file's bytes.
 #[derive(Clone, Debug)]
 pub(super) enum Change {
-    /// Written at `offset`; on the medium it goes to `lands_at` (the same place, unless misdirected).
+    /// A write at `offset`. It reaches the disk at `lands_at`, which equals `offset` unless the write is misdirected.
     Write { offset: u64, lands_at: u64, data: Bytes },
-    /// Cut or grown.
+    /// A truncation or an extension.
     SetLen(u64),
 }
 
 impl Change {
-    /// Changes the cached image.
+    /// Applies the change to the cached image.
     pub fn show(&self, view: &mut Image) {
         match self {
             Change::Write { offset, data, .. } => view.write(*offset, data),
@@ -28,7 +28,7 @@ impl Change {
         }
     }
 
-    /// Changes the medium.
+    /// Applies the change to the durable image.
     pub fn land(&self, durable: &mut Image) {
         match self {
             Change::Write { lands_at, data, .. } => durable.write(*lands_at, data),
@@ -36,7 +36,7 @@ impl Change {
         }
     }
 
-    /// Where it is on the medium, when bytes were written.
+    /// Returns the range that a write covers in the durable image.
     fn landed(&self) -> Option<Range<u64>> {
         match self {
             Change::Write { lands_at, data, .. } => Some(*lands_at..*lands_at + data.len() as u64),
@@ -44,7 +44,7 @@ impl Change {
         }
     }
 
-    /// Changes the medium by those sectors for which `keep` says so. True when a sector was left out.
+    /// Applies only those sectors to the durable image for which `keep` returns true. Returns whether any was omitted.
     pub fn land_torn(&self, durable: &mut Image, mut keep: impl FnMut() -> bool) -> bool {
         let Change::Write { lands_at, data, .. } = self else {
             self.land(durable);
@@ -72,7 +72,7 @@ impl Change {
     }
 }
 
-/// A change and its place in the order of all changes of the disk.
+/// A change with its sequence number among all changes of the disk.
 #[derive(Clone, Debug)]
 pub(super) struct Op {
     pub seq: u64,
@@ -84,9 +84,9 @@ pub(super) struct Inode {
     pub durable: Image,
     pub view: Image,
     pub pending: VecDeque<Op>,
-    /// Where the last write began that was more than zeros. What lies before it was there already.
+    /// The offset of the last write that was neither all zeros nor a trailer. Data before it counts as older.
     pub last_write: u64,
-    /// The images may differ although nothing is pending: a sync failed or a write went astray.
+    /// The images may differ even if nothing is pending, because a sync failed or a write was misdirected.
     pub astray: bool,
     pub handles: u32,
 }
@@ -105,14 +105,14 @@ impl Inode {
         }
     }
 
-    /// Forgets that everything up to `upto` should become durable.
+    /// Discards the pending changes up to `upto` without making them durable, as a failed sync does.
     pub fn forget(&mut self, upto: u64) {
         while self.pending.pop_front_if(|op| op.seq <= upto).is_some() {
             self.astray = true;
         }
     }
 
-    /// True when all of `range` would be read back after a power loss, whatever it keeps.
+    /// Returns whether all of `range` would be read back unchanged after any power loss.
     pub fn is_durable(&self, range: Range<u64>) -> bool {
         if self.durable.len() < range.end || self.pending.iter().any(|op| op.change.touches(&range)) {
             return false;

@@ -1,17 +1,22 @@
-//! A disk that loses power: what reads see, what would survive, and everything that can go wrong in between.
+//! A model of a disk with a page cache, power loss and fault injection. The simulator's members and the storage crate's
+//! crash tests run on it.
 //!
-//! Every file has two images. The *view* is the page cache: writes land there at once and survive the death of the
-//! process. The *durable* image is what is left after a power loss; only a sync carries writes over, and only
-//! `sync_dir` carries names over. At a power loss an arbitrary part of what was not synced yet survives, whole or
-//! torn along sectors. The simulator's members run on it, and so do the crash tests of the storage.
+//! Every file has two images. The *view* is the page cache: writes reach it immediately and survive a process crash.
+//! The *durable* image is what remains after a power loss. Only a sync makes writes durable, and only `sync_dir` makes
+//! directory entries durable. At a power loss, an arbitrary subset of the unsynced changes survives, either complete or
+//! torn at sector boundaries.
 //!
-//! - [`Image`]: the bytes of one file.
-//! - [`Store`]: all files and names of one disk, its faults and its crashes. Pure: it is told the time.
-//! - [`Choices`]: all that is left to chance, decided by whoever uses the model.
+//! - [`Image`] holds the contents of one file.
+//! - [`Store`] holds all files and directories of one disk and applies faults and crashes. It reads no clock; the
+//!   caller passes the time.
+//! - [`Choices`] supplies all random decisions. The user of the model implements it.
 //!
-//! Limits of the model: a write is visible at once and takes no time; syncs of one file finish in order, those of
-//! different files run side by side; so do reads, but for those of one call, which follow each other. They fail only by the
-//! fuse. A call on a name has happened when it is made, and is told of later.
+//! # Limitations
+//!
+//! - A write is visible immediately and takes no time.
+//! - Syncs of one file complete in order, and syncs of different files run concurrently.
+//! - Reads run concurrently, except that the reads of one call are sequential. Only the `fuse` fault makes a read fail.
+//! - A directory operation takes effect when it is called. Only its result is delayed.
 
 mod calls;
 mod choices;

@@ -1,8 +1,8 @@
-//! Which path names which file, now and after a power loss.
+//! The directory tree, both as it is now and as it would be after a power loss.
 
 use std::collections::BTreeMap;
 
-/// A file, whatever it is called.
+/// An inode number, which identifies a file regardless of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ino(pub u64);
 
@@ -45,7 +45,7 @@ impl NameChange {
     }
 }
 
-/// All names of a disk. The root is the empty path and always there.
+/// All directory entries of a disk. The root has the empty path and always exists.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     view: BTreeMap<String, Target>,
@@ -63,7 +63,7 @@ impl Names {
         self.pending.push((seq, change));
     }
 
-    /// The plain file names in `dir`, sorted.
+    /// Returns the sorted names of the regular files in `dir`.
     pub fn files_in(&self, dir: &str) -> Vec<String> {
         let inside = |(path, target): (&String, &Target)| {
             (parent(path) == dir && matches!(target, Target::File(_))).then(|| leaf(path).to_owned())
@@ -71,7 +71,7 @@ impl Names {
         self.view.iter().filter_map(inside).collect()
     }
 
-    /// The same names, all of them durable.
+    /// Returns a copy in which all current entries are durable.
     pub fn settled(&self) -> Names {
         Names { view: self.view.clone(), durable: self.view.clone(), pending: Vec::new() }
     }
@@ -95,7 +95,7 @@ impl Names {
         });
     }
 
-    /// True when `path` would name the same file after a power loss, whatever it keeps.
+    /// Returns whether `path` would refer to the same file after any power loss.
     pub fn is_durable(&self, path: &str) -> bool {
         let settled = |path: &str| {
             self.durable.get(path).is_some_and(|target| self.view.get(path) == Some(target))
@@ -111,14 +111,14 @@ impl Names {
         self.pending.iter().map(|(seq, _)| *seq)
     }
 
-    /// A power loss: of the pending changes those survive for which `keep` says so.
+    /// Simulates a power loss. A pending change survives if `keep` returns true for its sequence number.
     pub fn lose_power(&mut self, keep: impl Fn(u64) -> bool) {
         for (seq, change) in std::mem::take(&mut self.pending) {
             if keep(seq) {
                 change.apply(&mut self.durable);
             }
         }
-        // A file whose directory is gone cannot be found any more. Parents come first in the order of paths.
+        // A file whose directory was lost is unreachable. In path order, a parent comes before its children.
         let mut found: BTreeMap<String, Target> = BTreeMap::new();
         for (path, target) in std::mem::take(&mut self.durable) {
             if parent(&path).is_empty() || found.get(parent(&path)) == Some(&Target::Dir) {
@@ -129,7 +129,7 @@ impl Names {
         self.view = found;
     }
 
-    /// True when some name, now or after a power loss, leads to the file.
+    /// Returns whether any path refers to the file now or could do so after a power loss.
     pub fn mentions(&self, ino: Ino) -> bool {
         let file = Target::File(ino);
         self.view.values().chain(self.durable.values()).any(|target| *target == file)
@@ -140,7 +140,7 @@ impl Names {
     }
 }
 
-/// The path without a trailing or leading slash; `.` is the root.
+/// Removes leading and trailing slashes from a path. `.` becomes the root.
 pub(super) fn normal(path: &str) -> &str {
     let path = path.trim_matches('/');
     if path == "." { "" } else { path.strip_prefix("./").unwrap_or(path) }

@@ -1,4 +1,4 @@
-//! The state of one disk. Told the time with every call; never waits.
+//! The state of one disk. The caller passes the current time where it matters, and no method blocks.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,46 +13,47 @@ use super::inode::Inode;
 use super::names::{Ino, NameChange, Names, Target, normal, parent};
 use super::syncs::InFlight;
 
-/// What a disk did so far.
+/// Counters of a disk's operations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Writes and changes of length.
+    /// The number of writes and length changes.
     pub writes: u64,
-    /// Bytes in them.
+    /// The number of bytes written.
     pub written_bytes: u64,
-    /// Syncs of files begun.
+    /// The number of file syncs started.
     pub syncs: u64,
-    /// Syncs of directories begun.
+    /// The number of directory syncs started.
     pub dir_syncs: u64,
-    /// Reads.
+    /// The number of reads.
     pub reads: u64,
-    /// Bytes in them.
+    /// The number of bytes read.
     pub read_bytes: u64,
-    /// Calls that failed by a fault.
+    /// The number of operations that failed because of an injected fault.
     pub errors: u64,
-    /// Faults that no call told of: flipped bits, syncs that did nothing, writes that went astray.
+    /// The number of faults that caused no error: flipped bits, syncs that did nothing, misdirected writes and moved
+    /// files.
     pub silent_faults: u64,
 }
 
-/// How long calls usually take, drawn for each.
+/// The normal latencies of a disk. The duration of each operation is drawn from its range.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Pace {
-    /// A sync.
+    /// The latency of a sync.
     pub sync: Range<Duration>,
-    /// A read.
+    /// The latency of a read.
     pub read: Range<Duration>,
-    /// A call on a name: to list, open, create, rename or remove.
+    /// The latency of a directory operation: list, open, create, rename or remove.
     pub name: Range<Duration>,
 }
 
 impl Pace {
-    /// Only syncs take time.
+    /// Returns latencies in which only syncs take time.
     pub fn of_syncs(sync: Range<Duration>) -> Pace {
         Pace { sync, read: Duration::ZERO..Duration::ZERO, name: Duration::ZERO..Duration::ZERO }
     }
 }
 
-/// All files and names of one disk.
+/// All files and directories of one disk.
 #[derive(Clone)]
 pub struct Store {
     pub(super) names: Names,
@@ -60,7 +61,7 @@ pub struct Store {
     pub(super) choices: Arc<dyn Choices>,
     pub(super) in_flight: Vec<InFlight>,
     pub(super) usual: Pace,
-    /// Files that may be open at once.
+    /// The maximum number of open files.
     pub(super) files_max: usize,
     pub(super) faults: Faults,
     pub(super) counters: Counters,
@@ -79,7 +80,7 @@ struct Copied {
 }
 
 impl Store {
-    /// An empty disk. `usual` is its pace when it is healthy.
+    /// Creates an empty disk. `usual` gives its latencies while it is healthy.
     pub fn new(choices: Arc<dyn Choices>, usual: Pace) -> Store {
         Store {
             names: Names::default(),
@@ -98,34 +99,34 @@ impl Store {
         }
     }
 
-    /// Has somebody else decide from now on.
+    /// Replaces the source of random decisions.
     pub fn choose_by(&mut self, choices: Arc<dyn Choices>) {
         self.choices = choices;
     }
 
-    /// Grows with every crash; a handle of an older epoch belongs to a dead process.
+    /// Returns the epoch, which increases with every crash. A handle from an older epoch belongs to a dead process.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// The faults at this moment.
+    /// Returns the active faults.
     pub fn faults(&self) -> &Faults {
         &self.faults
     }
 
-    /// Changes the faults; syncs held up by a stuck disk go on when it is no longer stuck.
+    /// Changes the faults. Syncs that a stuck disk has blocked resume when that fault is turned off.
     pub fn set_faults(&mut self, now: Duration, change: impl FnOnce(&mut Faults)) {
         self.settle(now);
         change(&mut self.faults);
         self.reschedule(now);
     }
 
-    /// Lets a process have so many files open at once.
+    /// Sets the maximum number of open files.
     pub fn limit_files(&mut self, files_max: usize) {
         self.files_max = files_max;
     }
 
-    /// What the disk did so far.
+    /// Returns the disk's operation counters.
     pub fn counters(&self) -> Counters {
         self.counters
     }
@@ -135,12 +136,12 @@ impl Store {
         self.names.files().map(|(path, ino)| (path.to_owned(), self.inodes[&ino].view.len())).collect()
     }
 
-    /// The end of the last byte of `path` that is not zero: where bit rot can hit something.
+    /// Returns the offset after the last nonzero byte of `path`, which bounds the range in which corruption matters.
     pub fn used_len(&self, path: &str) -> u64 {
         self.file_of(path).map_or(0, |ino| self.inodes[&ino].view.used_len())
     }
 
-    /// True when these bytes of `path`, as reads see them now, would survive a power loss whatever it keeps.
+    /// Returns whether the current contents of this range of `path` would survive any power loss.
     pub fn is_durable(&mut self, now: Duration, path: &str, offset: u64, len: u64) -> bool {
         self.settle(now);
         self.file_of(path).is_some_and(|ino| {
@@ -148,7 +149,8 @@ impl Store {
         })
     }
 
-    /// Flips the bits of `mask` at `offset`, in the cache and on the medium; false when there is no such byte.
+    /// Flips the bits of `mask` at `offset`, both in the cache and on the disk. Returns false if the byte does not
+    /// exist.
     pub fn rot(&mut self, path: &str, offset: u64, mask: u8) -> bool {
         let Some(inode) = self.file_of(path).and_then(|ino| self.inodes.get_mut(&ino)) else { return false };
         let mut hit = false;
@@ -163,7 +165,8 @@ impl Store {
         hit
     }
 
-    /// Renames a file within its directory, durably and whatever faults are on. Does nothing when there is no such file.
+    /// Durably renames a file within its directory, regardless of active faults. Does nothing if the file does not
+    /// exist.
     pub fn move_file(&mut self, from: &str, to: &str) {
         let Some(ino) = self.file_of(from) else { return };
         let (seq, dir) = (self.next_seq(), parent(to));
@@ -180,7 +183,7 @@ impl Store {
         }
     }
 
-    /// An error by a fault, counted.
+    /// Counts and returns the error of an injected fault.
     pub(super) fn fail(&mut self, errno: i32) -> io::Error {
         self.counters.errors += 1;
         io::Error::from_raw_os_error(errno)
@@ -190,7 +193,7 @@ impl Store {
         self.inodes.get_mut(&ino).expect("an open file has an inode")
     }
 
-    /// Frees a file that nobody can reach any more.
+    /// Frees a file if it has neither a name nor an open handle.
     pub(super) fn collect(&mut self, ino: Ino) {
         if self.inodes.get(&ino).is_some_and(|inode| inode.handles == 0) && !self.names.mentions(ino) {
             self.inodes.remove(&ino);
@@ -202,13 +205,13 @@ impl Store {
         self.last_seq
     }
 
-    /// Remembers everything as it is now.
+    /// Saves a copy of the disk's current contents for [`Store::put_back`].
     pub fn copy(&mut self) {
         let files = self.names.files().map(|(_, ino)| (ino, self.inodes[&ino].view.clone())).collect();
         self.copy = Some(Copied { names: self.names.settled(), files });
     }
 
-    /// Everything is as it was when it was copied. False when it never was.
+    /// Restores the contents that [`Store::copy`] saved. Returns false if there is no copy.
     pub fn put_back(&mut self) -> bool {
         let Some(copy) = &self.copy else { return false };
         let names = copy.names.settled();
@@ -219,7 +222,7 @@ impl Store {
         true
     }
 
-    /// Flips a bit of a byte that is not zero, in some file. `below` chooses one of so many bytes.
+    /// Flips one bit in the used part of some file. `below` receives the total number of used bytes and chooses one.
     pub fn damage(&mut self, below: impl FnOnce(u64) -> u64) {
         let files: Vec<(String, u64)> =
             self.names.files().map(|(path, ino)| (path.to_owned(), self.inodes[&ino].view.used_len())).collect();
@@ -237,7 +240,7 @@ impl Store {
         }
     }
 
-    /// Loses everything.
+    /// Erases the disk.
     pub fn wipe(&mut self) {
         self.new_epoch();
         self.names = Names::default();
@@ -245,7 +248,7 @@ impl Store {
         self.in_flight.clear();
     }
 
-    /// Every handle becomes that of a dead process.
+    /// Starts a new epoch, which invalidates all handles.
     pub(super) fn new_epoch(&mut self) {
         self.epoch += 1;
         self.faults.fuse = None;

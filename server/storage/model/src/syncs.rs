@@ -1,4 +1,4 @@
-//! Syncs under way. They end by themselves when their time has come, whether or not anybody waits.
+//! Syncs in flight. A sync completes at its due time, whether or not a caller is waiting for it.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::calls::{Handle, dead};
 use super::names::{Ino, Target, normal};
 use super::store::Store;
 
-/// A sync under way, as its caller knows it.
+/// The caller's handle for a sync in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
     id: u64,
@@ -16,12 +16,12 @@ pub struct Ticket {
     fails: bool,
 }
 
-/// Where a sync stands.
+/// The state of a sync.
 #[derive(Debug)]
 pub enum SyncState {
-    /// It has ended.
+    /// The sync has completed.
     Done(io::Result<()>),
-    /// It ends at this time; nobody knows when, while the disk is stuck.
+    /// The sync will complete at this time. The time is `None` while the disk is stuck.
     Wait(Option<Duration>),
 }
 
@@ -37,22 +37,22 @@ pub(super) struct InFlight {
     id: u64,
     target: Target,
     path: String,
-    /// Covers the changes up to here.
+    /// The sequence number of the last change that the sync covers.
     upto: u64,
-    /// Not known while the disk is stuck.
+    /// The completion time, or `None` while the disk is stuck.
     due: Option<Duration>,
     fate: Fate,
 }
 
 impl Store {
-    /// Begins to make the bytes and the length of a file durable, as they are now.
+    /// Starts a sync of a file's current contents and length.
     pub fn begin_sync(&mut self, now: Duration, handle: &Handle) -> io::Result<Ticket> {
         self.enter(handle.epoch)?;
         self.counters.syncs += 1;
         Ok(self.begin(now, Target::File(handle.ino), &handle.path))
     }
 
-    /// Begins to make the names in a directory durable, as they are now.
+    /// Starts a sync of a directory's current entries.
     pub fn begin_sync_dir(&mut self, now: Duration, epoch: u64, dir: &str) -> io::Result<Ticket> {
         self.enter(epoch)?;
         let dir = normal(dir);
@@ -63,7 +63,7 @@ impl Store {
         Ok(self.begin(now, Target::Dir, dir))
     }
 
-    /// Where a sync stands.
+    /// Returns the state of a sync.
     pub fn poll_sync(&mut self, now: Duration, ticket: Ticket) -> SyncState {
         if ticket.epoch != self.epoch {
             return SyncState::Done(Err(dead()));
@@ -76,7 +76,7 @@ impl Store {
         }
     }
 
-    /// Ends every sync that is due.
+    /// Completes every sync that is due.
     pub(super) fn settle(&mut self, now: Duration) {
         let due = |sync: &InFlight| sync.due.is_some_and(|due| due <= now);
         while let Some(at) = (0..self.in_flight.len())
@@ -110,7 +110,8 @@ impl Store {
         }
     }
 
-    /// Follows a change of faults: a stuck disk has no end times, one that is no longer stuck has new ones.
+    /// Updates the completion times after the faults have changed. A stuck disk clears them, and new ones are drawn
+    /// when it recovers.
     pub(super) fn reschedule(&mut self, now: Duration) {
         for at in 0..self.in_flight.len() {
             self.in_flight[at].due = match self.in_flight[at].due {

@@ -1,4 +1,4 @@
-//! What a crash may and may not take, and what each fault does.
+//! Tests of the disk model: what a crash may and may not lose, and the effect of each fault.
 
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,7 +1,9 @@
-//! The file format of bbolt, in which etcd keeps its data and its backups: written as a stream, and read with distrust.
+//! The bbolt file format, which etcd uses for its database and its snapshot files. This module has a streaming writer
+//! and a reader for untrusted input.
 //!
-//! A file is pages. A *bucket* is a B+tree of them, and the *root* is the tree of the buckets' names. All numbers are
-//! little-endian, as on the machines that we run on.
+//! A file is a sequence of pages. A *bucket* is a B+tree of pages, and the *root* is the tree that maps bucket names to
+//! buckets. All numbers are little-endian, the byte order of all supported platforms. Each field below is given as
+//! offset, length and meaning.
 //!
 //! ```text
 //! page:    0 8 its number   8 2 kind   10 2 elements   12 4 further pages that belong to it   16 elements, then their bytes
@@ -12,9 +14,11 @@
 //!         40 8 pages in use   48 8 transaction   56 8 FNV-1a of all before
 //! ```
 //!
-//! Pages 0 and 1 have a meta each; the intact one with the higher transaction counts. No other page has a checksum.
+//! Pages 0 and 1 are meta pages. The intact one with the higher transaction ID is current. No other page has a
+//! checksum.
 //!
-//! No library: those there are open a file as a database, and cannot send the first byte before they have written the last.
+//! Existing libraries are not used because they open a file as a database, and so cannot send the first byte before
+//! they have written the last.
 
 mod reader;
 mod writer;
@@ -27,7 +31,7 @@ const VERSION: u32 = 2;
 const HEADER: usize = 16;
 const ELEMENT: usize = 16;
 const BUCKET: usize = 16;
-/// Of a meta, without its checksum.
+/// The length of the meta structure, without its checksum.
 const META: usize = 56;
 
 const KIND_BRANCH: u16 = 0x01;

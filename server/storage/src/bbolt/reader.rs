@@ -1,4 +1,4 @@
-//! Walks the buckets of a file that may be anything. Every length is checked before it is used, and no page is read twice.
+//! Reads the buckets of an untrusted bbolt file. Every length is validated before use, and no page is visited twice.
 
 use std::{fmt, io};
 
@@ -6,17 +6,17 @@ use bytes::{Buf, Bytes};
 
 use super::{BUCKET, ELEMENT, HEADER, IS_BUCKET, KIND_BRANCH, KIND_LEAF, MAGIC, META, VERSION, checksum};
 
-/// Powers of two: a file has those of the machine that made it.
+/// The accepted page sizes, as powers of two. A file uses the page size of the machine that created it.
 const PAGE_SIZES: std::ops::RangeInclusive<u32> = 10..=16;
-/// Of a page with those that belong to it.
+/// The maximum size of a page together with its overflow pages.
 const NODE_BYTES_MAX: u64 = 1 << 30;
 const DEPTH_MAX: usize = 64;
 
-/// The bytes of a file. Reading may block: no member that serves does it.
+/// Random access to the bytes of a file. Reads may block, because a member never uses them while it serves requests.
 pub trait Source: Sync {
-    /// How many there are.
+    /// Returns the file's length in bytes.
     fn size(&self) -> u64;
-    /// Some of them.
+    /// Reads `len` bytes at `offset`.
     fn read(&self, offset: u64, len: usize) -> io::Result<Bytes>;
 }
 
@@ -33,37 +33,37 @@ impl Source for Bytes {
 /// Why a file cannot be read.
 #[derive(Debug)]
 pub enum ReadError {
-    /// The system says so.
+    /// An I/O error.
     Io(io::Error),
-    /// It has no intact meta page.
+    /// The file has no intact meta page.
     NoDatabase,
-    /// It ends before its last page.
+    /// The file is truncated: it ends before its last page.
     CutShort {
-        /// Its bytes,
+        /// The file's length in bytes.
         has: u64,
-        /// and those of its pages.
+        /// The length that its meta page requires.
         needs: u64,
     },
-    /// This page is not what it must be.
+    /// A page is corrupt. The fields are the page number and the reason.
     Damaged(u64, &'static str),
 }
 
 impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReadError::Io(error) => write!(f, "it cannot be read: {error}"),
+            ReadError::Io(error) => write!(f, "cannot read the file: {error}"),
             ReadError::NoDatabase => f.write_str(
-                "invalid database: it does not begin like one; if it is packed or encrypted, undo that first",
+                "invalid database: no valid bbolt meta page found; if the file is compressed or encrypted, decompress or decrypt it first",
             ),
-            ReadError::CutShort { has, needs } => write!(f, "it is cut short: {has} of {needs} bytes are there"),
-            ReadError::Damaged(page, what) => write!(f, "page {page} is damaged: {what}"),
+            ReadError::CutShort { has, needs } => write!(f, "the file is truncated: it has {has} of {needs} bytes"),
+            ReadError::Damaged(page, what) => write!(f, "page {page} is corrupt: {what}"),
         }
     }
 }
 
 impl std::error::Error for ReadError {}
 
-/// An open file.
+/// A reader of one bbolt file.
 pub struct Reader<'a> {
     source: &'a dyn Source,
     meta: Meta,
@@ -79,15 +79,15 @@ struct Meta {
 
 /// One of a file's buckets.
 pub struct Bucket {
-    /// What it is called.
+    /// The bucket's name.
     pub name: Bytes,
     top: Bytes,
 }
 
-/// The rows of one bucket.
+/// A cursor over the rows (key-value pairs) of one bucket, in key order.
 pub struct Rows<'r, 'a> {
     reader: &'r mut Reader<'a>,
-    /// From the top down to the page at hand.
+    /// The nodes from the bucket's root down to the current page.
     path: Vec<Node>,
     last_key: Bytes,
     flags: u32,
@@ -118,11 +118,12 @@ impl Meta {
 }
 
 impl<'a> Reader<'a> {
-    /// Finds the meta that counts.
+    /// Opens a file and selects its current meta page.
     pub fn open(source: &'a dyn Source) -> Result<Reader<'a>, ReadError> {
         let (mut metas, len, has) = (Vec::<Meta>::new(), HEADER + META + 8, source.size());
         for at in [0].into_iter().chain(PAGE_SIZES.map(|power| 1 << power)).filter(|at| at + len as u64 <= has) {
-            // Further on there are values, in which anybody may have put what looks like a meta.
+            // Once the page size is known, look only at page 1. Later pages hold user values, which could imitate a
+            // meta page.
             if metas.first().is_none_or(|first| first.page_bytes == at) {
                 let meta = Meta::parse(&source.read(at, len).map_err(ReadError::Io)?);
                 metas.extend(meta.filter(|meta| at == 0 || at == meta.page_bytes));
@@ -136,12 +137,12 @@ impl<'a> Reader<'a> {
         Ok(Reader { source, seen: vec![false; meta.pages as usize], meta })
     }
 
-    /// The bytes of its pages, free ones included.
+    /// Returns the size of all pages in bytes, including free pages.
     pub fn size(&self) -> u64 {
         self.meta.pages * self.meta.page_bytes
     }
 
-    /// Its buckets, by name. Once.
+    /// Returns the buckets, sorted by name. Call it only once, because a page that is visited again counts as corrupt.
     pub fn buckets(&mut self) -> Result<Vec<Bucket>, ReadError> {
         let (mut rows, mut buckets) = (self.walk(self.meta.root.clone(), IS_BUCKET)?, Vec::new());
         while let Some((name, top)) = rows.next_row()? {
@@ -150,7 +151,7 @@ impl<'a> Reader<'a> {
         Ok(buckets)
     }
 
-    /// The rows of a bucket that has no buckets in it. Once.
+    /// Returns the rows of a bucket that has no nested buckets. Call it only once for each bucket.
     pub fn rows(&mut self, bucket: &Bucket) -> Result<Rows<'_, 'a>, ReadError> {
         self.walk(bucket.top.clone(), 0)
     }
@@ -159,7 +160,7 @@ impl<'a> Reader<'a> {
         let root = self.meta.root.clone().get_u64_le();
         let top = match top.clone().try_get_u64_le() {
             Ok(0) if BUCKET + HEADER <= top.len() => Node { page: root, bytes: top.slice(BUCKET..), next: 0 },
-            Ok(0) | Err(_) => return Err(ReadError::Damaged(root, "a bucket is cut short")),
+            Ok(0) | Err(_) => return Err(ReadError::Damaged(root, "a bucket header is truncated")),
             Ok(page) => self.node(root, page)?,
         };
         Ok(Rows { reader: self, path: vec![top], last_key: Bytes::new(), flags })
@@ -168,27 +169,27 @@ impl<'a> Reader<'a> {
     fn node(&mut self, parent: u64, page: u64) -> Result<Node, ReadError> {
         let Meta { pages, page_bytes, .. } = self.meta;
         if pages <= page {
-            return Err(ReadError::Damaged(parent, "it points beyond the file"));
+            return Err(ReadError::Damaged(parent, "it refers to a page beyond the end of the file"));
         }
         let read =
             |count: u64| self.source.read(page * page_bytes, (count * page_bytes) as usize).map_err(ReadError::Io);
         let first = read(1)?;
         let count = u64::from((&first[12..]).get_u32_le()) + 1;
         if (&first[..]).get_u64_le() != page {
-            return Err(ReadError::Damaged(page, "it has another page's number"));
+            return Err(ReadError::Damaged(page, "its header has the wrong page number"));
         }
         if pages - page < count || NODE_BYTES_MAX < count * page_bytes {
             return Err(ReadError::Damaged(page, "it is too long"));
         }
         if self.seen[page as usize..][..count as usize].iter_mut().any(|seen| std::mem::replace(seen, true)) {
-            return Err(ReadError::Damaged(page, "it is used twice"));
+            return Err(ReadError::Damaged(page, "it is referenced twice"));
         }
         Ok(Node { page, bytes: if count == 1 { first } else { read(count)? }, next: 0 })
     }
 }
 
 impl Rows<'_, '_> {
-    /// The next key, and its value.
+    /// Returns the next key and its value.
     pub fn next_row(&mut self) -> Result<Option<(Bytes, Bytes)>, ReadError> {
         while let Some(node) = self.path.last_mut() {
             let (page, kind, count) = (node.page, (&node.bytes[8..]).get_u16_le(), (&node.bytes[10..]).get_u16_le());
@@ -205,7 +206,7 @@ impl Rows<'_, '_> {
             }
             let at = HEADER + node.next * ELEMENT;
             node.next += 1;
-            let mut element = node.bytes.get(at..at + ELEMENT).ok_or(damaged("it has more elements than room"))?;
+            let mut element = node.bytes.get(at..at + ELEMENT).ok_or(damaged("its element count exceeds its size"))?;
             if kind == KIND_BRANCH {
                 let child = self.reader.node(page, (&element[8..]).get_u64_le())?;
                 self.path.push(child);
@@ -215,10 +216,11 @@ impl Rows<'_, '_> {
                 continue;
             }
             let [flags, distance, key, value] = [(); 4].map(|()| element.get_u32_le() as usize);
-            let mut value = part(&node.bytes, at + distance, key + value).ok_or(damaged("a row lies outside of it"))?;
+            let mut value = part(&node.bytes, at + distance, key + value)
+                .ok_or(damaged("a key or value extends beyond the page"))?;
             let key = value.split_to(key);
             if flags != self.flags as usize {
-                return Err(damaged("a row is of the wrong kind"));
+                return Err(damaged("an element has unexpected flags"));
             }
             if key <= std::mem::replace(&mut self.last_key, key.clone()) {
                 return Err(damaged("its keys are not in order"));

@@ -1,7 +1,7 @@
-//! Rows in, bytes out, with one open page for each level of the tree in memory.
+//! Writes a bbolt file as a stream. Only one open page for each level of the tree is kept in memory.
 //!
-//! The first page names the last. So a file is made twice: once to learn its [`Layout`], for which values need only have their
-//! length, and once for good.
+//! The meta pages at the start of the file refer to its last page, so a file is generated in two passes. The first pass
+//! computes the [`Layout`] and needs only the correct length of each value. The second pass produces the file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -9,10 +9,11 @@ use super::{ELEMENT, HEADER, IS_BUCKET, KIND_BRANCH, KIND_FREE_LIST, KIND_LEAF, 
 
 const PAGE: usize = 4_096;
 const FREE_LIST_PAGE: u64 = 2;
-/// A leaf grows beyond a page rather than leave more than this part of itself empty: etcd's quota counts pages.
+/// A leaf grows into overflow pages rather than leave more than 1/N of itself empty, because etcd's quota counts whole
+/// pages.
 const EMPTY_ONE_IN: usize = 6;
 
-/// What the first pages say of the rest.
+/// The root page and the page count, which the meta pages record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
     root: u64,
@@ -20,29 +21,29 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// The file's length.
+    /// Returns the file's length in bytes.
     pub fn bytes(self) -> u64 {
         self.pages * PAGE as u64
     }
 }
 
-/// A file on its way out.
+/// A streaming writer of one bbolt file.
 #[derive(Default)]
 pub struct Writer {
     out: BytesMut,
     pages: u64,
-    /// The open leaf: the lengths of its keys and values, and their bytes.
+    /// The open leaf: the lengths of its keys and values. Their contents are in `bytes`.
     rows: Vec<(usize, usize)>,
     bytes: Vec<u8>,
     last_key: Vec<u8>,
-    /// The open branches from the lowest up: the first keys of their pages, and these.
+    /// The open branch of each level, lowest first, with the first key and the page number of each child.
     branches: Vec<Vec<(Vec<u8>, u64)>>,
     buckets: Vec<(&'static str, u64)>,
     is_root: bool,
 }
 
 impl Writer {
-    /// Begins a file that will have this layout; with the default one to find that out.
+    /// Starts a file with this layout. Pass the default layout for the first pass, which computes the real one.
     pub fn new(layout: Layout) -> Writer {
         let mut writer = Writer::default();
         for transaction in 0..2 {
@@ -61,9 +62,9 @@ impl Writer {
     ///
     /// # Panics
     ///
-    /// Unless its key is greater than the one before.
+    /// Panics if the key is not greater than the previous key.
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
-        assert!(self.last_key[..] < *key, "the keys of a bucket come in order");
+        assert!(self.last_key[..] < *key, "the keys of a bucket must be added in ascending order");
         key.clone_into(&mut self.last_key);
         let used = HEADER + self.rows.len() * ELEMENT + self.bytes.len();
         let room = used.next_multiple_of(PAGE) - used;
@@ -75,13 +76,13 @@ impl Writer {
         self.bytes.put_slice(value);
     }
 
-    /// The rows since the last call are the bucket `name`.
+    /// Closes the open bucket, which holds the rows added since the previous call, and names it `name`.
     pub fn close_bucket(&mut self, name: &'static str) {
         let top = self.close_tree();
         self.buckets.push((name, top));
     }
 
-    /// Ends the file. What is left of it can be taken.
+    /// Finishes the file and returns its layout. Call [`Writer::take`] for the remaining bytes.
     pub fn finish(&mut self) -> Layout {
         self.is_root = true;
         self.buckets.sort_unstable();
@@ -103,7 +104,11 @@ impl Writer {
         loop {
             let children = std::mem::take(&mut self.branches[level]);
             if let [(_, top)] = children[..] {
-                assert_eq!(std::mem::take(&mut self.branches).len(), level + 1, "only the top is alone");
+                assert_eq!(
+                    std::mem::take(&mut self.branches).len(),
+                    level + 1,
+                    "only the root level may have a single page"
+                );
                 return top;
             }
             self.close_branch(level, &children);
@@ -131,7 +136,8 @@ impl Writer {
         self.branches.resize_with(self.branches.len().max(level + 1), Vec::new);
         let open = &mut self.branches[level];
         open.push((key.to_vec(), page));
-        // Two go and two stay, at least: bbolt panics when it deletes below a branch that has one child.
+        // Split so that both branches have at least two children. bbolt panics when it deletes below a branch with one
+        // child.
         if 4 <= open.len() && PAGE < HEADER + open.iter().map(|(key, _)| ELEMENT + key.len()).sum::<usize>() {
             let full: Vec<_> = open.drain(..open.len() - 2).collect();
             self.close_branch(level, &full);
@@ -154,7 +160,7 @@ impl Writer {
         let (number, used) = (self.pages, HEADER + body[0].len() + body[1].len());
         self.out.put_u64_le(number);
         self.out.put_u16_le(kind);
-        self.out.put_u16_le(u16::try_from(elements).expect("a few pages of them"));
+        self.out.put_u16_le(u16::try_from(elements).expect("a node has fewer than 65,536 elements"));
         self.out.put_u32_le(used.div_ceil(PAGE) as u32 - 1);
         body.into_iter().for_each(|part| self.out.put_slice(part));
         self.out.put_bytes(0, used.next_multiple_of(PAGE) - used);

@@ -1,4 +1,5 @@
-//! Records in checksummed blocks: the body of a checkpoint file, and of a snapshot on its way to another member.
+//! A stream of records in checksummed blocks. It is the format of checkpoint files and of Raft snapshots that are sent
+//! to another member.
 //!
 //! ```text
 //! block:  0 4 magic   4 4 CRC32C of (salt, bytes 8..end)   8 4 block number   12 1 kind   13 3 zero
@@ -7,8 +8,8 @@
 //! end block (kind 2):  0 8 records in all   8 4 checksum: CRC32C of all blocks' checksums
 //! ```
 //!
-//! A stream is data blocks 0, 1, ... and one end block; anything else is refused. The salt is the reader's
-//! knowledge of which stream this must be, so that a block of another one never counts.
+//! A stream consists of data blocks numbered 0, 1, ... and one end block. Anything else is rejected. The salt
+//! identifies the stream that the reader expects, so a block of a different stream fails its checksum.
 
 use std::fmt;
 
@@ -30,11 +31,11 @@ fn block_crc(salt: u64, rest: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&salt.to_le_bytes()), rest)
 }
 
-/// Puts records into blocks.
+/// Encodes records into blocks.
 #[derive(Debug)]
 pub struct BlockEncoder {
     salt: u64,
-    /// Closed blocks, then the open one.
+    /// The closed blocks, followed by the open block.
     out: BytesMut,
     open_at: usize,
     open_records: u32,
@@ -44,7 +45,7 @@ pub struct BlockEncoder {
 }
 
 impl BlockEncoder {
-    /// An empty stream. The decoder needs the same salt.
+    /// Starts an empty stream. The decoder must use the same salt.
     pub fn new(salt: u64) -> BlockEncoder {
         let mut out = BytesMut::with_capacity(2 * BLOCK_BYTES);
         out.put_bytes(0, HEADER);
@@ -55,7 +56,7 @@ impl BlockEncoder {
     ///
     /// # Panics
     ///
-    /// When it is longer than [`RECORD_BYTES_MAX`].
+    /// Panics if the record is longer than [`RECORD_BYTES_MAX`].
     pub fn push(&mut self, kind: u8, record: &[u8]) {
         assert!(record.len() <= RECORD_BYTES_MAX, "a record of {} bytes is too long", record.len());
         self.out.put_u8(kind);
@@ -68,14 +69,14 @@ impl BlockEncoder {
         }
     }
 
-    /// Closes the open block, so that what was pushed can be taken. Nothing happens when it is empty.
+    /// Closes the open block, so that its records can be taken. Does nothing if the block is empty.
     pub fn close_block(&mut self) {
         if 0 < self.open_records {
             self.seal(KIND_DATA);
         }
     }
 
-    /// Bytes of closed blocks not taken yet.
+    /// Returns the size of the closed blocks that have not been taken yet.
     pub fn ready_bytes(&self) -> usize {
         self.open_at
     }
@@ -87,7 +88,7 @@ impl BlockEncoder {
         ready.freeze()
     }
 
-    /// Closes the stream; returns what was not taken yet.
+    /// Ends the stream and returns the bytes that have not been taken yet.
     pub fn finish(mut self) -> Bytes {
         self.close_block();
         self.out.put_u64_le(self.records);
@@ -117,12 +118,12 @@ impl BlockEncoder {
     }
 }
 
-/// These bytes are no intact stream.
+/// The error for a corrupt block stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockError {
-    /// Offset of the bad block in the stream.
+    /// The offset of the corrupt block in the stream.
     pub offset: u64,
-    /// What is wrong with it.
+    /// What is wrong with the block.
     pub what: &'static str,
 }
 
@@ -141,7 +142,7 @@ pub struct Block {
 }
 
 impl Block {
-    /// Each record with its kind.
+    /// Iterates over the records, each with its kind.
     pub fn records(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let mut rest = &self.payload[..];
         std::iter::from_fn(move || take_record(&mut rest))
@@ -156,7 +157,7 @@ fn take_record<'a>(rest: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     Some((kind, record))
 }
 
-/// Gets records out of blocks that arrive in pieces of any size.
+/// Decodes and verifies a block stream that arrives in chunks of any size.
 #[derive(Debug)]
 pub struct BlockDecoder {
     salt: u64,
@@ -169,23 +170,23 @@ pub struct BlockDecoder {
 }
 
 impl BlockDecoder {
-    /// A decoder of the stream with this salt.
+    /// Creates a decoder for the stream with this salt.
     pub fn new(salt: u64) -> BlockDecoder {
         BlockDecoder { salt, input: BytesMut::new(), offset: 0, blocks: 0, records: 0, all_crc: 0, ended: false }
     }
 
-    /// Hands in the stream's next bytes. Call [`BlockDecoder::next_block`] until it has none before handing in more:
-    /// then no more than one block is kept.
+    /// Appends the stream's next bytes. Call [`BlockDecoder::next_block`] until it returns `None` before you feed more,
+    /// so that at most one incomplete block stays buffered.
     pub fn feed(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Whether the end block was seen. A stream that stops before is cut short.
+    /// Returns whether the end block has been decoded. A stream that stops before it is truncated.
     pub fn ended(&self) -> bool {
         self.ended
     }
 
-    /// The next verified block, or `None` when more bytes are needed or the stream has ended.
+    /// Returns the next verified block, or `None` if more bytes are needed or the stream has ended.
     pub fn next_block(&mut self) -> Result<Option<Block>, BlockError> {
         if self.ended {
             return if self.input.is_empty() { Ok(None) } else { Err(self.bad("there are bytes after the end")) };
@@ -232,7 +233,7 @@ impl BlockDecoder {
         Ok(Some(Block { payload: block.freeze() }))
     }
 
-    /// The header of the next block, as far as it can be judged before the block is complete.
+    /// Parses the next block's header and makes the checks that do not need the complete block.
     fn header(&self) -> Result<Option<(u32, Header)>, BlockError> {
         let Some(mut fields) = self.input.get(..HEADER) else { return Ok(None) };
         let read = (|| {

@@ -1,4 +1,4 @@
-//! Why a checkpoint could not be written or read.
+//! Errors from writing or reading a checkpoint.
 
 use std::{fmt, io};
 
@@ -7,25 +7,25 @@ use crate::advice::{DAMAGED, OTHER_FORMAT};
 /// Why a checkpoint could not be written or read.
 #[derive(Debug)]
 pub enum CheckpointError {
-    /// The disk refused.
+    /// An I/O operation failed.
     Io {
         /// The file or directory.
         file: String,
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// The disk's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file is not what had been made durable. An older checkpoint may still do, if the log reaches back.
+    /// The file is corrupt. An older checkpoint can be used instead if the WAL reaches back to it.
     Damaged {
         /// The file.
         file: String,
-        /// Where in it.
+        /// The offset of the corruption in the file.
         offset: u64,
-        /// What is wrong there.
+        /// What is wrong at that offset.
         what: &'static str,
     },
-    /// A newer build wrote it.
+    /// A newer build wrote the file in a format that this build cannot read.
     OtherFormat {
         /// The file.
         file: String,
@@ -34,7 +34,7 @@ pub enum CheckpointError {
     Foreign {
         /// The file.
         file: String,
-        /// Whose it is.
+        /// A description of the actual and the expected owner.
         what: String,
     },
 }
@@ -53,7 +53,7 @@ impl fmt::Display for CheckpointError {
                 write!(f, "{file}: {doing} failed: {source}. Check the disk, then restart the member")
             }
             CheckpointError::Damaged { file, offset, what } => {
-                write!(f, "{file}: damaged at offset {offset}: {what}. {DAMAGED}")
+                write!(f, "{file}: corrupt at offset {offset}: {what}. {DAMAGED}")
             }
             CheckpointError::OtherFormat { file } => write!(f, "{file}: {OTHER_FORMAT}"),
             CheckpointError::Foreign { file, what } => {

@@ -1,12 +1,13 @@
-//! Checkpoints: the state machine's index and meta state as of one applied entry, in one file.
+//! Checkpoints. A checkpoint is one file that holds the state machine's key index and metadata as of one applied entry.
 //!
-//! `checkpoint/INDEX.ckpt` (16 hex digits) is a stream of [`blocks`] whose salt is the index in its name; the first
-//! block holds the [`CheckpointHeader`], the others the caller's records, opaque here. The file is written under a
-//! temporary name, synced, renamed, and the directory synced: a crash at any moment leaves the old state or the new.
+//! `checkpoint/INDEX.ckpt` (16 hex digits) is a stream of [`blocks`] whose salt is the log index in its name. The first
+//! block holds the [`CheckpointHeader`]. The other blocks hold the caller's records, which this module does not
+//! interpret. The file is written under a temporary name, synced and renamed, and then the directory is synced. A crash
+//! at any moment therefore leaves either the old state or the new one.
 //!
-//! A checkpoint is verified from end to end before a record of it is used. When the newest one is damaged,
-//! [`newest`] falls back to an older one and says so; whether that will do is for the log to say
-//! ([`WalError::Gap`](crate::WalError::Gap) or `MissingSegment` when it does not reach back so far).
+//! A checkpoint is verified completely before any of its records is used. If the newest one is corrupt, [`newest`]
+//! falls back to an older one and reports that. The fallback works only if the WAL reaches back far enough; otherwise
+//! opening the WAL fails with [`WalError::Gap`](crate::WalError::Gap) or `MissingSegment`.
 
 pub mod blocks;
 mod error;
@@ -29,19 +30,19 @@ use crate::wal::{Identity, LogStart};
 /// The checkpoints' directory.
 pub const CHECKPOINT_DIR: &str = "checkpoint";
 
-/// The newest data format that is read. Formats differ in their records, which are the caller's.
+/// The newest data format that this build can read. Formats differ only in the caller's records.
 pub const FORMAT_MAX: u32 = 2;
-/// The kind of the header's record; callers use the others.
+/// The record kind of the header. Callers may use all other kinds.
 const KIND_HEADER: u8 = 255;
 
-/// Whose state it is, and where the log goes on.
+/// Identifies the member that owns a checkpoint and the position at which the WAL continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CheckpointHeader {
-    /// The data format that its records need, from 1.
+    /// The data format version that the records require, starting at 1.
     pub format: u32,
-    /// Whose state it is.
+    /// The cluster and member that own the checkpoint.
     pub identity: Identity,
-    /// The last applied entry, its term, and the log segment where a restart begins to read.
+    /// The last applied entry, its term, and the WAL segment at which recovery starts reading.
     pub start: LogStart,
 }
 
@@ -58,7 +59,7 @@ impl CheckpointHeader {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<CheckpointHeader, BadHeader> {
-        const SHORT: &str = "the header is cut short";
+        const SHORT: &str = "the header is truncated";
         let format = take_u32(&mut bytes).ok_or(SHORT)?;
         if !(1..=FORMAT_MAX).contains(&format) {
             return Err(BadHeader::OtherFormat);
@@ -107,16 +108,17 @@ async fn list(disk: &dyn Disk) -> Result<Listing, CheckpointError> {
     Ok(listing)
 }
 
-/// Removes all checkpoints but those of `keep`, and what unfinished writers left. Not while one is writing.
+/// Removes all checkpoints except those in `keep`, and the temporary files of unfinished writers. Do not call it while
+/// a checkpoint is being written.
 ///
-/// The log may be released only up to the oldest one kept.
+/// The WAL may be released only up to the oldest remaining checkpoint.
 pub async fn prune(disk: &dyn Disk, keep: &[Index]) -> Result<(), CheckpointError> {
     let listing = list(disk).await?;
     let old = listing.checkpoints.iter().filter(|index| !keep.contains(index)).map(|&index| path(index));
     remove(disk, old.chain(listing.temporary).collect()).await
 }
 
-/// Removes what unfinished writers left. Not while one is writing.
+/// Removes the temporary files of unfinished writers. Do not call it while a checkpoint is being written.
 pub async fn tidy(disk: &dyn Disk) -> Result<(), CheckpointError> {
     remove(disk, list(disk).await?.temporary).await
 }

@@ -15,9 +15,9 @@ const READ_BYTES: u64 = 1 << 20;
 /// A checkpoint that cannot be used.
 #[derive(Debug)]
 pub struct Rejected {
-    /// The entry it was taken after.
+    /// The index of the checkpoint's last applied entry.
     pub index: Index,
-    /// Why not.
+    /// Why the checkpoint cannot be used.
     pub error: CheckpointError,
 }
 
@@ -25,11 +25,13 @@ pub struct Rejected {
 pub struct Newest {
     /// The newest intact checkpoint.
     pub reader: Option<CheckpointReader>,
-    /// Damaged ones that are newer, newest first. Worth a loud warning: what they covered must come from the log.
+    /// Newer checkpoints that are corrupt, newest first. The caller should log a warning, and the entries that they
+    /// covered must be replayed from the WAL.
     pub rejected: Vec<Rejected>,
 }
 
-/// Finds the newest intact checkpoint. One of another cluster or member, or a disk error, ends the search.
+/// Finds the newest intact checkpoint, skipping corrupt ones. Fails on an I/O error, an unknown format, or a checkpoint
+/// of another cluster or member.
 pub async fn newest(disk: &dyn Disk, identity: Identity) -> Result<Newest, CheckpointError> {
     let mut rejected = Vec::new();
     for &index in list(disk).await?.checkpoints.iter().rev() {
@@ -42,7 +44,8 @@ pub async fn newest(disk: &dyn Disk, identity: Identity) -> Result<Newest, Check
     Ok(Newest { reader: None, rejected })
 }
 
-/// Whose directory it is, as the newest checkpoint with an intact header says. `None` when there is no checkpoint.
+/// Returns the owner of the data directory, according to the newest checkpoint with an intact header. Returns `None` if
+/// there is no checkpoint.
 pub async fn stored_identity(disk: &dyn Disk) -> Result<Option<Identity>, CheckpointError> {
     let mut failure = None;
     for &index in list(disk).await?.checkpoints.iter().rev() {
@@ -62,7 +65,11 @@ pub async fn open(disk: &dyn Disk, index: Index, identity: Identity) -> Result<C
     let file = disk.open(&name, OpenMode::Read).await.map_err(CheckpointError::io(&name, "opening"))?;
     let header = Blocks::new(file.clone(), &name, index).await?.header().await?;
     if header.start.index != index {
-        return Err(CheckpointError::Damaged { file: name, offset: 0, what: "the header names another entry" });
+        return Err(CheckpointError::Damaged {
+            file: name,
+            offset: 0,
+            what: "the index in the header does not match the file name",
+        });
     }
     let found = header.identity;
     if found != identity {
@@ -86,17 +93,17 @@ pub struct CheckpointReader {
 }
 
 impl CheckpointReader {
-    /// Whose state it is, and where the log goes on.
+    /// Returns the checkpoint's header.
     pub fn header(&self) -> &CheckpointHeader {
         &self.header
     }
 
-    /// The file's length.
+    /// Returns the file's length in bytes.
     pub fn file_bytes(&self) -> u64 {
         self.blocks.len
     }
 
-    /// The next records, or `None` at the end.
+    /// Returns the next block of records, or `None` at the end.
     pub async fn next_block(&mut self) -> Result<Option<Block>, CheckpointError> {
         self.blocks.next().await
     }
@@ -113,7 +120,7 @@ struct Blocks {
 
 impl Blocks {
     async fn new(file: Arc<dyn File>, name: &str, index: Index) -> Result<Blocks, CheckpointError> {
-        let len = file.len().await.map_err(CheckpointError::io(name, "asking for the length"))?;
+        let len = file.len().await.map_err(CheckpointError::io(name, "reading the file size"))?;
         Ok(Blocks { file, name: name.to_owned(), len, at: 0, decoder: BlockDecoder::new(index.0) })
     }
 
@@ -139,7 +146,7 @@ impl Blocks {
             }
             if self.at == self.len {
                 let whole = self.decoder.ended();
-                return if whole { Ok(None) } else { Err(damaged(self.len, "the file is cut short")) };
+                return if whole { Ok(None) } else { Err(damaged(self.len, "the file is truncated")) };
             }
             let end = self.len.min(self.at + READ_BYTES);
             let read = read_at(&*self.file, self.at..end).await;

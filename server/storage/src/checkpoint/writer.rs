@@ -1,4 +1,4 @@
-//! Writing a checkpoint, a little at a time.
+//! Writes a checkpoint incrementally.
 
 use std::sync::Arc;
 
@@ -8,11 +8,11 @@ use super::blocks::BlockEncoder;
 use super::{CHECKPOINT_DIR, CheckpointError, CheckpointHeader, KIND_HEADER, path, temporary_path};
 use crate::disk::{Disk, File, OpenMode};
 
-/// Blocks are written, and synced, in pieces of about this size: commits of the log never wait for a long sync.
+/// Blocks are written and synced in chunks of about this size, so that WAL commits never wait behind a long sync.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// A checkpoint being written. Dropped before [`CheckpointWriter::finish`], it leaves a temporary file for
-/// [`prune`](super::prune).
+/// A checkpoint that is being written. If it is dropped before [`CheckpointWriter::finish`], it leaves a temporary file
+/// that [`prune`](super::prune) removes.
 pub struct CheckpointWriter {
     disk: Arc<dyn Disk>,
     index: Index,
@@ -30,22 +30,22 @@ impl CheckpointWriter {
         disk.sync_dir("").await.map_err(CheckpointError::io(CHECKPOINT_DIR, "syncing the parent directory"))?;
         let name = temporary_path(index);
         let file = disk.open(&name, OpenMode::Create).await.map_err(CheckpointError::io(&name, "creating"))?;
-        file.set_len(0).await.map_err(CheckpointError::io(&name, "emptying"))?;
+        file.set_len(0).await.map_err(CheckpointError::io(&name, "truncating"))?;
         let mut encoder = BlockEncoder::new(index.0);
         encoder.push(KIND_HEADER, &header.encode());
         encoder.close_block();
         Ok(CheckpointWriter { disk, index, file, name, written: 0, encoder })
     }
 
-    /// Adds a record. When it returns true, [`CheckpointWriter::flush`] is due: without it, memory use grows.
+    /// Adds a record. If it returns true, call [`CheckpointWriter::flush`], or the buffer keeps growing.
     #[must_use]
     pub fn push(&mut self, kind: u8, record: &[u8]) -> bool {
-        assert_ne!(kind, KIND_HEADER, "this kind is the header's");
+        assert_ne!(kind, KIND_HEADER, "this record kind is reserved for the header");
         self.encoder.push(kind, record);
         WRITE_BYTES <= self.encoder.ready_bytes()
     }
 
-    /// Writes what is complete.
+    /// Writes and syncs the completed blocks.
     pub async fn flush(&mut self) -> Result<(), CheckpointError> {
         let bytes = self.encoder.take();
         let at = self.written;
@@ -58,7 +58,7 @@ impl CheckpointWriter {
         self.seal().await?.publish().await
     }
 
-    /// Makes the records durable. The checkpoint does not exist before [`Sealed::publish`].
+    /// Makes the records durable under the temporary name. Recovery ignores the checkpoint until [`Sealed::publish`].
     pub async fn seal(mut self) -> Result<Sealed, CheckpointError> {
         let at = self.written;
         let encoder = std::mem::replace(&mut self.encoder, BlockEncoder::new(0));
@@ -78,10 +78,10 @@ pub struct Sealed {
 }
 
 impl Sealed {
-    /// Makes it exist: renames it, durably. Returns its length in bytes.
+    /// Durably renames the checkpoint to its final name. Returns its length in bytes.
     pub async fn publish(self) -> Result<u64, CheckpointError> {
         let name = path(self.index);
-        self.disk.rename(&self.name, &name).await.map_err(CheckpointError::io(&name, "naming the checkpoint"))?;
+        self.disk.rename(&self.name, &name).await.map_err(CheckpointError::io(&name, "renaming the temporary file"))?;
         let synced = self.disk.sync_dir(CHECKPOINT_DIR).await;
         synced.map_err(CheckpointError::io(CHECKPOINT_DIR, "syncing the directory"))?;
         Ok(self.total)

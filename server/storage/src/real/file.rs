@@ -1,12 +1,12 @@
-//! One file of the real disk.
+//! The production implementation of [`File`].
 //!
-//! A small read is first tried on the caller's thread, from the page cache alone (`RWF_NOWAIT`): that costs a microsecond,
-//! and a hand-over to another thread ten times as much. Even such a read may have to wait, for the file's map of blocks or for
-//! room in the device's queue. So it is tried only while no thread of the pool waits for the disk.
+//! A small read is first tried on the caller's thread, from the page cache only (`RWF_NOWAIT`). That takes about a
+//! microsecond, whereas passing it to another thread takes ten times as long. Even such a read can block, on the file's
+//! block map or on a full device queue, so it is tried only while the thread pool is idle.
 //!
-//! A read of bytes whose write still waits in the queue waits for that write (not for its sync).
+//! A read that overlaps a queued write waits for that write, but not for its sync.
 
-// The seam itself: everyone else goes through `Disk`.
+// This module implements `Disk`, which all other code must use instead of `std::fs`.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::ops::Range;
@@ -23,27 +23,28 @@ use super::Shared;
 use super::pool::{Job, Pieces, Place};
 use crate::disk::{File, Pending, ReadFor, Reading};
 
-/// Ranges, and bytes of them together, that are tried on the caller's thread. For more, a hand-over costs little.
+/// The maximum number and total size of ranges that are tried on the caller's thread. For larger reads, the cost of
+/// using the pool is small in comparison.
 const TRIED_RANGES_MAX: usize = 16;
 const TRIED_BYTES_MAX: u64 = 256 << 10;
-/// A read that takes longer came from the medium: then other threads may help with the rest. Quick ones go on for as long
-/// before it is somebody else's turn.
+/// A read that takes longer than this is assumed to have missed the page cache, so other threads may help with the
+/// remaining ranges. This is also the time slice after which a job yields to the next.
 const QUICK: Duration = Duration::from_micros(200);
 
 /// An open file.
 pub(super) struct RealFile {
     shared: Arc<Shared>,
     inner: Arc<Inner>,
-    /// Its changes are made by a thread of the pool, so that they neither wait for other files nor delay them. The caller must
-    /// have only one in flight, because nothing keeps them in order.
+    /// If true, the pool performs this file's writes, so that they neither wait for other files nor delay them. The
+    /// caller must have at most one write in flight, because the pool does not preserve their order.
     is_independent: bool,
 }
 
 struct Inner {
     file: fs::File,
-    /// Where queued writes will change the file.
+    /// The byte ranges that queued writes will change.
     queued: Mutex<Vec<Range<u64>>>,
-    /// A queued write was done.
+    /// Notified when a queued write completes.
     written: Condvar,
 }
 
@@ -79,7 +80,7 @@ impl Inner {
         Ok(buffer.freeze())
     }
 
-    /// The bytes, if they are at hand.
+    /// Reads the range if that is possible without blocking.
     #[cfg(target_os = "linux")]
     fn try_read(&self, range: &Range<u64>) -> Option<Bytes> {
         use rustix::io::{ReadWriteFlags, preadv2};
@@ -131,7 +132,7 @@ impl RealFile {
         self.change(range, sync, move |file| file.write_all_at(&data, offset))
     }
 
-    /// All ranges, when they are few and at hand.
+    /// Reads all ranges on the caller's thread if they are few, small and in the page cache.
     fn try_read(&self, ranges: &[Range<u64>]) -> Option<Vec<io::Result<Bytes>>> {
         let bytes = || ranges.iter().map(|range| range.end.saturating_sub(range.start)).sum::<u64>();
         if TRIED_RANGES_MAX < ranges.len() || TRIED_BYTES_MAX < bytes() || !self.shared.pool.is_idle() {
@@ -170,7 +171,7 @@ impl File for RealFile {
         };
         self.shared.pool.submit(place, Job::Pieces(Arc::new(reads)));
         Box::pin(async move {
-            let gone = |_| (0..count).map(|_| Err(io::Error::other("a disk thread is gone"))).collect();
+            let gone = |_| (0..count).map(|_| Err(io::Error::other("a disk I/O thread has exited"))).collect();
             outcomes.await.unwrap_or_else(gone)
         })
     }
@@ -192,7 +193,7 @@ impl File for RealFile {
     }
 }
 
-/// Closing the last handle of a removed file frees its blocks, which takes time.
+/// Closes the file on the pool, because closing the last handle of a removed file frees its blocks, which can be slow.
 impl Drop for RealFile {
     fn drop(&mut self) {
         let inner = self.inner.clone();
@@ -206,7 +207,7 @@ struct Reads {
     _shared: Arc<Shared>,
     inner: Arc<Inner>,
     ranges: Vec<Range<u64>>,
-    /// The first one that nobody has begun.
+    /// The index of the first range that no thread has started.
     next: AtomicUsize,
     slow: AtomicBool,
     progress: Mutex<Progress>,
@@ -214,7 +215,7 @@ struct Reads {
 
 struct Progress {
     left: usize,
-    /// With the numbers of their ranges.
+    /// The results, each with the index of its range.
     outcomes: Vec<(usize, io::Result<Bytes>)>,
     reply: Option<oneshot::Sender<Vec<io::Result<Bytes>>>>,
 }
@@ -237,7 +238,7 @@ impl Reads {
         {
             let mut outcomes = std::mem::take(&mut progress.outcomes);
             outcomes.sort_unstable_by_key(|(number, _)| *number);
-            // Nobody may wait any more.
+            // The caller may have dropped the future.
             let _ = reply.send(outcomes.into_iter().map(|(_, outcome)| outcome).collect());
         }
     }
@@ -245,7 +246,7 @@ impl Reads {
 
 impl Pieces for Reads {
     fn may_be_shared(&self) -> bool {
-        // What is shared is queued again, and what nobody awaits gets no further: it would go round for ever.
+        // A shared job is queued again, and a canceled job makes no progress, so sharing it would requeue it forever.
         self.is_awaited() && self.slow.load(Ordering::Relaxed) && self.next.load(Ordering::Relaxed) < self.ranges.len()
     }
 

@@ -1,8 +1,10 @@
-//! `--wal-dir`: the log in a directory of its own, with a lock and threads of its own, so that no checkpoint holds up its syncs.
+//! Support for `--wal-dir`, which puts the WAL in a separate directory. That directory has its own lock and threads, so
+//! checkpoint writes do not delay WAL syncs.
 //!
-//! The data remember the place: their `wal` is a symbolic link, made before the first byte is written. The flag must agree with it.
-//! Nothing is moved and no link of a member with data is changed here, for an old copy of a log looks like the log. Whose log it
-//! is, its segments say when they are opened.
+//! The data directory records the location: its `wal` entry is a symbolic link, created before the first WAL write. The
+//! flag must agree with the link. This module never moves a WAL or changes the link of a member that has data, because
+//! a stale copy of a WAL cannot be told from the current one. The owner of a WAL is verified later, when its segments
+//! are opened.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -13,17 +15,17 @@ use crate::checkpoint::CHECKPOINT_DIR;
 use crate::guard::WAL_GUARD;
 use crate::wal::{WAL_DIR, is_out_of_space};
 
-/// Why the log is not taken from where the flags say. No data were touched.
+/// Why the WAL cannot be used at the location that the flags specify. No data has been changed.
 #[derive(Debug)]
 pub enum LogDirError {
-    /// The member has run without the flag. Its log can be used where it is.
+    /// `--wal-dir` was added after the member had run without it. The WAL can still be used at its current location.
     AddedLater {
-        /// Where the log is.
+        /// The current location of the WAL.
         inside: PathBuf,
-        /// What the flag says.
+        /// The value of `--wal-dir`.
         wanted: PathBuf,
     },
-    /// Anything else, with what to do.
+    /// Any other problem. The message says what to do.
     Refused(String),
 }
 
@@ -32,7 +34,7 @@ impl fmt::Display for LogDirError {
         match self {
             LogDirError::AddedLater { inside, wanted } => write!(
                 f,
-                "this member's log lies in {0}, not in {1}; leave out --wal-dir, or move the log while the member is \
+                "this member's WAL is in {0}, not in {1}; omit --wal-dir, or move the WAL while the member is \
                  stopped: mv -T {0} {1} && ln -s {1} {0} && sync",
                 inside.display(),
                 wanted.display()
@@ -46,12 +48,16 @@ impl std::error::Error for LogDirError {}
 
 fn unusable(path: &Path) -> impl Fn(io::Error) -> LogDirError {
     move |error| {
-        LogDirError::Refused(format!("cannot use {}: {error}; check its permissions, and --wal-dir", path.display()))
+        LogDirError::Refused(format!(
+            "cannot use {}: {error}; check its permissions and the value of --wal-dir",
+            path.display()
+        ))
     }
 }
 
 impl RealDisk {
-    /// Has the log in `wanted`, or with the rest. To be called before the disk is used.
+    /// Uses `wanted` as the WAL directory, or the data directory if it is `None`. Call this before any other use of the
+    /// disk.
     pub fn place_log(&mut self, wanted: Option<&Path>) -> Result<(), LogDirError> {
         let root = &self.shared.root;
         let inside = std::path::absolute(root.join(WAL_DIR)).map_err(unusable(root))?;
@@ -60,26 +66,27 @@ impl RealDisk {
         if !is_new {
             agree(&inside, wanted.as_deref())?;
         } else if inside.is_symlink() && inside.join(LOCK).exists() {
-            // Of a start that founded nothing.
+            // The link is left over from a start that did not complete the bootstrap.
             fs::remove_file(&inside).map_err(unusable(&inside))?;
         }
         let Some(wanted) = wanted else { return Ok(()) };
         if is_new && has_files(&wanted)? {
             return Err(LogDirError::Refused(format!(
                 "--wal-dir {} is not empty, but {} has no data; mount the disk of --data-dir, or give this member its own \
-                 --wal-dir, or, if it is to begin anew, move the old log aside",
+                 --wal-dir, or, to start from scratch, move the old WAL aside",
                 wanted.display(),
                 root.display()
             )));
         }
         let log = RealDisk::open(&wanted, self.shared.unsafe_no_fsync).map_err(|error| match error {
             OpenError::Io { path, source } => unusable(&path)(source),
-            OpenError::Locked { dir } => {
-                LogDirError::Refused(format!("--wal-dir {} is in use; give each member its own", dir.display()))
-            }
+            OpenError::Locked { dir } => LogDirError::Refused(format!(
+                "--wal-dir {} is in use by another process; give each member its own WAL directory",
+                dir.display()
+            )),
         })?;
         if is_new && !is_same(&inside, &wanted) {
-            // It is empty, if it is there. What stays is told by the next call.
+            // If the directory exists, it is empty. If the removal fails, creating the link reports the error.
             let _ = fs::remove_file(&inside).or_else(|_| fs::remove_dir(&inside));
             let linked = std::os::unix::fs::symlink(&wanted, &inside);
             linked.and_then(|()| fs::File::open(root)?.sync_all()).map_err(unusable(&inside))?;
@@ -92,8 +99,8 @@ impl RealDisk {
         Ok(())
     }
 
-    /// For a tool that changes the log of a stopped member: locks a separate WAL directory, and fails if it belongs to another
-    /// data directory. A copy of a data directory still links to the WAL of the original.
+    /// Locks a separate WAL directory for a tool that modifies the WAL of a stopped member. Fails if the WAL belongs to
+    /// another data directory, since a copy of a data directory still links to the WAL of the original.
     pub fn claim_log(&mut self) -> Result<(), LogDirError> {
         let inside = self.shared.root.join(WAL_DIR);
         let Some(place) = inside.canonicalize().ok().filter(|_| inside.is_symlink() && inside.join(LOCK).exists())
@@ -116,27 +123,28 @@ impl RealDisk {
     }
 }
 
-/// What the guard of a separate WAL says about its data directory. An inode number, unlike a path, is the same in a container.
+/// Returns the content of a separate WAL's guard file, which identifies the data directory. It is the inode number
+/// because, unlike the path, that is the same inside and outside a container.
 fn owner_mark(root: &Path) -> Result<String, LogDirError> {
     Ok(format!("{}\n", root.metadata().map_err(unusable(root))?.ino()))
 }
 
-/// Whether the flag says what the data say.
+/// Checks that `--wal-dir` agrees with the location recorded in the data directory.
 fn agree(inside: &Path, wanted: Option<&Path>) -> Result<(), LogDirError> {
     let (link, has_log) = (fs::read_link(inside).ok(), has_files(inside)?);
     let (place, shown) = (link.as_deref().unwrap_or(inside).display(), inside.display());
-    let if_moved = format!("if you have moved the log, say so: ln -sfT NEW-PLACE {shown}");
-    // A link that somebody made in the place of the flag leads to no lock.
+    let if_moved = format!("if you have moved the WAL, update the link: ln -sfT NEW-PLACE {shown}");
+    // If an operator created the link instead of using the flag, its target has no lock file.
     let was_by_flag = link.is_some() && inside.join(LOCK).exists();
     match wanted {
         None if link.is_none() => Ok(()),
         _ if !has_log => Err(LogDirError::Refused(format!(
-            "this member's log is missing from {place}; mount the disk of --wal-dir; {if_moved}; if it is lost, move the data \
+            "this member's WAL is missing from {place}; mount the disk of --wal-dir; {if_moved}; if it is lost, move the data \
              directory aside and start with --replace"
         ))),
         Some(wanted) if is_same(inside, wanted) => Ok(()),
         _ if was_by_flag => Err(LogDirError::Refused(format!(
-            "this member's log lies in {place}: start it with --wal-dir={place}; {if_moved}"
+            "this member's WAL is in {place}: start the member with --wal-dir={place}; {if_moved}"
         ))),
         Some(wanted) => Err(LogDirError::AddedLater { inside: inside.to_owned(), wanted: wanted.to_owned() }),
         None => Ok(()),

@@ -1,44 +1,45 @@
-//! Threads that wait for the disk, so that no other thread has to.
+//! A thread pool for blocking disk operations.
 //!
-//! A job of many reads is done in pieces, and after each the next job has its turn: a list of thousands of values and the
-//! read of a single one get equal shares of the disk. When nobody else asks, all threads are at one job. What everybody
-//! waits for goes to the front.
+//! A job with many reads runs in time slices and yields to the next job after each. A range request for thousands of
+//! values and a read of one value therefore get equal shares of the disk. If no other job is waiting, all threads work
+//! on the same job. Jobs that block the whole member go to the front of the queue.
 //!
-//! The queue is as long as there are callers who wait, each for a job of its own.
+//! The queue has no explicit limit. Its length is bounded by the number of callers, each of which waits for its own
+//! job.
 
-// The seam itself: everyone else spawns tasks.
+// This module implements `Disk` and needs real threads. All other code spawns tasks.
 #![allow(clippy::disallowed_methods)]
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::{io, thread};
 
-/// Where a job waits.
+/// The end of the queue at which a job is inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Before all others.
+    /// Ahead of all other jobs.
     Front,
-    /// Behind them.
+    /// After all other jobs.
     Back,
 }
 
-/// What the threads can be given.
+/// A unit of work for the pool.
 pub(super) enum Job {
-    /// To be done in one go.
+    /// A job that runs to completion.
     Once(Box<dyn FnOnce() + Send>),
-    /// To be done in pieces.
+    /// A job that runs in time slices.
     Pieces(Arc<dyn Pieces>),
 }
 
-/// A job that several threads may be at.
+/// A job that several threads can work on concurrently.
 pub(super) trait Pieces: Send + Sync {
-    /// There is work for others beside the thread that is about to go on.
+    /// Returns whether there is work for other threads in addition to the one that is about to run the job.
     fn may_be_shared(&self) -> bool;
-    /// Does a piece; says whether there are more.
+    /// Runs one time slice. Returns whether work remains.
     fn go_on(&self) -> bool;
 }
 
-/// Its threads end when it is dropped and nothing is left to do.
+/// The thread pool. Its threads exit when it has been dropped and the queue is empty.
 pub(super) struct Pool(Arc<Queue>);
 
 #[derive(Default)]
@@ -51,7 +52,7 @@ struct Queue {
 #[derive(Default)]
 struct State {
     jobs: VecDeque<(Place, Job)>,
-    /// Threads that are at a job.
+    /// The number of threads that are running a job.
     busy: usize,
     closed: bool,
 }
@@ -98,7 +99,8 @@ impl Queue {
         }
     }
 
-    /// Ends without the lock: with the last job the whole disk may be dropped, and this pool with it.
+    /// Runs one job or time slice. The lock must not be held, because dropping the last job can drop the disk and this
+    /// pool.
     fn turn(&self, place: Place, job: Job) {
         match job {
             Job::Once(work) => work(),
@@ -116,7 +118,7 @@ impl Queue {
 }
 
 impl Pool {
-    /// Begins with so many threads.
+    /// Starts a pool with this number of threads.
     pub fn start(threads: usize) -> io::Result<Pool> {
         let pool = Pool(Arc::default());
         for _ in 0..threads {
@@ -126,14 +128,14 @@ impl Pool {
         Ok(pool)
     }
 
-    /// Has the threads do `job`.
+    /// Queues a job.
     pub fn submit(&self, place: Place, job: Job) {
         self.0.put(place, job);
     }
 
-    /// Nobody waits for the disk here.
+    /// Returns whether no job is queued or running.
     pub fn is_idle(&self) -> bool {
-        // Whoever has the lock gives or takes work.
+        // If the lock is held, another thread is adding or taking a job, so the pool is not idle.
         self.0.state.try_lock().is_ok_and(|state| state.is_idle())
     }
 

@@ -1,11 +1,12 @@
-//! Reading values: from memory at once, from the disk together.
+//! Reads values from the cache or, in batches, from the disk.
 //!
-//! What an answer needs is asked for in one go. Values that lie near each other are read as one *run*, and a run that
-//! fails is read again value by value: a bad sector between two values is nobody's loss.
+//! The caller requests all values for one response together. Values that are close to each other on disk are read as
+//! one *run*. If a run fails, its values are read again one by one, so a bad sector between two values loses neither.
 //!
-//! Segments are read, not mapped. A mapping would save the system call of a value that lies alone. But its page faults would
-//! stop a thread of the runtime for as long as a slow disk likes, and an I/O error or a file that was cut short would be a
-//! signal that ends the process. Here they are the errors of those values, and a wrong bit is a wrong checksum.
+//! Segments are read with system calls and are not memory-mapped. A mapping would save the system call for an isolated
+//! value, but its page faults would block a runtime thread for as long as a slow disk takes. An I/O error or a
+//! truncated file would also raise a signal that kills the process. With reads, these faults are errors of the affected
+//! values only, and a flipped bit is a checksum mismatch.
 
 use std::io;
 use std::ops::Range;
@@ -18,46 +19,46 @@ use crate::cache::Cache;
 use crate::disk::{File, OpenMode, ReadFor, Reading};
 use crate::wal::{Place, segment};
 
-/// Bytes between two values that are rather read along than left out by a second read.
+/// The largest gap between two values that is read with them instead of being skipped by a second read.
 const GAP_BYTES_MAX: u64 = 4 << 10;
-/// Values are not joined to longer runs.
+/// The maximum length to which values are merged into one run.
 const RUN_BYTES_MAX: u64 = 64 << 10;
-/// With fewer values in a run, its system call costs more than their upkeep in the cache.
+/// For a run with fewer values than this, the system call costs more than caching the values.
 const DENSE_VALUES_MIN: usize = 16;
 
-/// Segments read side by side for one answer. Each has its file open meanwhile.
+/// The maximum number of segments that one request reads concurrently. Each needs an open file.
 const FILES_MAX: usize = 8;
 
-/// A value that somebody asks for.
+/// A value to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wanted {
-    /// Where it lies.
+    /// The value's location in the WAL.
     pub place: Place,
-    /// What [`value_crc`] must say of it.
+    /// The expected result of [`value_crc`].
     pub crc: u32,
 }
 
-/// What values are read for.
+/// Why values are read, which determines the read's priority and its use of the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// A client asks; it may ask again.
+    /// For a client request. The values are cached, because the client may read them again.
     Serve,
-    /// The same for many values. Those that lie densely are cheap to read again, and are not kept.
+    /// For a range request with many values. Densely stored values are cheap to read again, so they are not cached.
     List,
-    /// Everything is read once: the cache is left to others.
+    /// For a scan that reads every value once. The values are not cached.
     PassOn,
-    /// To apply an entry: nobody's write is answered before.
+    /// For applying an entry. The read has priority, because all writes wait for it.
     Apply,
-    /// To see whether the disk still has them: the cache is neither asked nor filled.
+    /// For verifying the data on disk. The cache is neither read nor filled.
     Verify,
 }
 
-/// Neighbours, read together.
+/// Neighboring values that are read with one system call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Run {
     segment: u32,
     range: Range<u64>,
-    /// Which ones of those to be read.
+    /// The positions of the run's values in the sorted list of values to read.
     values: Range<usize>,
 }
 
@@ -66,7 +67,7 @@ fn range_of(place: Place) -> Range<u64> {
     start..start + u64::from(place.len)
 }
 
-/// Joins neighbours among places that are in order.
+/// Merges sorted locations into runs.
 fn runs(places: impl Iterator<Item = Place>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (number, place) in places.enumerate() {
@@ -84,11 +85,11 @@ fn runs(places: impl Iterator<Item = Place>) -> Vec<Run> {
     runs
 }
 
-/// The values in memory. Nobody else reads any while this lives.
+/// A view of the cached values. It holds the cache's lock, so other readers block until it is dropped.
 pub struct InMemory<'a>(MutexGuard<'a, Cache>);
 
 impl InMemory<'_> {
-    /// One of them. The empty value always is.
+    /// Returns a value if it is cached. An empty value is always available.
     #[inline]
     pub fn get(&self, place: Place) -> Option<&Bytes> {
         static EMPTY: Bytes = Bytes::new();
@@ -99,16 +100,16 @@ impl InMemory<'_> {
     }
 }
 
-/// Values that were asked for together, where they have landed: no count of references is touched for each.
+/// Values that were read together. They stay in the read buffers, which avoids a reference count update for each value.
 pub struct Gathered {
-    /// Runs, and values that were in memory. True when the values are most of it.
+    /// The buffers of runs and of cached values. The flag is true if requested values fill at least half of the buffer.
     buffers: Vec<(Bytes, bool)>,
-    /// For each value its buffer, and where in that it begins and ends.
+    /// For each value, the index of its buffer and its start and end in that buffer.
     found: Vec<Result<[u32; 3], Box<ValueError>>>,
 }
 
 impl Gathered {
-    /// One by its place among those wanted.
+    /// Returns the value at this position of the request.
     #[inline]
     pub fn get(&self, number: usize) -> Result<&[u8], &ValueError> {
         match self.found[number] {
@@ -117,10 +118,10 @@ impl Gathered {
         }
     }
 
-    /// All in that order, to be kept.
+    /// Converts the values into owned buffers, in the order of the request.
     pub fn into_values(self) -> Vec<Result<Bytes, ValueError>> {
         let own = |[buffer, start, end]: [u32; 3]| match &self.buffers[buffer as usize] {
-            // A slice keeps its whole run in memory.
+            // A slice keeps its whole buffer alive, so values in a sparse buffer are copied instead.
             (dense, true) => dense.slice(start as usize..end as usize),
             (sparse, false) => Bytes::copy_from_slice(&sparse[start as usize..end as usize]),
         };
@@ -133,10 +134,10 @@ impl Gathered {
     }
 }
 
-/// A value that has to be read, and its number among those wanted.
+/// A value that must be read from the disk, and its position in the request.
 type Missing = (Wanted, usize);
 
-/// By their places. Neighbouring keys were often written one after the other: such stretches are moved as they are.
+/// Sorts values by location. Neighboring keys were often written consecutively, so such stretches are moved as units.
 fn sort(missing: &mut Vec<Missing>) {
     let place = |(value, _): &Missing| u64::from(value.place.segment) << 32 | u64::from(value.place.offset);
     if missing.is_sorted_by_key(place) {
@@ -148,33 +149,34 @@ fn sort(missing: &mut Vec<Missing>) {
     let mut stretches = Vec::from_iter(missing.chunk_by(follows));
     stretches.sort_unstable_by_key(|stretch| place(&stretch[0]));
     *missing = stretches.concat();
-    // One look, unless stretches reach into each other.
+    // This sort takes a single pass, unless stretches overlap.
     missing.sort_by_key(place);
 }
 
-/// Whether these values are most of their runs.
+/// Returns whether these values fill at least half of their runs.
 fn is_dense(runs: &[Run], values: &[Missing]) -> bool {
     let read: u64 = runs.iter().map(|run| run.range.end - run.range.start).sum();
     read <= 2 * values.iter().map(|(value, _)| u64::from(value.place.len)).sum::<u64>()
 }
 
 impl ValueLog {
-    /// What can be had without waiting.
+    /// Returns a view of the values that are available without disk I/O.
     pub fn in_memory(&self) -> InMemory<'_> {
         InMemory(lock(&self.cache))
     }
 
-    /// Reads values and verifies them. The outcomes are in the order of `wanted`.
+    /// Reads values and verifies their checksums. The results are in the order of `wanted`.
     pub async fn read(&self, wanted: &[Wanted], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
         self.gather(wanted, purpose).await.into_values()
     }
 
-    /// The same for who only copies them.
+    /// Like [`Self::read`], but cheaper for callers that only copy the values.
     pub async fn gather(&self, wanted: &[Wanted], purpose: Purpose) -> Gathered {
         let (mut gathered, mut missing) = self.recall(wanted, purpose);
         self.locate(&mut missing, &mut gathered);
         let mut open = runs(missing.iter().map(|(value, _)| value.place));
-        // The few values at the ends of long runs would fill the cache, and cut up the runs of the next list.
+        // Cache nothing for a dense range request. The few values at the ends of long runs would fill the cache and
+        // fragment the runs of the next request.
         let is_cheap =
             purpose == Purpose::List && DENSE_VALUES_MIN * open.len() <= missing.len() && is_dense(&open, &missing);
         let purpose = if is_cheap { Purpose::PassOn } else { purpose };
@@ -197,7 +199,8 @@ impl ValueLog {
         gathered
     }
 
-    /// Those that are in memory, and the others. These stand as empty values until they are found, or their error is.
+    /// Looks the values up in the cache, and also returns the misses. A miss is represented by an empty value until its
+    /// result is known.
     fn recall(&self, wanted: &[Wanted], purpose: Purpose) -> (Gathered, Vec<Missing>) {
         let count = wanted.len();
         let mut gathered = Gathered { buffers: vec![(Bytes::new(), true)], found: Vec::with_capacity(count) };
@@ -243,7 +246,8 @@ impl ValueLog {
         }
     }
 
-    /// Brings values into the order of their places. Those that cannot be there get their error, and are missed no more.
+    /// Sorts the missing values by location. A value with an invalid location gets an error and is removed from
+    /// `missing`.
     fn locate(&self, missing: &mut Vec<Missing>, gathered: &mut Gathered) {
         if missing.is_empty() {
             return;
@@ -263,7 +267,7 @@ impl ValueLog {
         });
     }
 
-    /// A segment's file, opened if it had been closed for others.
+    /// Returns a segment's file, and reopens it if it was closed.
     async fn file(&self, segment: u32) -> io::Result<Arc<dyn File>> {
         let find = |opened: Option<Arc<dyn File>>| {
             let mut segments = lock(&self.segments);
@@ -279,10 +283,10 @@ impl ValueLog {
             return Ok(file);
         }
         let opened = self.disk.open(&segment::path(segment), OpenMode::Read).await?;
-        find(Some(opened)).map(|file| file.expect("there is one now"))
+        find(Some(opened)).map(|file| file.expect("the file was just opened"))
     }
 
-    /// Reads runs, those of all files side by side.
+    /// Reads runs, from up to `FILES_MAX` files concurrently.
     async fn read_runs(&self, runs: Vec<Run>, purpose: Purpose) -> Vec<(Run, Result<Bytes, ValueError>)> {
         let reader = if purpose == Purpose::Apply { ReadFor::All } else { ReadFor::One };
         let of_one_file: Vec<_> = runs.chunk_by(|one, other| one.segment == other.segment).collect();
@@ -306,7 +310,7 @@ impl ValueLog {
         let segments = lock(&self.segments);
         let judge = |(run, outcome): (Run, io::Result<Bytes>)| {
             let outcome = match outcome {
-                // Freed meanwhile, and perhaps overwritten.
+                // The segment was freed during the read and may have been overwritten.
                 _ if !segments.contains_key(&run.segment) => Err(ValueError::Gone { segment: run.segment }),
                 outcome => outcome.map_err(|source| {
                     let file = segment::path(run.segment);
@@ -319,7 +323,7 @@ impl ValueLog {
     }
 }
 
-/// The same error for another value.
+/// Copies an error, to report it for another value.
 fn again(error: &io::Error) -> io::Error {
     error.raw_os_error().map_or_else(|| error.kind().into(), io::Error::from_raw_os_error)
 }

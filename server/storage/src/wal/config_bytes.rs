@@ -1,5 +1,5 @@
-//! The body of a configuration entry's record: three counted lists of member ids (voters, outgoing, learners), then
-//! what the entry tells the state machine. All numbers are little-endian.
+//! Encodes the body of a configuration entry's record. The body has three length-prefixed lists of member IDs (voters,
+//! outgoing voters and learners), followed by the entry's data for the state machine. All numbers are little-endian.
 
 use std::collections::BTreeSet;
 
@@ -12,14 +12,14 @@ pub(crate) fn encode(entry: &ConfigEntry) -> Vec<u8> {
     let Configuration { voters, outgoing, learners } = &entry.configuration;
     let mut out = Vec::new();
     for members in [voters, outgoing, learners] {
-        out.put_u32_le(u32::try_from(members.len()).expect("few members"));
+        out.put_u32_le(u32::try_from(members.len()).expect("the member count fits in 32 bits"));
         members.iter().for_each(|member| out.put_u64_le(member.0));
     }
     out.extend_from_slice(&entry.data);
     out
 }
 
-/// `None` for bytes that no configuration gives.
+/// Returns `None` if the bytes do not encode a valid configuration.
 pub(crate) fn decode(mut bytes: &[u8]) -> Option<ConfigEntry> {
     let mut members = || -> Option<BTreeSet<NodeId>> {
         let count = take_u32(&mut bytes)?;

@@ -1,5 +1,7 @@
-//! Every record of every segment in the order of the files, with all checksums verified. Recovery reads only the segments from the
-//! checkpoint on and stops at the first corruption. A dump reports corruption and goes on with the next intact batch.
+//! Dumps every record of every segment in file order, and verifies all checksums.
+//!
+//! Recovery reads only the segments from the checkpoint on and stops at the first corruption. A dump instead reports
+//! corruption and continues with the next intact batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,29 +22,29 @@ pub enum Dumped {
     Segment {
         /// The term and the vote at that moment.
         hard_state: HardState,
-        /// It continues an earlier segment.
+        /// Whether the segment continues an earlier one.
         has_predecessor: bool,
     },
     /// A term and a vote.
     HardState(HardState),
-    /// The log restarts after this entry.
+    /// A snapshot marker: the Raft log restarts after this entry.
     Snapshot(Index, Term),
     /// An entry. A later one with the same or a lower index replaces it.
     Entry(Entry),
-    /// A value that belongs to no entry. It was moved by garbage collection, or came with a snapshot or a backup.
+    /// A value that belongs to no entry. Garbage collection moved it, or it came from a Raft snapshot or a backup.
     Value(Bytes),
-    /// Something here cannot be read.
+    /// The data at this location is corrupt.
     Corruption(WalError),
 }
 
 /// Reads a WAL record by record.
 pub struct Dump {
     disk: Arc<dyn Disk>,
-    /// The segments that are not begun yet.
+    /// The segments that have not been started yet.
     segments: VecDeque<u32>,
     /// The current segment, and its end if its successor states one.
     current: Option<(BatchReader, Option<u32>)>,
-    /// What is left of the last batch.
+    /// The items of the last batch that have not been returned yet.
     ready: VecDeque<(Place, Dumped)>,
     /// The current segment has the wrong length, which is reported after its last batch.
     wrong_length: Option<(Place, WalError)>,
@@ -55,12 +57,13 @@ impl Dump {
         Ok(Dump { disk, segments, current: None, ready: VecDeque::new(), wrong_length: None })
     }
 
-    /// The number of segments that are not begun yet.
+    /// Returns the number of segments that have not been started yet.
     pub fn segments_left(&self) -> usize {
         self.segments.len()
     }
 
-    /// The next item with the location of its payload, or `None` at the end. Only an I/O error ends a dump early.
+    /// Returns the next item with the location of its payload, or `None` at the end. Corruption does not end a dump,
+    /// but an I/O error or an unknown format does.
     pub async fn next_item(&mut self) -> Result<Option<(Place, Dumped)>, WalError> {
         while self.ready.is_empty() {
             if let Some((reader, end)) = self.current.take() {
@@ -135,7 +138,7 @@ fn records(batch: &RawBatch) -> Result<Vec<(Place, Dumped)>, &'static str> {
                 Dumped::Entry(Entry { term, index, payload })
             }
             Record::Config { term, index, body } => {
-                let config = config_bytes::decode(body).ok_or("a configuration that cannot be")?;
+                let config = config_bytes::decode(body).ok_or("a configuration entry is invalid")?;
                 Dumped::Entry(Entry { term, index, payload: Payload::Config(config.into()) })
             }
             Record::Carry(value) => Dumped::Value(Bytes::copy_from_slice(value)),

@@ -1,16 +1,18 @@
-//! End records: copies of where the WAL ends, stored apart from the batches that they describe.
+//! End records, which store where the WAL ends separately from the batches that they describe.
 //!
-//! The batches alone cannot show that the newest ones are gone, and a corrupt last batch looks like a torn write. Recovery
-//! therefore compares them with two end records:
+//! The batches alone cannot show that the newest ones are missing, and a corrupt last batch looks like a torn write.
+//! Recovery therefore compares them with two end records:
 //!
-//! - The *trailer* is the last sector of the current segment. In a cluster it is written with every batch, and the same sync
-//!   makes both durable. It names the batch's extent, last entry, term and vote. When a segment is finished, its trailer names
-//!   the next segment. The only member of a cluster skips the trailer of a batch, because it has no peer to repair it from.
-//! - The *end file* is `wal-end`, beside the WAL's directory. It is written after the batches that it names are durable: soon
-//!   after a commit, at startup and at shutdown. A batch that it covers cannot be a torn write.
+//! - The *trailer* is the last sector of the current segment. In a multi-member cluster it is written with every batch,
+//!   and the same sync makes both durable. It records the batch's extent, last entry, term and vote. When a segment is
+//!   finished, its trailer names the next segment. A single-member cluster does not write a trailer with each batch,
+//!   because there is no peer to repair the batch from.
+//! - The *end file* is `wal-end`, next to the WAL directory. It is written after the batches that it covers are
+//!   durable: soon after a commit, at startup and at shutdown. A batch that it covers cannot be a torn write.
 //!
-//! Both are one sector, which a disk writes atomically. Builds that predate them ignore both. Such a build only appends, so the
-//! records that it leaves behind are outdated but still true. A record that is missing or corrupt costs nothing but evidence.
+//! Each record is one sector, which a disk writes atomically. Builds that predate end records ignore both. Such a build
+//! only appends, so the records that it leaves behind are outdated but still true. A missing or corrupt end record
+//! loses no data; it only reduces what recovery can detect.
 //!
 //! ```text
 //!   0  8  magic "EKWALEND"             40  4  end of the batch in flight (or as above)
@@ -42,10 +44,10 @@ const MAGIC: [u8; 8] = *b"EKWALEND";
 const VERSION: u32 = 1;
 const FLAG_LOSS_IS_CERTAIN: u32 = 1;
 const FLAG_CHANGES_MEMBERSHIP: u32 = 2;
-/// The block size of common disks and file systems. One bad block must not take both a batch and its trailer.
+/// The block size of common disks and file systems. One bad block must not destroy both a batch and its trailer.
 const BLOCK: u32 = 4096;
 
-/// What a trailer or the end file says.
+/// The content of a trailer or of the end file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct EndRecord {
     pub segment: u32,
@@ -53,7 +55,7 @@ pub(super) struct EndRecord {
     pub durable: u32,
     /// The end of the batch that was written together with the record; `durable` if there was none.
     pub in_flight: u32,
-    /// That batch has a configuration entry.
+    /// Whether that batch contains a configuration entry.
     pub changes_membership: bool,
     pub last: Position,
     pub hard_state: HardState,
@@ -83,7 +85,7 @@ impl EndRecord {
         out.into()
     }
 
-    /// `None` unless the sector is an intact record of this member.
+    /// Returns `None` unless the sector is an intact record of this member.
     pub fn decode(sector: &[u8], identity: Identity, seed: u64) -> Option<EndRecord> {
         let (body, mut stored) = sector.split_at_checked(SECTOR as usize - 4)?;
         let fields = &mut body.strip_prefix(&MAGIC)?;
@@ -124,7 +126,7 @@ impl EndRecord {
     }
 }
 
-/// Of two states of one member, the later one.
+/// Returns the newer of two hard states of one member.
 pub(super) fn newer_vote(one: HardState, other: HardState) -> HardState {
     if (one.term, one.vote.is_some()) < (other.term, other.vote.is_some()) { other } else { one }
 }
@@ -133,7 +135,8 @@ fn checksum(seed: u64, body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&seed.to_le_bytes()), body)
 }
 
-/// The bytes at the end of a segment of this length that hold no batch. The tiny segments of tests give up only the trailer.
+/// Returns how many bytes at the end of a segment of this length are reserved for the trailer. The tiny segments of
+/// tests reserve only one sector.
 pub(super) fn trailer_bytes(file_bytes: u64) -> u32 {
     if file_bytes < u64::from(16 * BLOCK) { SECTOR } else { BLOCK }
 }
@@ -141,15 +144,15 @@ pub(super) fn trailer_bytes(file_bytes: u64) -> u32 {
 /// The end file, open for writing.
 #[derive(Default)]
 pub(super) struct EndFile {
-    /// `None` until the disk has room for it.
+    /// `None` until the disk has space for the file.
     file: Option<Arc<dyn File>>,
-    /// The newest record that was handed to the disk.
+    /// The newest record whose write has been submitted.
     written: Option<EndRecord>,
     in_flight: Option<Pending>,
 }
 
 impl EndFile {
-    /// Makes `record` durable, unless the disk is full: a member must keep running then.
+    /// Makes `record` durable. A full disk is not an error, because the member must keep running.
     pub async fn write(&mut self, disk: &dyn Disk, identity: Identity, record: EndRecord) -> Result<(), WalError> {
         let written = async {
             if let Some(earlier) = self.in_flight.take() {
@@ -179,38 +182,38 @@ fn unless_full(written: io::Result<()>) -> Result<(), WalError> {
 }
 
 impl Wal {
-    /// Entries that this member may have acknowledged and no longer holds. They are remembered across restarts until the log
-    /// reaches their position again.
+    /// Returns the entries that this member may have acknowledged but no longer has. They are remembered across
+    /// restarts until the log reaches their position again.
     pub fn missing_entries(&self) -> Option<MissingEntries> {
         self.missing.filter(|missing| self.last_position() < missing.last)
     }
 
-    /// Remembers a loss that a peer has revealed. It becomes durable with the end file.
+    /// Records a loss of entries that a peer has revealed. It becomes durable with the next write of the end file.
     pub fn note_missing(&mut self, missing: MissingEntries) {
         self.missing = MissingEntries::merge(self.missing_entries(), Some(missing));
     }
 
-    /// Says that this member is the only one in its cluster, so that batches need no trailer. The next change of membership
-    /// takes that back.
+    /// Declares that this member is the only one in its cluster, so that batches need no trailer. The next membership
+    /// change or snapshot marker resets this.
     pub fn set_only_member(&mut self) {
         self.is_only_member = true;
     }
 
-    /// Whether the end file lags behind the log.
+    /// Returns whether the end file is out of date.
     pub fn end_file_lags(&self) -> bool {
         self.end_file.written != Some(self.end_record())
     }
 
-    /// Brings the end file up to date and waits until it is durable. Until then, corruption of the last batch cannot be told from
-    /// a torn write.
+    /// Updates the end file and waits until it is durable. Until then, corruption of the last batch cannot be
+    /// distinguished from a torn write.
     pub async fn sync_end_file(&mut self) -> Result<(), WalError> {
         self.begin()?;
         let written = self.write_end_file().await;
         self.end(written)
     }
 
-    /// As [`Wal::sync_end_file`], but commits go on meanwhile. It does nothing while the previous write is still in flight; a
-    /// later call reports the error of this one.
+    /// Like [`Wal::sync_end_file`], but does not wait for the write, so commits can continue. Does nothing while the
+    /// previous write is in flight. A later call reports any error of this write.
     pub async fn update_end_file(&mut self) -> Result<(), WalError> {
         let Some(file) = self.end_file.file.clone() else { return self.sync_end_file().await };
         self.begin()?;
@@ -234,7 +237,7 @@ impl Wal {
         self.end_file.write(&*self.disk, self.options.identity, record).await
     }
 
-    /// The log as it is, with no batch in flight.
+    /// Returns the end record for the current state of the WAL, with no batch in flight.
     pub(super) fn end_record(&self) -> EndRecord {
         EndRecord {
             segment: self.current.segment,

@@ -1,4 +1,4 @@
-//! Why the log could not be opened or written, and what to do about it.
+//! WAL errors, with advice for the operator.
 
 use std::{fmt, io};
 
@@ -6,75 +6,75 @@ use evenkeel_raft::Index;
 
 use crate::advice::{DAMAGED, OTHER_FORMAT};
 
-/// Why the log could not be opened or written. Each but [`WalError::NoRoom`] is final: the caller stops the node.
+/// Why the WAL could not be opened or written. Every error except [`WalError::NoRoom`] is fatal: the caller stops the
+/// member.
 #[derive(Debug)]
 pub enum WalError {
-    /// The disk refused. What it holds now is unknown, so nothing is retried.
+    /// An I/O operation failed. The contents of the file are now unknown, so the operation is not retried.
     Io {
         /// The file or directory.
         file: String,
-        /// What was being done.
+        /// The operation that failed.
         doing: &'static str,
-        /// The disk's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The disk has no room for the segment that this would begin. The log is as it was, or holds a part of what was to
-    /// be written, which nobody was promised: the whole may be written again once [`Wal::seek_room`](super::Wal::seek_room)
-    /// has found room.
+    /// The disk has no space for a new segment. The WAL is unchanged, or holds an unacknowledged prefix of the write.
+    /// The whole write can be retried after [`Wal::seek_room`](super::Wal::seek_room) has found space.
     NoRoom {
         /// The file that did not fit.
         file: String,
-        /// The disk's reason.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Bytes that had once been durable are gone or changed.
+    /// Data that had been durable is corrupt or missing.
     Damaged {
         /// The file.
         file: String,
-        /// Where in it.
+        /// The offset of the corruption in the file.
         offset: u64,
-        /// What is wrong there.
+        /// What is wrong at that offset.
         what: String,
     },
-    /// A newer build wrote it.
+    /// A newer build wrote the file in a format that this build cannot read.
     OtherFormat {
         /// The file.
         file: String,
     },
-    /// The log belongs to another cluster or member.
+    /// The WAL belongs to another cluster or member.
     Foreign {
         /// The file.
         file: String,
-        /// Whose it is.
+        /// A description of the actual and the expected owner.
         what: String,
     },
-    /// A segment needed from the checkpoint on is not there.
+    /// A segment that is needed to recover from the checkpoint is missing.
     MissingSegment {
         /// The file.
         file: String,
     },
-    /// The log begins after the checkpoint ends: entries between them are gone.
+    /// The WAL begins after the checkpoint ends, so the entries between them are lost.
     Gap {
         /// The last entry in the checkpoint.
         checkpoint: Index,
-        /// The first entry the log could give.
+        /// The first entry that the WAL can provide.
         first: Index,
     },
-    /// There is a log already; [`create`](super::Wal::create) would overwrite it.
+    /// A WAL already exists, and [`create`](super::Wal::create) would overwrite it.
     Exists,
-    /// The log holds records, so it is not what a crash while founding left.
+    /// The WAL contains records, so it is not the remainder of an interrupted bootstrap.
     NotEmpty {
-        /// Where they are.
+        /// The file that contains records.
         file: String,
     },
     /// A record is longer than [`RECORD_BYTES_MAX`](crate::RECORD_BYTES_MAX). Nothing was written.
     TooLarge {
-        /// Its length.
+        /// The record's length.
         bytes: u64,
     },
     /// An earlier write failed or was abandoned.
     Poisoned {
-        /// How it failed.
+        /// The cause of the earlier failure.
         cause: String,
     },
 }
@@ -85,7 +85,7 @@ impl WalError {
         move |source| WalError::Io { file, doing, source }
     }
 
-    /// For a file that holds nothing yet: that it does not fit says nothing against the disk.
+    /// Like `io`, for a file that holds no data yet. A full disk then gives the recoverable `NoRoom`.
     pub(super) fn growing(file: &str, doing: &'static str) -> impl FnOnce(io::Error) -> WalError {
         let file = file.to_owned();
         move |source| match is_out_of_space(&source) {
@@ -95,7 +95,7 @@ impl WalError {
     }
 }
 
-/// Whether a disk refused because the file system, or the quota of its user, is full.
+/// Returns whether an error means that the file system is full or the user's disk quota is exceeded.
 pub fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
@@ -110,27 +110,29 @@ impl fmt::Display for WalError {
                 write!(f, "{file}: no room for the next part of the log: {source}. Make room on this file system")
             }
             WalError::Damaged { file, offset, what } => {
-                write!(f, "{file}: damaged at offset {offset}: {what}. {DAMAGED}")
+                write!(f, "{file}: corrupt at offset {offset}: {what}. {DAMAGED}")
             }
             WalError::OtherFormat { file } => write!(f, "{file}: {OTHER_FORMAT}"),
             WalError::Foreign { file, what } => {
                 write!(f, "{file}: {what}. Point this member to its own data directory, or to an empty one")
             }
             WalError::MissingSegment { file } => {
-                write!(f, "{file}: missing, but the checkpoint needs the log from there on. {DAMAGED}")
+                write!(f, "{file}: missing, but this WAL segment is needed to recover from the checkpoint. {DAMAGED}")
             }
             WalError::Gap { checkpoint, first } => {
                 write!(f, "the checkpoint ends at entry {checkpoint}, but the log begins at {first}. {DAMAGED}")
             }
-            WalError::Exists => f.write_str("the data directory holds a log already: open it, or use an empty one"),
+            WalError::Exists => {
+                f.write_str("the data directory already contains a WAL: open it, or use an empty directory")
+            }
             WalError::NotEmpty { file } => {
-                write!(f, "{file}: the log holds records, but no checkpoint says where it begins. {DAMAGED}")
+                write!(f, "{file}: the WAL contains records, but there is no checkpoint to start from. {DAMAGED}")
             }
             WalError::TooLarge { bytes } => {
-                write!(f, "a record of {bytes} bytes is longer than the log takes ({})", crate::RECORD_BYTES_MAX)
+                write!(f, "a record of {bytes} bytes exceeds the WAL's limit of {} bytes", crate::RECORD_BYTES_MAX)
             }
             WalError::Poisoned { cause } => {
-                write!(f, "the log takes no more writes after a failure ({cause}). Restart the member")
+                write!(f, "the WAL rejects writes after an earlier failure ({cause}). Restart the member")
             }
         }
     }

@@ -1,8 +1,8 @@
-//! The fence: a file that keeps older builds from starting while the member lacks entries.
+//! The fence is a file that prevents older builds from starting while the member is missing entries.
 //!
-//! Builds that predate end records do not know that entries are missing, and would vote for a leader that lacks them. They read
-//! the header of every segment at startup, and exit without a change when one has an unknown format. The fence is such a
-//! header, under a segment number that is never used.
+//! Builds that predate end records do not know that entries are missing, and could vote for a candidate that lacks
+//! them. At startup they read the header of every segment, and they exit without changing anything if one has an
+//! unknown format. The fence is such a header, stored under a segment number that is never used.
 
 use bytes::{BufMut, Bytes};
 
@@ -10,13 +10,14 @@ use super::format::{SECTOR, SEGMENT_MAGIC};
 use super::{WAL_DIR, Wal, WalError, is_out_of_space, segment};
 use crate::disk::OpenMode;
 
-/// The fence has the name of this segment.
+/// The segment number in the fence's file name.
 pub(super) const FENCE: u32 = 0;
 /// No release will have this format.
 const UNKNOWN_FORMAT: u32 = u32::MAX;
 
 impl Wal {
-    /// Creates the fence if entries are missing, and removes it when they are back. A full disk only postpones that.
+    /// Creates the fence if entries are missing, and removes it when they have been restored. A full disk only
+    /// postpones the update.
     pub(super) async fn update_fence(&mut self) -> Result<(), WalError> {
         let is_wanted = self.missing_entries().is_some();
         if is_wanted == self.has_fence {

@@ -1,6 +1,7 @@
-//! The bytes of the log. All numbers are little-endian; a sector is 512 bytes.
+//! The on-disk format of the WAL. All numbers are little-endian, and a sector is 512 bytes.
 //!
-//! A segment file `wal/SEGMENT.seg` (16 hex digits) has a fixed length from birth to death:
+//! A segment file `wal/SEGMENT.seg` (16 hex digits) has a fixed length. Each field below is given as offset, length and
+//! meaning. A *carry* is a value record, which belongs to no Raft entry.
 //!
 //! ```text
 //! sector 0: segment header          sector 1...: batches, each starting on a sector
@@ -27,17 +28,19 @@
 //!                    `config_bytes`
 //! ```
 //!
-//! The last 4 KiB of a segment take no batch, and its last sector is the trailer (`end.rs`).
+//! The last 4 KiB of a segment hold no batch, and its last sector is the trailer (`end.rs`).
 //!
-//! Why each part is there:
-//! - The *seed* is mixed into every checksum of its segment and follows from the chain before it, so that neither
-//!   a batch of the file's earlier life nor bytes a client stored can pass for a batch of this segment.
-//! - A batch's checksum covers its *address* (segment, offset) and the *chain* (the batch before): a misdirected or
-//!   stale batch never counts. Padding is covered as well.
-//! - The header has a checksum of its own, so that one intact sector of a later batch is enough to prove, by
-//!   *synced up to*, that an unreadable place before it had once been durable.
-//! - A segment header repeats the hard state, the log position and the end of its predecessor: scanning may begin
-//!   at any segment, and a predecessor cut short is noticed.
+//! The fields have these purposes:
+//!
+//! - The *seed* is part of every batch checksum in its segment and is derived from the preceding checksum chain.
+//!   Neither a batch from an earlier use of a recycled file nor a value that a client stored can therefore be mistaken
+//!   for a batch of this segment.
+//! - A batch's checksums cover its *address* (segment and offset), the *chain* (the previous batch's checksum) and its
+//!   padding. A misdirected or stale batch is never accepted.
+//! - The batch header has its own checksum. One intact sector of a later batch therefore proves, through *synced up
+//!   to*, that an unreadable range before it had been durable.
+//! - A segment header repeats the hard state, the log position and the end of the previous segment. A scan can
+//!   therefore start at any segment, and truncation of the previous segment is detected.
 
 use bytes::{BufMut, Bytes};
 use evenkeel_raft::{HardState, Index, NodeId, Term};
@@ -46,7 +49,7 @@ use super::{Identity, LogStart, Options, Place};
 use crate::advice::BadHeader;
 use crate::bytes_in::{take_u8, take_u32, take_u64};
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 pub(crate) const SECTOR: u32 = 512;
 /// Bytes of a batch before its first record.
 pub(crate) const BATCH_HEADER: u32 = 40;
@@ -59,7 +62,7 @@ pub(super) const SEGMENT_MAGIC: [u8; 8] = *b"EKWALSEG";
 const BATCH_MAGIC: u32 = u32::from_le_bytes(*b"EKwb");
 const FORMAT_VERSION: u32 = 1;
 const FLAG_RECYCLED: u32 = 1;
-/// Past any index that Raft takes, and far from overflow.
+/// Larger than any index that Raft accepts, and far from overflow.
 const INDEX_MAX: u64 = 1 << 63;
 
 const KIND_HARD_STATE: u8 = 1;
@@ -69,7 +72,7 @@ const KIND_ENTRY: u8 = 4;
 const KIND_CARRY: u8 = 5;
 const KIND_CONFIG: u8 = 6;
 
-/// The next multiple of a sector.
+/// Rounds up to a multiple of the sector size.
 pub(crate) fn sector_up(bytes: u64) -> u64 {
     bytes.next_multiple_of(u64::from(SECTOR))
 }
@@ -82,19 +85,19 @@ pub(crate) struct SegmentHeader {
     pub file_bytes: u32,
     pub recycled: bool,
     pub seed: u64,
-    /// The index after the log's last entry when this segment was begun.
+    /// The next log index at the time when this segment was started.
     pub next_index: Index,
     /// The term of the entry before `next_index`.
     pub previous_term: Term,
     pub hard_state: HardState,
-    /// Where the segment before ends; 0 when there was none.
+    /// The offset at which the previous segment ends, or 0 if there is none.
     pub previous_end: u32,
-    /// The header checksum of the last batch before.
+    /// The header checksum of the previous segment's last batch.
     pub previous_chain: u32,
 }
 
 impl SegmentHeader {
-    /// The header of a segment without a predecessor, with which a log begins after a checkpoint.
+    /// Returns the header of a segment without a predecessor, which starts a WAL at `start`.
     pub fn first(options: &Options, start: LogStart, hard_state: HardState) -> SegmentHeader {
         let identity = options.identity;
         SegmentHeader {
@@ -111,7 +114,7 @@ impl SegmentHeader {
         }
     }
 
-    /// The header's sector, and the checksum with which the segment's chain begins.
+    /// Returns the encoded sector and the checksum that starts the segment's chain.
     pub fn encode(&self) -> (Bytes, u32) {
         let mut out = Vec::with_capacity(SECTOR as usize);
         out.put_slice(&SEGMENT_MAGIC);
@@ -137,7 +140,7 @@ impl SegmentHeader {
     /// Reads a header and the checksum with which the segment's chain begins.
     pub fn decode(sector: &[u8; SECTOR as usize]) -> Result<(SegmentHeader, u32), BadHeader> {
         let (mut body, mut tail) = sector.split_at(SECTOR as usize - 4);
-        let chain = take_u32(&mut tail).ok_or("short header")?;
+        let chain = take_u32(&mut tail).ok_or("the segment header is truncated")?;
         if crc32c::crc32c(body) != chain {
             return Err("the segment header's checksum does not match".into());
         }
@@ -165,22 +168,22 @@ impl SegmentHeader {
             Some((*magic, version, header))
         })();
         match header {
-            None => Err("short header".into()),
-            Some((magic, ..)) if magic != SEGMENT_MAGIC => Err("this is not a log segment".into()),
+            None => Err("the segment header is truncated".into()),
+            Some((magic, ..)) if magic != SEGMENT_MAGIC => Err("the file is not a WAL segment".into()),
             Some((_, version, _)) if version != FORMAT_VERSION => Err(BadHeader::OtherFormat),
             Some((_, _, header)) if header.next_index.0 == 0 => {
-                Err("the segment header says the log begins at 0".into())
+                Err("the segment header has the invalid next index 0".into())
             }
             Some((.., header)) if INDEX_MAX < header.next_index.0 => {
-                Err("the segment header names an entry that no log reaches".into())
+                Err("the segment header has a next index that is out of range".into())
             }
             Some((.., header)) => Ok((header, chain)),
         }
     }
 
-    /// The seed of the segment after one with `seed` whose chain ended in `chain`.
+    /// Derives the seed of `segment` from the seed and the last chain checksum of the previous segment.
     pub fn next_seed(seed: u64, chain: u32, segment: u32) -> u64 {
-        // Any mixing function would do: the point is only that no two lives of a file share a seed.
+        // Any mixing function works, as long as two uses of the same file get different seeds.
         let mut x = seed ^ (u64::from(chain) << 32 | u64::from(segment)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -218,7 +221,8 @@ impl BatchHeader {
         (out, chain)
     }
 
-    /// An intact header of a batch at `offset` of `segment`, with its checksum.
+    /// Decodes a batch header and returns it with its checksum. Returns `None` unless it is intact and belongs at
+    /// `offset` of `segment`.
     pub fn decode(bytes: &[u8], seed: u64, segment: u32, offset: u32) -> Option<(BatchHeader, u32)> {
         let (header, _) = bytes.split_first_chunk::<{ BATCH_HEADER as usize }>()?;
         let mut fields = &header[..];
@@ -267,9 +271,9 @@ fn node(id: u64) -> Option<NodeId> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Record<'a> {
     HardState(HardState),
-    /// The log restarts after this entry.
+    /// A snapshot marker: the Raft log restarts after this entry.
     Snapshot(Index, Term),
-    /// An entry; no payload when it is empty.
+    /// A normal entry. An empty entry has no payload.
     Entry {
         term: Term,
         index: Index,
@@ -320,7 +324,7 @@ impl BatchBuilder {
         self.out.len() as u64
     }
 
-    /// Adds a record; returns the place of its payload (of the whole body, when it has none).
+    /// Adds a record and returns the location of its payload. The length is 0 if the record has no payload.
     pub fn push(&mut self, record: &Record<'_>) -> Place {
         let mut numbers = |kind: u8, body: u64, pair: Option<(u64, u64)>| {
             self.out.put_u8(kind);
@@ -365,7 +369,7 @@ impl BatchBuilder {
         place
     }
 
-    /// The batch's bytes, a multiple of a sector, and its header checksum.
+    /// Returns the batch's bytes, padded to whole sectors, and its header checksum.
     pub fn finish(mut self) -> (Bytes, u32) {
         let payload_len = self.out.len() as u32 - BATCH_HEADER;
         self.out.resize(sector_up(self.out.len() as u64) as usize, 0);
@@ -376,7 +380,7 @@ impl BatchBuilder {
             payload_len,
             records: self.records,
             previous_chain: self.previous_chain,
-            // Only one batch is ever on its way, so everything before this one is durable.
+            // Only one batch is in flight at a time, so everything before this one is durable.
             synced_upto: self.offset,
             payload_crc: BatchHeader::payload_crc(self.seed, self.segment, self.offset, after_header),
         };
@@ -386,7 +390,7 @@ impl BatchBuilder {
     }
 }
 
-/// Walks a batch's payload. Yields each record with the position of its payload inside the batch's payload.
+/// Iterates over a batch's payload. Yields each record with the offset of its payload within the batch's payload.
 pub(crate) struct Records<'a> {
     whole: &'a [u8],
     rest: &'a [u8],
@@ -398,9 +402,9 @@ impl<'a> Records<'a> {
     }
 
     fn take(&mut self) -> Result<(u32, Record<'a>), &'static str> {
-        const SHORT: &str = "a record is cut short";
+        const SHORT: &str = "a record is truncated";
         let kind = take_u8(&mut self.rest).ok_or(SHORT)?;
-        let [0, 0, 0, rest @ ..] = self.rest else { return Err("a record's header is not clean") };
+        let [0, 0, 0, rest @ ..] = self.rest else { return Err("a record's header has nonzero reserved bytes") };
         self.rest = rest;
         let len = take_u32(&mut self.rest).ok_or(SHORT)? as usize;
         let (mut body, rest) = self.rest.split_at_checked(len).ok_or("a record is longer than its batch")?;
@@ -423,7 +427,7 @@ impl<'a> Records<'a> {
                 }
                 match kind {
                     KIND_HARD_STATE => Record::HardState(HardState { term: Term(first), vote: node(second) }),
-                    KIND_SNAPSHOT if INDEX_MAX < first => return Err("a snapshot of an entry that no log reaches"),
+                    KIND_SNAPSHOT if INDEX_MAX < first => return Err("a snapshot marker's index is out of range"),
                     KIND_SNAPSHOT => Record::Snapshot(Index(first), Term(second)),
                     _ => Record::Entry { term: Term(first), index: Index(second), payload: None },
                 }
@@ -493,7 +497,11 @@ mod tests {
             }
         }
         for (seed, segment, offset) in [(0, 2, 1024), (1, 3, 1024), (1, 2, 512)] {
-            assert_eq!(BatchHeader::decode(&bytes, seed, segment, offset), None, "a stranger passed for our own");
+            assert_eq!(
+                BatchHeader::decode(&bytes, seed, segment, offset),
+                None,
+                "a batch with another seed or address was accepted"
+            );
         }
     }
 

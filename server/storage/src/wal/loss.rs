@@ -1,4 +1,4 @@
-//! What is lost at the end of the readable log, judged by the end records.
+//! Uses the end records to determine what has been lost after the readable end of the WAL.
 //!
 //! | The batch after the readable end | Evidence | Verdict |
 //! |---|---|---|
@@ -17,30 +17,30 @@ use super::{WalError, segment};
 /// How much is known about a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossKind {
-    /// The last batch is unreadable. A power loss may have torn it before it was acknowledged, or it may be corrupt.
+    /// The last batch is unreadable. Either a power loss tore it before it was acknowledged, or it is corrupt.
     Uncertain,
-    /// The last batch had been durable and is corrupt. Its last entry, term and vote are known, and it changed no membership, so
-    /// a member with peers can go on and receive its entries again.
+    /// The last batch had been durable and is corrupt. Its last entry, term and vote are known, and it contained no
+    /// membership change, so a member with peers can start and receive the entries again.
     LastBatch,
-    /// The log is corrupt, and the member cannot know everything that it has acknowledged or voted for.
+    /// The WAL is corrupt, and the member cannot know everything that it has acknowledged or voted for.
     Unbounded,
 }
 
-/// The part of a log that cannot be read. Its text names the entries.
+/// The unreadable part of a WAL. Its `Display` output names the affected entries.
 #[derive(Debug)]
 pub struct Loss {
     /// How much is known.
     pub kind: LossKind,
     /// The first entry that the member no longer has.
     pub first: Index,
-    /// The last entry that the log is known to have had.
+    /// The last entry that the WAL is known to have contained.
     pub last: Option<Position>,
     /// The file, the offset and the cause.
     cause: WalError,
 }
 
 impl Loss {
-    /// Compares the readable end of a log, a segment and an offset, with its end records.
+    /// Compares the readable end of a WAL, given as segment and offset, with its end records.
     pub(super) fn find(
         end: (u32, u32),
         first: Index,
@@ -70,7 +70,7 @@ impl Loss {
         Some(Loss { kind, first, last, cause })
     }
 
-    /// An error that names the file, the offset, the cause and the entries.
+    /// Returns an error that names the file, the offset, the cause and the affected entries.
     pub fn error(&self) -> WalError {
         let (file, offset, what) = match &self.cause {
             WalError::MissingSegment { file } => return WalError::MissingSegment { file: file.clone() },
@@ -84,7 +84,7 @@ impl Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let first = self.first;
-        // The end file lags behind the log, so entries after the last known one may have existed.
+        // The end file lags behind the WAL, so entries after the last known one may have existed.
         let later = if self.kind == LossKind::Unbounded { " and any later ones" } else { "" };
         match self.last.map(|last| last.index) {
             Some(last) if first == last => write!(f, "entry {first}{later}"),

@@ -1,21 +1,26 @@
-//! The write-ahead log, which is also the value log: every entry is written here, once.
+//! The write-ahead log (WAL). Every entry is written here exactly once, and the WAL also serves as the value log.
 //!
-//! Words: a *segment* is a file of fixed length, written through once (zeros, or its earlier life) before it is
-//! used, so that a sync never has to store a file length. A *batch* is what one [`Wal::commit`] writes and syncs;
-//! it survives a crash whole or not at all. A *record* is a hard state, a snapshot marker, an entry, or a *carry*:
-//! bytes of the caller that belong to no entry (values moved by garbage collection or received in a snapshot).
-//! An entry whose index the log has already replaces that one and all after it.
+//! # Terms
 //!
-//! Invariants:
-//! - Only one batch is on its way to the disk at any time. Whatever precedes a batch was durable before it was
-//!   written; recovery rests on this.
-//! - A file gets its final name only when its header is durable, and its first batch only when the name is.
-//!   So a `.seg` file with a bad header is damage, never a crash.
-//! - After a failed or abandoned write nothing is written any more ([`WalError::Poisoned`]). That there is no room for
-//!   another segment is no such failure: nothing had been promised of what was to go there.
-//! - Segments are freed only by [`Wal::release`], and never while an entry or value in them may be asked for.
+//! - A *segment* is a file of fixed length. It is preallocated by writing zeros, or recycled from an old segment, so a
+//!   sync never has to update the file's length.
+//! - A *batch* is the unit that [`Wal::commit`] writes and syncs. It survives a crash either completely or not at all.
+//! - A *record* is a hard state, a snapshot marker, a Raft entry or a value record. An entry whose index is already in
+//!   the log replaces that entry and all later ones.
+//! - A *value record* (`carry` in the code) holds bytes that belong to no entry, such as a value that garbage
+//!   collection moved or that arrived in a Raft snapshot.
 //!
-//! The bytes are described in `format.rs`, and `end.rs`, the rules of recovery in `survey.rs` and `loss.rs`.
+//! # Invariants
+//!
+//! - At most one batch is in flight. Everything that precedes a batch was durable before the batch was written.
+//!   Recovery depends on this.
+//! - A segment gets its final name only after its header is durable, and its first batch only after the name is
+//!   durable. A `.seg` file with an invalid header is therefore always corrupt, and never the result of a crash.
+//! - After a failed or abandoned write, all further writes fail ([`WalError::Poisoned`]). Lack of space for a new
+//!   segment does not count as such a failure, because none of the data for that segment has been acknowledged.
+//! - Only [`Wal::release`] frees segments, and never while an entry or a value in them may still be read.
+//!
+//! `format.rs` and `end.rs` describe the on-disk format. `survey.rs` and `loss.rs` describe the rules of recovery.
 
 mod config_bytes;
 mod dump;
@@ -52,33 +57,33 @@ use crate::disk::{Disk, File};
 use crate::value_log::ValueLog;
 use spares::Spares;
 
-/// The log's directory.
+/// The name of the WAL directory.
 pub const WAL_DIR: &str = "wal";
 
-/// Whose log it is.
+/// The cluster and member that own a WAL or a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster_id: u64,
-    /// The member.
+    /// The member ID.
     pub member_id: u64,
 }
 
-/// How to keep the log.
+/// The configuration of a WAL.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Length of a segment file. A record that does not fit gets a longer one of its own.
+    /// The length of a segment file. A record that does not fit gets a longer segment of its own.
     pub segment_bytes: u32,
-    /// Whose log it is.
+    /// The cluster and member that own the WAL.
     pub identity: Identity,
-    /// How many bytes of values are kept in memory.
+    /// The capacity of the value cache in bytes.
     pub cache_bytes: usize,
-    /// Planted bugs (testbed builds only).
+    /// The enabled mutants (test builds only).
     pub mutants: Mutants,
 }
 
 impl Options {
-    /// 64 MiB segments, 32 MiB of cached values.
+    /// Returns the defaults: 64 MiB segments and a 32 MiB value cache.
     pub fn new(identity: Identity) -> Options {
         Options { segment_bytes: 64 << 20, identity, cache_bytes: 32 << 20, mutants: Mutants::NONE }
     }
@@ -90,7 +95,7 @@ impl Options {
     }
 }
 
-/// Where a restart begins to read the log. A checkpoint stores it; see [`ValueLog::log_start`].
+/// The position at which recovery starts reading the WAL. A checkpoint stores it; see [`ValueLog::log_start`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStart {
     /// The first segment to read.
@@ -102,13 +107,14 @@ pub struct LogStart {
 }
 
 impl LogStart {
-    /// The start of a log without a checkpoint.
+    /// The start of a WAL that has no checkpoint.
     pub const BEGINNING: LogStart = LogStart { segment: FIRST_SEGMENT, index: Index(0), term: Term(0) };
 }
 
 const FIRST_SEGMENT: u32 = 1;
 
-/// Where bytes lie. A value inside a payload is at the payload's offset plus its own.
+/// The location of bytes in the WAL. The offset of a value inside a payload is the payload's offset plus the value's
+/// offset within the payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The segment.
@@ -119,48 +125,50 @@ pub struct Place {
     pub len: u32,
 }
 
-/// What one [`Wal::commit`] makes durable, in this order. Several of Raft's hand-overs may be concatenated; one
-/// with a snapshot begins a new batch.
+/// The records that one [`Wal::commit`] makes durable, in the order of the fields. Several pending writes from Raft can
+/// be combined, but one that contains a snapshot must start a new batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Batch<'a> {
-    /// Term and vote, when they changed.
+    /// The term and the vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// The log restarts after this entry. Its checkpoint must be durable already.
+    /// A snapshot marker: the Raft log restarts after this entry. The snapshot's checkpoint must already be durable.
     pub snapshot: Option<(Index, Term)>,
     /// Entries to append or to replace.
     pub entries: &'a [Entry],
-    /// Bytes that belong to no entry.
+    /// Value records, which belong to no entry.
     pub carries: &'a [Bytes],
 }
 
-/// What became durable.
+/// The locations of the data that a commit made durable.
 #[derive(Debug, Default)]
 pub struct Committed {
-    /// Where each entry's payload lies; of length 0 for an empty one.
+    /// The location of each entry's payload. The length is 0 for an empty entry.
     pub places: Vec<Place>,
-    /// Where each carry lies.
+    /// The location of each value record.
     pub carry_places: Vec<Place>,
-    /// Where each batch lies, header and padding included. There is one, unless it was too long.
+    /// The location of each batch, including its header and padding. A commit writes one batch, unless it is too large
+    /// for one.
     pub batches: Vec<Place>,
     /// Bytes written, headers and padding included.
     pub bytes_written: u64,
 }
 
-/// What a restart found.
+/// The state that recovery read from the WAL.
 #[derive(Debug)]
 pub struct Recovered {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The entry before the first of `entries`, with its term. Never after [`LogStart::index`]: entries up to that
-    /// one are covered by the checkpoint and are given for followers that lag.
+    /// The index and term of the entry that precedes `entries`. It is never after [`LogStart::index`]. The checkpoint
+    /// already covers the entries up to that index; they are returned so that they can be sent to lagging followers.
     pub base: (Index, Term),
-    /// The log after `base`, without gaps, each entry with the place of its payload.
+    /// The consecutive entries after `base`, each with the location of its payload.
     pub entries: Vec<(Entry, Place)>,
-    /// What was repaired.
+    /// The repair that recovery made, if any.
     pub repaired: Option<Repair>,
 }
 
-/// An unreadable last batch was removed. [`Wal::missing_entries`] says whether it may have been acknowledged.
+/// Describes the removal of an unreadable last batch. [`Wal::missing_entries`] reports whether the batch may have been
+/// acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repair {
     /// The file.
@@ -171,7 +179,7 @@ pub struct Repair {
     pub bytes: u64,
 }
 
-/// The log, open for writing.
+/// A WAL that is open for writing.
 pub struct Wal {
     disk: Arc<dyn Disk>,
     options: Options,
@@ -182,10 +190,10 @@ pub struct Wal {
     hard_state: HardState,
     last: (Index, Term),
     health: Health,
-    /// Batches are written and not synced ([`Wal::write_planted`]).
+    /// If true, batches are written without a sync. Only the mutant [`Wal::write_planted`] sets it.
     unsynced: bool,
     end_file: end::EndFile,
-    /// It counts only until the log reaches it: see [`Wal::missing_entries`].
+    /// Entries that were lost. The value applies only until the log reaches them again: see [`Wal::missing_entries`].
     missing: Option<MissingEntries>,
     /// See `fence.rs`.
     has_fence: bool,
@@ -200,7 +208,7 @@ struct Current {
     segment: u32,
     seed: u64,
     file_bytes: u32,
-    /// Where the next batch goes.
+    /// The offset of the next batch.
     end: u32,
     /// The header checksum of the last batch.
     chain: u32,
@@ -209,38 +217,38 @@ struct Current {
 #[derive(Debug)]
 enum Health {
     Good,
-    /// A write is on its way. Seen at the start of a call, it means that the write's future was dropped.
+    /// A write is in flight. If a call finds this state at its start, the future of the previous write was dropped.
     Busy,
     Failed(String),
 }
 
 impl Wal {
-    /// Whether `disk` holds a log.
+    /// Returns whether `disk` contains a WAL.
     pub async fn exists(disk: &dyn Disk) -> Result<bool, WalError> {
         Ok(!segment::list(disk).await?.segments.is_empty())
     }
 
-    /// The shared reader of values.
+    /// Returns the shared value log.
     pub fn values(&self) -> Arc<ValueLog> {
         self.values.clone()
     }
 
-    /// The last entry and its term.
+    /// Returns the index and term of the last entry.
     pub fn last(&self) -> (Index, Term) {
         self.last
     }
 
-    /// The segment being written.
+    /// Returns the number of the segment being written.
     pub fn current_segment(&self) -> u32 {
         self.current.segment
     }
 
-    /// Bytes of all files of the log, spare ones included.
+    /// Returns the total size of the WAL's files, including spare segments.
     pub fn disk_bytes(&self) -> u64 {
         self.values.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum::<u64>() + self.spares.bytes()
     }
 
-    /// Runs one write; a failure, or a dropped future, is the log's last act.
+    /// Marks the start of a write. If the write fails or its future is dropped, the WAL rejects all later writes.
     fn begin(&mut self) -> Result<(), WalError> {
         match &self.health {
             Health::Good => {
@@ -248,7 +256,7 @@ impl Wal {
                 let freed = self.take_freed();
                 if freed.is_err() { self.end(freed) } else { Ok(()) }
             }
-            Health::Busy => Err(WalError::Poisoned { cause: "a write was abandoned half-way".to_owned() }),
+            Health::Busy => Err(WalError::Poisoned { cause: "a write was abandoned before it completed".to_owned() }),
             Health::Failed(cause) => Err(WalError::Poisoned { cause: cause.clone() }),
         }
     }

@@ -1,8 +1,9 @@
-//! Creating a log, and opening one after a stop of any kind. `survey.rs` reads it first; this file makes the changes.
+//! Creates a WAL, or opens one after a shutdown or a crash. `survey.rs` reads the WAL first, and this module makes the
+//! changes.
 //!
-//! A batch that arrived intact without being acknowledged is kept; it is written again and synced before the log is
-//! used. After a mere process crash it may exist in the page cache only, and after a sync that failed the cache has
-//! forgotten that it still has to be written: then syncing alone would succeed and change nothing.
+//! An intact last batch is kept even if it was never acknowledged. It is rewritten and synced before the WAL is used.
+//! After a process crash, the batch may exist only in the page cache. After a failed sync, the kernel has also marked
+//! its pages as clean, so a sync without the rewrite would succeed and write nothing.
 
 use std::sync::Arc;
 
@@ -19,12 +20,13 @@ use super::{
 use crate::disk::{Disk, File, OpenMode};
 use crate::value_log::ValueLog;
 
-/// How far behind the end of the log leftovers of a torn batch are overwritten, at least. Correctness does not
-/// need it (leftovers never count as batches); it keeps what the next crash leaves easy to explain.
+/// How many bytes after the end of the WAL are searched for the remains of a torn batch, which are overwritten with
+/// zeros. Correctness does not require this, because such remains are never accepted as batches. It makes the state
+/// after the next crash easier to diagnose.
 const REPAIR_BYTES: u64 = 4 << 20;
 
 impl Wal {
-    /// Makes a new log. Fails with [`WalError::Exists`] when there is one.
+    /// Creates a new WAL. Fails with [`WalError::Exists`] if there already is one.
     pub async fn create(disk: Arc<dyn Disk>, options: Options) -> Result<Wal, WalError> {
         options.check();
         disk.create_dir_all(WAL_DIR).await.map_err(WalError::io(WAL_DIR, "creating"))?;
@@ -45,7 +47,7 @@ impl Wal {
         Ok(wal)
     }
 
-    /// Begins a log with a segment that has no predecessor.
+    /// Starts a WAL with a segment that has no predecessor.
     pub(super) async fn create_at(
         disk: Arc<dyn Disk>,
         options: Options,
@@ -60,7 +62,8 @@ impl Wal {
         Ok(Wal { hard_state, last: (start.index, start.term), ..wal })
     }
 
-    /// Removes what a crash while founding left: a log to which nothing was ever committed. Refuses any other one.
+    /// Removes the remainder of an interrupted bootstrap, which is a WAL without any committed batch. Fails for any
+    /// other WAL.
     pub async fn discard(disk: &dyn Disk) -> Result<(), WalError> {
         let listing = segment::list(disk).await?;
         if listing.segments.is_empty() && listing.spares.is_empty() {
@@ -79,12 +82,13 @@ impl Wal {
         segment::remove_spares(disk, &listing).await
     }
 
-    /// Opens a log, given the checkpoint's start (or [`LogStart::BEGINNING`]), and repairs what a crash tore. Fails when
-    /// anything is lost that is known to have been durable; a member with peers uses [`Wal::survey`] to go on in that case.
+    /// Opens a WAL at the checkpoint's start position (or [`LogStart::BEGINNING`]) and repairs a torn write. Fails if
+    /// data that is known to have been durable is lost. A member with peers can use [`Wal::survey`] to continue in that
+    /// case.
     ///
-    /// When the log ends before the checkpoint, or disagrees with it about the checkpoint's last entry, the
-    /// checkpoint came from another member and the crash happened before the log's snapshot marker was written:
-    /// the log's entries are dropped and the marker is written now.
+    /// The WAL may end before the checkpoint, or disagree with it about the checkpoint's last entry. This means that
+    /// the checkpoint is a Raft snapshot from another member, and that the member crashed before it wrote the snapshot
+    /// marker. The WAL's entries are then discarded and the marker is written.
     pub async fn open(disk: Arc<dyn Disk>, options: Options, start: LogStart) -> Result<(Wal, Recovered), WalError> {
         let mut survey = Wal::survey(disk, options, start).await?;
         match survey.loss.take_if(|loss| loss.kind != LossKind::Uncertain) {
@@ -114,8 +118,8 @@ impl Wal {
 }
 
 impl Survey {
-    /// Opens the log for writing and removes what cannot be read. Entries that may have been acknowledged are remembered as
-    /// [`Wal::missing_entries`]. Fails for a loss of the kind [`LossKind::Unbounded`].
+    /// Opens the WAL for writing and removes its unreadable tail. Lost entries that may have been acknowledged are
+    /// recorded in [`Wal::missing_entries`]. Fails if the loss is [`LossKind::Unbounded`].
     pub async fn open(mut self) -> Result<(Wal, Recovered), WalError> {
         if let Some(loss) = self.loss.take_if(|loss| loss.kind == LossKind::Unbounded) {
             return Err(loss.error());
@@ -130,7 +134,7 @@ impl Survey {
         let file = disk.open(&name, OpenMode::Write).await.map_err(WalError::io(&name, "opening"))?;
         if let Some(batch) = newest {
             let bytes = Bytes::copy_from_slice(reader.window(batch.start, batch.end - batch.start).await?);
-            file.write_at(batch.start, bytes).await.map_err(WalError::io(&name, "writing again"))?;
+            file.write_at(batch.start, bytes).await.map_err(WalError::io(&name, "rewriting the last batch"))?;
         }
         let repaired = erase_after_end(&mut reader, &*file).await?;
         segment::remove_spares(&*disk, &listing).await?;
@@ -140,7 +144,8 @@ impl Survey {
         (wal.hard_state, wal.last, wal.missing) = (log.hard_state, self.last_logged, missing);
         wal.has_fence = listing.has_fence;
         wal.update_fence().await?;
-        // The end records may be the only copies of the vote and of the loss, so their replacements repeat both.
+        // The end records may be the only copies of the vote and of the missing entries, so the new records must
+        // include both.
         let record = EndRecord { hard_state, ..wal.end_record() };
         wal.end_file.write(&*wal.disk, options.identity, record).await?;
         if let Some(written) = wal.current.write_trailer(&record, options.identity) {
@@ -153,16 +158,17 @@ impl Survey {
         };
         wal.commit(batch).await?;
         let (base, term) = log.base;
-        let base = (base, term.expect("settled"));
+        let base = (base, term.expect("Log::settle has determined the base term"));
         Ok((wal, Recovered { hard_state, base, entries: log.entries, repaired }))
     }
 }
 
-/// Overwrites what lies behind the last batch, but not the trailer, and syncs the segment.
+/// Zeroes the data after the last batch, except for the trailer, and syncs the segment.
 async fn erase_after_end(reader: &mut BatchReader, file: &dyn File) -> Result<Option<Repair>, WalError> {
     const STEP: u64 = 64 << 10;
     let from = u64::from(reader.offset());
-    // A recycled file has old batches behind the end as well: only a batch header of this segment shows a torn write.
+    // A recycled file also has old batches after the end, so only a batch header of this segment indicates a torn
+    // write.
     let torn = !reader.header().recycled || reader.header_here().await?;
     let until = u64::from(reader.header().file_bytes - SECTOR).min(from + REPAIR_BYTES);
     let mut overwritten = 0;

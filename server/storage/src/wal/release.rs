@@ -1,4 +1,4 @@
-//! Freeing segments: nobody may still ask for an entry or a value in them, now or after a restart.
+//! Frees WAL segments. A segment is freed only if none of its entries or values can be needed, now or after a restart.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -11,15 +11,15 @@ use super::spares::Spare;
 use super::{LogStart, WAL_DIR, Wal, WalError, segment};
 use crate::disk::{Disk, OpenMode};
 
-/// What must be kept. A restart may go back to any checkpoint still on the disk, so all of this is about the
-/// *oldest* one kept, not about the state in memory.
+/// Describes what must be kept. Recovery may fall back to any checkpoint on the disk, so these fields refer to the
+/// *oldest* retained checkpoint, not to the state in memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Release<'a> {
-    /// Entries from here on stay (for followers that lag).
+    /// Entries from this index on are kept for lagging followers.
     pub keep_from: Index,
-    /// The start of the oldest checkpoint kept.
+    /// The start position of the oldest retained checkpoint.
     pub start: LogStart,
-    /// The segments that held no value when that checkpoint's state was taken:
+    /// The segments that held no live value when that checkpoint's state was captured, as returned by
     /// [`ValueLog::unused_segments`](crate::ValueLog::unused_segments) at that moment.
     pub unused: &'a BTreeSet<u32>,
 }
@@ -27,21 +27,21 @@ pub struct Release<'a> {
 /// What was freed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Released {
-    /// Segments kept as files for later use.
+    /// Segments whose files are kept for reuse.
     pub recycled: Vec<u32>,
-    /// Segments whose files are gone.
+    /// Segments whose files are removed.
     pub removed: Vec<u32>,
 }
 
-/// Files on their way out, and those of them that become spares.
+/// The renaming and removal of freed files in the background. It yields the files that become spare segments.
 pub(super) type Freeing = Pin<Box<dyn Future<Output = Result<Vec<Spare>, WalError>> + Send>>;
 
-/// A segment's file, and the name it gets as a spare.
+/// The path of a freed segment, and its new path if it becomes a spare segment.
 type Going = (String, Option<String>);
 
 impl Wal {
-    /// Frees the segments that nobody needs any more. Their files go while the log goes on: to rename and remove them can
-    /// take seconds. Only where the disk has no room for the next segment is it waited for.
+    /// Frees the segments that are no longer needed. Renaming and removing their files can take seconds, so it
+    /// continues in the background. The call waits for it only if the disk has no space for the next segment.
     pub async fn release(&mut self, keep: Release<'_>) -> Result<Released, WalError> {
         self.begin()?;
         let released = self.release_segments(keep);
@@ -52,7 +52,8 @@ impl Wal {
     fn release_segments(&mut self, keep: Release<'_>) -> Released {
         let mut released = Released::default();
         let mut going: Vec<Going> = Vec::new();
-        // Before the counts: who ends a hold meanwhile may have counted in what it still needs.
+        // Read the holds before the live byte counts. A holder may add the values that it still needs to the counts and
+        // then drop its hold.
         let held = self.values.newest_held();
         for segment in self.values.segments() {
             let needed = keep.start.segment <= segment.segment
@@ -77,7 +78,7 @@ impl Wal {
         released
     }
 
-    /// Looks how far the files on their way out have come. Every call of the log looks, and none of them waits.
+    /// Polls the background removals without waiting. Every write operation of the WAL does this.
     pub(super) fn take_freed(&mut self) -> Result<(), WalError> {
         self.look_at_freed(&mut Context::from_waker(Waker::noop()))
     }
@@ -96,12 +97,13 @@ impl Wal {
         Ok(())
     }
 
-    /// Files are on their way out.
+    /// Returns whether freed files are still being renamed or removed.
     pub fn is_freeing(&self) -> bool {
         !self.freeing.is_empty()
     }
 
-    /// Waits until some of these are gone: on a disk that is full, others wait for their room. It may be dropped.
+    /// Waits until at least one background removal has completed, which matters when other writers need the space on a
+    /// full disk. The future is safe to cancel.
     pub async fn freed(&mut self) -> Result<(), WalError> {
         let before = self.freeing.len();
         let freed = std::future::poll_fn(|context| match self.look_at_freed(context) {
@@ -125,7 +127,8 @@ impl Wal {
     fn take_in(&mut self, spares: Vec<Spare>) {
         for spare in spares {
             match self.spares.room() {
-                // One was made meanwhile. If the name should outlive that, the next start removes it.
+                // There are enough spare segments by now. If this removal does not complete, the next startup removes
+                // the file.
                 0 => drop(self.disk.remove(&spare.name)),
                 _ => self.spares.add(spare),
             }
@@ -145,7 +148,7 @@ async fn free(disk: Arc<dyn Disk>, going: Vec<Going>) -> Result<Vec<Spare>, WalE
             None => disk.remove(&name).await.map_err(WalError::io(&name, "removing"))?,
         }
     }
-    // A spare may be overwritten only when its old name cannot come back.
+    // A spare segment may be overwritten only when a crash can no longer restore its old name.
     disk.sync_dir(WAL_DIR).await.map_err(WalError::io(WAL_DIR, "syncing the directory"))?;
     Ok(spares)
 }

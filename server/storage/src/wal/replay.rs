@@ -1,4 +1,4 @@
-//! The Raft log that a sequence of records adds up to.
+//! Rebuilds the Raft log from a sequence of WAL records.
 
 use evenkeel_raft::{Entry, HardState, Index, Payload, Term};
 
@@ -6,11 +6,11 @@ use super::format::{Record, SegmentHeader};
 use super::scan::{BatchReader, RawBatch};
 use super::{LogStart, Place, WalError, config_bytes};
 
-/// The log as read so far.
+/// The Raft log, as far as it has been replayed.
 pub(super) struct Log {
     pub hard_state: HardState,
-    /// The entry before the first; its term may be unknown when a later leader replaced entries before the first
-    /// segment read.
+    /// The entry that precedes `entries`. Its term is unknown if a later leader overwrote entries from before the first
+    /// segment that was read.
     pub base: (Index, Option<Term>),
     pub entries: Vec<(Entry, Place)>,
 }
@@ -43,7 +43,7 @@ impl Log {
                         Record::Entry { term, index, payload: None } => (term, index, Payload::Empty),
                         Record::Entry { term, index, payload: Some(data) } => (term, index, Payload::Data(data.into())),
                         Record::Config { term, index, body } => {
-                            let config = config_bytes::decode(body).ok_or("a configuration that cannot be");
+                            let config = config_bytes::decode(body).ok_or("a configuration entry is invalid");
                             let config = config.map_err(|what| reader.damaged(batch.offset(), what))?;
                             (term, index, Payload::Config(config.into()))
                         }
@@ -67,7 +67,7 @@ impl Log {
         Ok(())
     }
 
-    /// A segment header repeats what its predecessors add up to.
+    /// Verifies that the next segment's header matches the state replayed from the previous segments.
     pub fn check_against(&self, next: &BatchReader) -> Result<(), WalError> {
         let header = next.header();
         let found = (self.last().next(), self.last_term(), self.hard_state);
@@ -75,10 +75,13 @@ impl Log {
         if found == said {
             return Ok(());
         }
-        Err(next.damaged(0, format!("the header says {said:?}, but the segments before it add up to {found:?}")))
+        Err(next.damaged(
+            0,
+            format!("the segment header records {said:?}, but replaying the previous segments gives {found:?}"),
+        ))
     }
 
-    /// Fits the log to the checkpoint. Returns whether all of it had to be dropped for that.
+    /// Reconciles the log with the checkpoint. Returns whether all entries had to be discarded.
     pub fn settle(&mut self, start: LogStart) -> Result<bool, WalError> {
         let (base, base_term) = self.base;
         if start.index < base {

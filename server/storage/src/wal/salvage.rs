@@ -1,8 +1,9 @@
-//! Making a usable log of a corrupt one, when an operator accepts the loss.
+//! Rebuilds a usable WAL from a corrupt one after an operator has accepted the data loss.
 //!
-//! The entries after the checkpoint are kept up to the first one that cannot be read, and are written into a new segment. The
-//! caller then publishes a checkpoint that starts there, which is the moment at which the salvage takes effect. The old segments
-//! stay, because they hold values, but recovery no longer reads their batches. After a crash the salvage can be repeated.
+//! The entries after the checkpoint are kept up to the first unreadable one, and are written to a new segment. The
+//! salvage takes effect when the caller then publishes a checkpoint that starts at that segment. The old segments
+//! remain because they hold values, but recovery no longer reads their batches. A salvage can be repeated after a
+//! crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,26 +15,27 @@ use super::format::{SECTOR, SegmentHeader, sector_up};
 use super::{Batch, Dump, Dumped, Identity, LogStart, Options, WAL_DIR, Wal, WalError, segment};
 use crate::disk::{Disk, OpenMode};
 
-/// What can be kept of a log.
+/// The part of a WAL that can be salvaged.
 pub struct Salvage {
     start: LogStart,
     hard_state: HardState,
     /// The entries after the checkpoint, without a gap.
     entries: Vec<Entry>,
-    /// The highest index of which there is any trace.
+    /// The highest log index for which there is any evidence.
     highest: Index,
-    /// The highest segment number of which there is any trace.
+    /// The highest segment number for which there is any evidence.
     newest_segment: u32,
 }
 
 impl Salvage {
-    /// Reads what is left of the log after a checkpoint, and changes nothing.
+    /// Reads what remains of the WAL after a checkpoint, without changing anything.
     pub async fn read(disk: &Arc<dyn Disk>, identity: Identity, start: LogStart) -> Result<Salvage, WalError> {
         let hard_state = HardState { term: start.term, vote: None };
         let mut salvage =
             Salvage { start, hard_state, entries: Vec::new(), highest: start.index, newest_segment: start.segment };
         let mut dump = Dump::open(disk.clone(), start.segment).await?;
-        // Whether the next entry is known to follow the kept ones, and whether this segment is left from an interrupted salvage.
+        // `is_joined`: the next entry is known to follow the kept ones. `is_leftover`: the current segment remains from
+        // an interrupted salvage.
         let (mut is_joined, mut is_leftover) = (true, false);
         while let Some((at, item)) = dump.next_item().await? {
             is_joined &= at.segment <= salvage.newest_segment + 1;
@@ -60,18 +62,19 @@ impl Salvage {
         Ok(salvage)
     }
 
-    /// The entries after the checkpoint that are kept.
+    /// Returns the entries after the checkpoint that are kept.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    /// The newest entry that is kept.
+    /// Returns the position of the newest entry that is kept.
     pub fn last(&self) -> Position {
         let checkpoint = Position { term: self.start.term, index: self.start.index };
         self.entries.last().map_or(checkpoint, |entry| Position { term: entry.term, index: entry.index })
     }
 
-    /// The highest index that the log is known to have reached. The entries after [`Salvage::last`] up to this one are lost.
+    /// Returns the highest index that the log is known to have reached. The entries after [`Salvage::last`] up to this
+    /// index are lost.
     pub fn highest(&self) -> Index {
         self.highest
     }
@@ -85,7 +88,7 @@ impl Salvage {
             self.entries.clear();
             return entry.index < checkpoint.index || entry.term == checkpoint.term;
         }
-        // Consecutive entries of one term come from one leader, whatever lay between them on the disk.
+        // Consecutive entries of one term come from the same leader, regardless of what was between them on the disk.
         let continues = entry.index == last.index.next() && entry.term == last.term;
         let follows_checkpoint = entry.index == checkpoint.index.next() && checkpoint.term <= entry.term;
         let is_kept = continues
@@ -98,8 +101,8 @@ impl Salvage {
         is_kept
     }
 
-    /// Writes the new segment, and returns the start for the checkpoint that the caller publishes next. `values_end` says, for
-    /// each segment in which that checkpoint has values, where the last of them ends.
+    /// Writes the new segment, and returns the start position for the checkpoint that the caller must publish next.
+    /// `values_end` maps each segment in which that checkpoint has values to the end offset of the last one.
     pub async fn write(
         self,
         disk: &Arc<dyn Disk>,
@@ -110,7 +113,7 @@ impl Salvage {
         disk.create_dir_all(WAL_DIR).await.map_err(WalError::io(WAL_DIR, "creating"))?;
         segment::remove_spares(&**disk, &listing).await?;
         listing.segments.iter().for_each(|segment| _ = values_end.entry(*segment).or_default());
-        // The gap in the numbers keeps the new segment from being taken for the continuation of an old one.
+        // Skip a number, so that the new segment is not mistaken for the continuation of an old one.
         let segment = values_end.keys().copied().fold(self.newest_segment, u32::max) + 2;
         let start = LogStart { segment, ..self.start };
         let mut previous_bytes = 0;
@@ -127,8 +130,8 @@ impl Salvage {
     }
 }
 
-/// Gives an old segment a valid header and length, so that its intact values can be read. `spare` is the header for a file that
-/// has none, with the least length that is needed. Returns the file's length.
+/// Gives an old segment a valid header and length, so that its intact values can be read. `spare` is the header to
+/// write if the file has no valid one, and states the minimum length. Returns the file's length.
 async fn make_readable(disk: &dyn Disk, mut spare: SegmentHeader) -> Result<u32, WalError> {
     let name = segment::path(spare.segment);
     let failed = || WalError::io(&name, "repairing");

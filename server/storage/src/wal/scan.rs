@@ -1,4 +1,5 @@
-//! Reading one segment's batches in order, and looking for proof behind the first unreadable one.
+//! Reads the batches of one segment in order. After an unreadable batch, it searches for a later one that proves
+//! corruption.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(crate) struct RawBatch {
 }
 
 impl RawBatch {
-    /// Each record with the place of its payload.
+    /// Iterates over the records, each with the location of its payload.
     pub fn records(&self) -> impl Iterator<Item = Result<(Place, Record<'_>), &'static str>> {
         Records::new(&self.payload).map(|record| {
             let (at, record) = record?;
@@ -40,10 +41,10 @@ impl RawBatch {
     }
 }
 
-/// What lies at the reader's position.
+/// The result of reading at the reader's position.
 pub(crate) enum Step {
     Batch(RawBatch),
-    /// No intact batch, and why.
+    /// There is no intact batch, for the given reason.
     Nothing(&'static str),
 }
 
@@ -82,7 +83,7 @@ impl BatchReader {
         self.chain
     }
 
-    /// Reads the batch at the reader's position and moves behind it.
+    /// Reads the batch at the reader's position and advances past it.
     pub async fn step(&mut self) -> Result<Step, WalError> {
         let (at, segment, seed) = (self.offset, self.header.segment, self.header.seed);
         let room = u64::from(self.header.file_bytes - at);
@@ -91,7 +92,7 @@ impl BatchReader {
         }
         let sector = self.window(u64::from(at), u64::from(SECTOR)).await?;
         let Some((batch, chain)) = BatchHeader::decode(sector, seed, segment, at) else {
-            return Ok(Step::Nothing("no batch begins here"));
+            return Ok(Step::Nothing("there is no valid batch header"));
         };
         if batch.total_bytes() > room {
             return Ok(Step::Nothing("the batch is longer than its segment"));
@@ -109,7 +110,7 @@ impl BatchReader {
         self.offset = at + batch.total_bytes() as u32;
         let raw = RawBatch { segment, payload_at: at + BATCH_HEADER, payload };
         if Records::new(&raw.payload).filter(|record| record.is_ok()).count() != batch.records as usize {
-            // The checksums are right, so a crash did not do this.
+            // The checksums are valid, so this is not a torn write.
             return Err(self.damaged(at, "the batch's records are malformed"));
         }
         Ok(Step::Batch(raw))
@@ -127,23 +128,23 @@ impl BatchReader {
         }
     }
 
-    /// Reads the next batch of a segment whose end is not known. The end is where no batch begins and no later
-    /// batch proves that one should.
+    /// Reads the next batch of a segment whose end is unknown. The segment ends at the first offset that has no intact
+    /// batch, unless a later batch proves that there was one.
     pub async fn step_open_ended(&mut self) -> Result<Option<RawBatch>, WalError> {
         match self.step().await? {
             Step::Batch(batch) => Ok(Some(batch)),
             Step::Nothing(why) => match self.proof_behind().await? {
                 None => Ok(None),
                 Some(later) => {
-                    let what = format!("{why}, though the batch at offset {later} says that it was durable");
+                    let what = format!("{why}, but the batch at offset {later} shows that this data had been durable");
                     Err(self.damaged(self.offset, what))
                 }
             },
         }
     }
 
-    /// Looks behind the reader's position for a batch of this segment that was written after whatever belongs
-    /// here had become durable.
+    /// Searches after the reader's position for a batch that was written after the data at this position had become
+    /// durable. Returns its offset.
     async fn proof_behind(&mut self) -> Result<Option<u32>, WalError> {
         let (segment, seed, bad) = (self.header.segment, self.header.seed, self.offset);
         let mut at = u64::from(bad) + u64::from(SECTOR);
@@ -159,7 +160,8 @@ impl BatchReader {
         Ok(None)
     }
 
-    /// Moves to the first intact batch header after `offset`, whatever precedes it. False if there is none.
+    /// Moves to the first intact batch header after `offset`, ignoring the checksum chain. Returns false if there is
+    /// none.
     pub async fn skip_to_batch_after(&mut self, offset: u32) -> Result<bool, WalError> {
         let (segment, seed) = (self.header.segment, self.header.seed);
         for at in (offset + SECTOR..self.header.file_bytes).step_by(SECTOR as usize) {
@@ -172,7 +174,8 @@ impl BatchReader {
         Ok(false)
     }
 
-    /// Whether an intact batch header of this segment's life lies at the reader's position.
+    /// Returns whether there is an intact batch header of this segment at the reader's position. Headers from an
+    /// earlier use of the file do not count.
     pub async fn header_here(&mut self) -> Result<bool, WalError> {
         let (segment, seed, at) = (self.header.segment, self.header.seed, self.offset);
         if at == self.header.file_bytes {
@@ -191,7 +194,7 @@ impl BatchReader {
         WalError::Damaged { file: self.name.clone(), offset: u64::from(offset), what: what.into() }
     }
 
-    /// `len` bytes at `at`, which lie inside the file.
+    /// Returns `len` bytes at offset `at`. The range must be inside the file.
     pub async fn window(&mut self, at: u64, len: u64) -> Result<&[u8], WalError> {
         let file_bytes = u64::from(self.header.file_bytes);
         assert!(at + len <= file_bytes, "{len} bytes at {at} reach past the file's {file_bytes}");

@@ -1,4 +1,4 @@
-//! Segment files: their names, their headers, and how one comes into use.
+//! Names, lists and opens segment files, and verifies their headers.
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use super::{Identity, WAL_DIR, WalError};
 use crate::advice::BadHeader;
 use crate::disk::{Disk, File, OpenMode, read_at};
 
-/// The names in the log's directory.
+/// The contents of the WAL directory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
     /// Segments in order.
     pub segments: Vec<u32>,
-    /// Files that are not in use, by path.
+    /// The paths of spare segments.
     pub spares: Vec<String>,
     /// See `fence.rs`.
     pub has_fence: bool,
 }
 
-/// The name of a segment's file.
+/// Returns the path of a segment's file, relative to the data directory.
 pub fn path(segment: u32) -> String {
     format!("{WAL_DIR}/{segment:016x}.seg")
 }
@@ -28,7 +28,7 @@ pub(crate) fn spare_path(number: u64) -> String {
     format!("{WAL_DIR}/{number}.spare")
 }
 
-/// Lists the directory; an absent one is empty. Files with other names are none of ours.
+/// Lists the WAL directory. A missing directory counts as empty, and files with unknown names are ignored.
 pub(crate) async fn list(disk: &dyn Disk) -> Result<Listing, WalError> {
     let names = match disk.list(WAL_DIR).await {
         Ok(names) => names,
@@ -51,8 +51,8 @@ pub(crate) async fn list(disk: &dyn Disk) -> Result<Listing, WalError> {
     Ok(listing)
 }
 
-/// Removes files left over from a crash. They are never taken into use: a name that outlived its crash by
-/// accident must not lead to overwriting a segment.
+/// Removes the spare segments of an earlier run. They are never reused, because after a crash a spare's name could
+/// still refer to a file that has become a segment, which would then be overwritten.
 pub(crate) async fn remove_spares(disk: &dyn Disk, listing: &Listing) -> Result<(), WalError> {
     for spare in &listing.spares {
         disk.remove(spare).await.map_err(WalError::io(spare, "removing"))?;
@@ -85,7 +85,7 @@ pub(super) async fn read_header(
     segment: u32,
 ) -> Result<(SegmentHeader, u32, u64), WalError> {
     let damaged = |what: &str| WalError::Damaged { file: name.to_owned(), offset: 0, what: what.to_owned() };
-    let len = file.len().await.map_err(WalError::io(name, "asking for the length"))?;
+    let len = file.len().await.map_err(WalError::io(name, "reading the file size"))?;
     if len < u64::from(SECTOR) {
         return Err(damaged("the file is too short for a segment header"));
     }
@@ -96,7 +96,10 @@ pub(super) async fn read_header(
         BadHeader::Damaged(what) => damaged(what),
     })?;
     if header.segment != segment {
-        return Err(damaged(&format!("this is segment {:x}, not the one its name says", header.segment)));
+        return Err(damaged(&format!(
+            "the header is that of segment {:x}, which does not match the file name",
+            header.segment
+        )));
     }
     Ok((header, chain, len))
 }
@@ -110,13 +113,13 @@ pub(super) fn check_length(name: &str, header: &SegmentHeader, len: u64) -> Resu
     Err(WalError::Damaged { file: name.to_owned(), offset: 0, what })
 }
 
-/// Refuses the log of another cluster or member.
+/// Fails if the WAL belongs to another cluster or member.
 pub(crate) fn check_identity(name: &str, found: Identity, own: Identity) -> Result<(), WalError> {
     if found == own {
         return Ok(());
     }
     let what = format!(
-        "this log belongs to member {:x} of cluster {:x}, not to member {:x} of cluster {:x}",
+        "this WAL belongs to member {:x} of cluster {:x}, not to member {:x} of cluster {:x}",
         found.member_id, found.cluster_id, own.member_id, own.cluster_id
     );
     Err(WalError::Foreign { file: name.to_owned(), what })

@@ -1,11 +1,12 @@
-//! Files waiting to become segments: freed segments, or new files being filled with zeros bit by bit.
+//! Spare segments: freed segments that are kept for reuse, and new files that are preallocated with zeros.
 //!
-//! Filling 64 MiB at once would stall the commits behind it. So a new spare is filled while the current segment
-//! is, twice as fast and in chunks, each synced on its own; once two segments were recycled this never happens again.
+//! Writing 64 MiB of zeros at once would stall the commits behind it. A new spare is therefore filled while the current
+//! segment is written, at twice the rate and in chunks that are synced separately. No filling is needed while recycled
+//! segments are available.
 //!
-//! A disk that is full is noticed here first, long before the present segment ends. What there is of the spare stays, for
-//! nobody else is sure to leave us that room; the chunk that did not fit is written again when somebody asks
-//! ([`Spares::seek`]). Zeros were promised to nobody, so nothing is lost with a chunk whose write or sync has failed.
+//! A full disk is detected here first, long before the current segment ends. The partly filled spare is kept, because
+//! another writer could otherwise take its space. [`Spares::seek`] retries the chunk that did not fit. The chunks
+//! contain only zeros, so a failed write or sync loses no data.
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ pub(crate) const SPARES_MAX: usize = 2;
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
-/// A file written through to its full length.
+/// A file that has been written to its full length.
 pub(crate) struct Spare {
     pub file: Arc<dyn File>,
     pub name: String,
@@ -31,7 +32,7 @@ struct Filling {
     file: Arc<dyn File>,
     name: String,
     filled: u64,
-    /// The chunk on its way, and its length.
+    /// The write in flight, and its length.
     pending: Option<(Pending, u64)>,
 }
 
@@ -40,9 +41,9 @@ pub(crate) struct Spares {
     next_number: u64,
     ready: Vec<Spare>,
     filling: Option<Filling>,
-    /// Zeros owed for bytes committed.
+    /// The bytes of zeros that are still to be written for the commits so far.
     owed: u64,
-    /// The disk had no room for the next chunk, and there is no whole spare since.
+    /// The disk had no space for the next chunk, and no spare has been completed since.
     short: bool,
 }
 
@@ -56,12 +57,12 @@ impl Spares {
         self.ready.len() as u64 * self.segment_bytes + self.filling.as_ref().map_or(0, |filling| filling.filled)
     }
 
-    /// How many more freed segments are welcome.
+    /// Returns how many more freed segments can be kept.
     pub fn room(&self) -> usize {
         SPARES_MAX - self.ready.len()
     }
 
-    /// The disk has no room for the next segment, as far as is known.
+    /// Returns whether the disk is known to have no space for the next segment.
     pub fn is_short(&self) -> bool {
         self.short && self.ready.is_empty()
     }
@@ -71,25 +72,27 @@ impl Spares {
         spare_path(self.next_number)
     }
 
-    /// There is no whole file for the next segment yet.
+    /// Returns whether no complete spare is available for the next segment.
     pub fn are_none(&self) -> bool {
         self.ready.is_empty()
     }
 
-    /// Takes in a freed segment, renamed already. Whether the disk has room for another is asked anew when it is taken.
+    /// Adds a freed segment that has already been renamed. Whether the disk has space for another is tested again after
+    /// this one has been used.
     pub fn add(&mut self, spare: Spare) {
         assert!(0 < self.room(), "more than {SPARES_MAX} spare segments");
         self.ready.push(spare);
         self.short = false;
     }
 
-    /// After a commit of `bytes`: fills a new spare a little further, when there is none.
+    /// Continues to fill a new spare after a commit of `bytes`, unless a complete spare exists.
     pub async fn advance(&mut self, disk: &dyn Disk, bytes: u64) -> Result<(), WalError> {
         if !self.ready.is_empty() || self.short {
             return Ok(());
         }
         self.owed = self.owed.saturating_add(2 * bytes);
-        // Several chunks for a large commit: else the segment ends before the next one is there, and a full disk is noticed late.
+        // A large commit needs several chunks. Otherwise the segment would end before the next is ready, and a full
+        // disk would be detected late.
         while CHUNK_BYTES_MIN.min(self.segment_bytes / 4) <= self.owed && !self.short {
             let chunk = self.owed.min(CHUNK_BYTES_MAX);
             self.owed -= chunk;
@@ -99,8 +102,8 @@ impl Spares {
         Ok(())
     }
 
-    /// Fills the next spare a little further although the disk was full when that was tried last. True when the disk took
-    /// some: there may be more.
+    /// Retries filling the next spare after the disk was full. Returns true if a chunk was written, in which case there
+    /// may be more space.
     pub async fn seek(&mut self, disk: &dyn Disk) -> Result<bool, WalError> {
         if !self.is_short() {
             self.short = false;
@@ -108,7 +111,7 @@ impl Spares {
         }
         let filled = async {
             self.fill(disk, CHUNK_BYTES_MAX).await?;
-            let filling = self.filling.as_mut().expect("it was just filled");
+            let filling = self.filling.as_mut().expect("fill has started a spare");
             filling.wait().await?;
             Ok(filling.filled == self.segment_bytes)
         };
@@ -121,19 +124,19 @@ impl Spares {
         }
     }
 
-    /// Gives the disk some room back: the spare that is being filled, or one of several. Nothing takes it again before the
-    /// next [`Spares::seek`], or before the other is used.
+    /// Frees disk space by removing the spare that is being filled, or one of several complete spares. The space is not
+    /// allocated again until the next [`Spares::seek`], or until the remaining spare has been used.
     pub async fn give(&mut self, disk: &dyn Disk) -> Result<(), WalError> {
         let name = match self.filling.take() {
             Some(filling) => filling.name,
-            None if 1 < self.ready.len() => self.ready.pop().expect("there are several").name,
+            None if 1 < self.ready.len() => self.ready.pop().expect("there is more than one spare").name,
             None => return Ok(()),
         };
         self.short = self.ready.is_empty();
         disk.remove(&name).await.map_err(WalError::io(&name, "removing"))
     }
 
-    /// A file of `file_bytes` to make a segment of.
+    /// Returns a preallocated file of `file_bytes` for a new segment.
     pub async fn take(&mut self, disk: &dyn Disk, file_bytes: u64) -> Result<Spare, WalError> {
         if file_bytes != self.segment_bytes {
             let mut own = self.start(disk).await?;
@@ -158,7 +161,7 @@ impl Spares {
         Ok(self.filling.take().expect("it was just finished").into_spare())
     }
 
-    /// Has the next chunk written, once the one before is.
+    /// Waits for the previous chunk and starts writing the next.
     async fn fill(&mut self, disk: &dyn Disk, chunk: u64) -> Result<(), WalError> {
         if self.filling.is_none() {
             self.filling = Some(self.start(disk).await?);
@@ -169,7 +172,7 @@ impl Spares {
         Ok(())
     }
 
-    /// That a spare does not fit is no failure yet.
+    /// Records that the disk is full. Lack of space for a spare is not an error yet.
     fn noted(&mut self, filled: Result<(), WalError>) -> Result<(), WalError> {
         match filled {
             Err(WalError::NoRoom { .. }) => {

@@ -1,9 +1,9 @@
-//! Reading a log without changing it: the first half of recovery, and all that offline tools need.
+//! Reads a WAL without changing it. This is the first phase of recovery, and all that read-only offline tools need.
 //!
-//! Segments before the last one were complete before their successor got its name, and the successor's header says where they
-//! end. Anything unreadable in them is corruption. In the last segment, reading stops at the first offset without an intact
-//! batch. Only one batch is in flight at any time, so an intact later batch header proves corruption there. Otherwise the end
-//! records decide (`loss.rs`).
+//! Every segment except the last was complete before its successor got its final name, and the successor's header
+//! records where it ends. Anything unreadable in such a segment is corruption. In the last segment, reading stops at
+//! the first offset without an intact batch. Only one batch is in flight at a time, so an intact later batch header
+//! proves corruption at that offset. If there is none, the end records decide (`loss.rs`).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,21 +19,21 @@ use super::{LogStart, Options, Place, Wal, WalError};
 use crate::disk::{Disk, OpenMode};
 use crate::value_log::{SegmentEntry, ValueLog};
 
-/// What a log holds, as far as it can be read.
+/// The readable contents of a WAL.
 pub struct Survey {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: Options,
     pub(super) start: LogStart,
     pub(super) listing: Listing,
     pub(super) values: Arc<ValueLog>,
-    /// Stands at the readable end.
+    /// A reader positioned at the readable end.
     pub(super) reader: BatchReader,
     pub(super) log: Log,
     /// The newest batch of the reader's segment.
     pub(super) newest: Option<Range<u64>>,
-    /// The log's last entry before it was fitted to the checkpoint.
+    /// The log's last entry before it was reconciled with the checkpoint.
     pub(super) last_logged: (Index, Term),
-    /// The log ends before the checkpoint or disagrees with it, so none of its entries count.
+    /// The log ends before the checkpoint or disagrees with it, so all its entries are discarded.
     pub(super) superseded: bool,
     pub(super) hard_state: HardState,
     pub(super) missing: Option<MissingEntries>,
@@ -44,8 +44,8 @@ pub struct Survey {
 }
 
 impl Wal {
-    /// Reads a log from the checkpoint's start on and changes nothing. Corruption after the header of the first segment is no
-    /// error here: it is reported by [`Survey::loss`].
+    /// Reads a WAL from the checkpoint's start position, without changing it. Corruption after the header of the first
+    /// segment is not an error here; [`Survey::loss`] reports it.
     pub async fn survey(disk: Arc<dyn Disk>, options: Options, start: LogStart) -> Result<Survey, WalError> {
         options.check();
         let listing = segment::list(&*disk).await?;
@@ -88,57 +88,58 @@ impl Wal {
 }
 
 impl Survey {
-    /// The term and the vote. They may come from an end record, if the batch that held them is lost.
+    /// Returns the term and the vote. They may come from an end record if the batch that held them is lost.
     pub fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// The readable entries, each with the location of its payload. The first ones may be covered by the checkpoint.
+    /// Returns the readable entries, each with the location of its payload. The checkpoint may cover the first ones.
     pub fn entries(&self) -> &[(Entry, Place)] {
         &self.log.entries
     }
 
-    /// The newest entry that the log or the checkpoint holds.
+    /// Returns the position of the newest entry in the WAL or the checkpoint.
     pub fn last(&self) -> Position {
         Position { term: self.log.last_term(), index: self.log.last() }
     }
 
-    /// The part of the log that cannot be read.
+    /// Returns the part of the WAL that cannot be read.
     pub fn loss(&self) -> Option<&Loss> {
         self.loss.as_ref()
     }
 
-    /// Entries that an earlier start found missing and that have not come back yet.
+    /// Returns the entries that an earlier startup found missing and that have not been received again.
     pub fn missing_entries(&self) -> Option<MissingEntries> {
         self.missing
     }
 
-    /// Whether the end file is intact. A directory of an older build has none.
+    /// Returns whether the end file is intact. A directory written by an older build has none.
     pub fn has_end_file(&self) -> bool {
         self.has_end_file
     }
 
-    /// Whether the end file is missing or corrupt, although a trailer shows that a build which writes it has run here.
+    /// Returns whether the end file is missing or corrupt, although a trailer shows that a build that writes it has
+    /// used this directory.
     pub fn has_lost_end_file(&self) -> bool {
         self.has_trailer && !self.has_end_file
     }
 
-    /// Whether the header of an unreadable batch lies at the readable end, as after a torn write.
+    /// Returns whether the header of an unreadable batch is at the readable end, as after a torn write.
     pub fn has_partial_batch(&self) -> bool {
         self.has_partial_batch
     }
 
-    /// Whether these bytes lie before the readable end.
+    /// Returns whether this location is entirely before the readable end.
     pub fn reaches(&self, place: Place) -> bool {
         (place.segment, place.offset.saturating_add(place.len)) <= self.end()
     }
 
-    /// The reader of the values in the readable segments.
+    /// Returns the value log for the readable segments.
     pub fn values(&self) -> Arc<ValueLog> {
         self.values.clone()
     }
 
-    /// The segment and the offset at which the readable log ends.
+    /// Returns the segment and the offset at which the readable WAL ends.
     pub fn end(&self) -> (u32, u32) {
         (self.reader.header().segment, self.reader.offset())
     }
@@ -180,7 +181,7 @@ impl Survey {
         self.log.add(&self.reader, batch)
     }
 
-    /// Fits the log to the checkpoint and compares it with the end records.
+    /// Reconciles the log with the checkpoint and compares it with the end records.
     async fn conclude(&mut self, unreadable: Option<WalError>) -> Result<(), WalError> {
         let (identity, seed, end) = (self.options.identity, self.reader.header().seed, self.end());
         self.values.set_used(end.0, end.1);
@@ -196,7 +197,7 @@ impl Survey {
         self.loss = Loss::find(end, self.last().index.next(), (trailer, end_file), unreadable);
         self.hard_state = self.log.hard_state;
         for record in trailer.iter().chain(&end_file) {
-            // To adopt a vote that never became durable is harmless: the member had decided on it.
+            // Adopting a vote that never became durable is safe, because the member had already decided on it.
             if end <= (record.segment, record.in_flight) {
                 self.hard_state = newer_vote(self.hard_state, record.hard_state);
             }
@@ -213,7 +214,7 @@ async fn open(disk: &dyn Disk, segment: u32, options: &Options) -> Result<BatchR
     Ok(BatchReader::new(opened))
 }
 
-/// Makes a segment known to the value log. Its header also says where the previous segment ends.
+/// Registers a segment with the value log. Its header also records where the previous segment ends.
 fn register(values: &ValueLog, reader: &BatchReader) {
     let header = reader.header();
     if values.newest_segment().is_some_and(|previous| previous + 1 == header.segment) {

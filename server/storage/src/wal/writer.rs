@@ -1,11 +1,12 @@
-//! Commits: laying out batches, writing each with one sync, and moving on to the next segment.
+//! The WAL's write path. It encodes batches, writes each with one sync, and switches to the next segment.
 //!
-//! Segments are written through before they are used, so a full disk stops no write into the present one. Only the next one
-//! may be missing, which is known early ([`Wal::is_short`]). While it is not there, the last bytes of the present one are
-//! kept for what a member needs to vote, and to lead: terms, votes, and entries without data.
+//! Segments are preallocated, so a full disk cannot fail a write to the current segment. It can only prevent the
+//! creation of the next one, which is detected early ([`Wal::is_short`]). While no next segment is ready, the last
+//! bytes of the current one are reserved for what a member needs to vote and to become leader: terms, votes and entries
+//! without data.
 //!
-//! An error in a write that has its room is final, even if it says that the disk is full: a file system that never
-//! overwrites in place (btrfs, ZFS) may say so, and then nobody knows what the disk holds.
+//! An error in a write to preallocated space is fatal, even if it reports a full disk. A copy-on-write file system
+//! (btrfs, ZFS) can return that error, and the contents of the file are then unknown.
 
 use std::sync::Arc;
 
@@ -19,20 +20,21 @@ use crate::RECORD_BYTES_MAX;
 use crate::disk::{Disk, Pending};
 use crate::value_log::{SegmentEntry, ValueLog};
 
-/// A batch takes no more records once it has this many bytes; the rest goes into a second one.
+/// The size limit of a batch with several records. Further records go into another batch.
 const BATCH_BYTES: u64 = 4 << 20;
-/// Kept for votes when there is no next segment: some 2,000 of them. Of a short segment an eighth.
+/// The space reserved for votes while there is no next segment, enough for about 2,000 votes. At most 1/8 of a segment
+/// is reserved.
 const VOTES_BYTES: u64 = 1 << 20;
 
 impl Wal {
-    /// Makes `batch` durable. When this resolves with `Ok`, it is.
+    /// Writes `batch` and returns `Ok` when it is durable.
     ///
-    /// A crash before that leaves a prefix of the batch's records, nearly always none or all. After an error other than
-    /// [`WalError::NoRoom`], or when the future was dropped, every later call fails.
+    /// A crash before then leaves a prefix of the batch's records, almost always none or all of them. After an error
+    /// other than [`WalError::NoRoom`] or [`WalError::TooLarge`], or if the future is dropped, every later write fails.
     ///
     /// # Panics
     ///
-    /// When entries would leave a gap in the log: that is the caller's bug, and must never reach the disk.
+    /// Panics if the entries would leave a gap in the log. That is a bug in the caller and must never reach the disk.
     pub async fn commit(&mut self, batch: Batch<'_>) -> Result<Committed, WalError> {
         let configs = config_bodies(&batch);
         let records = || records(&batch, &configs);
@@ -54,7 +56,8 @@ impl Wal {
         self.is_only_member &= !changes_membership && batch.snapshot.is_none();
         let committed = async {
             let committed = self.write_records(records(), total, kept, changes_membership).await?;
-            // A member that lost such an entry would not know whom to ask for it, so its loss must never pass for a torn write.
+            // A member that lost a configuration entry would not know which peers to recover it from, so its loss must
+            // never be mistaken for a torn write.
             if changes_membership {
                 self.write_end_file().await?;
             }
@@ -64,8 +67,8 @@ impl Wal {
         self.end(committed)
     }
 
-    /// Goes on in a new segment, unless nothing is in the present one. A restart from a checkpoint of [`Wal::last`] or a later
-    /// entry then reads nothing that was written before.
+    /// Switches to a new segment, unless the current one is empty. Recovery from a checkpoint at [`Wal::last`] or later
+    /// then reads nothing that was written before.
     pub async fn leave_segment(&mut self) -> Result<(), WalError> {
         if self.current.end == SECTOR {
             return Ok(());
@@ -75,32 +78,34 @@ impl Wal {
         self.end(left)
     }
 
-    /// The disk has no room for the next segment. Commits go on as long as the present one has some.
+    /// Returns whether the disk has no space for the next segment. Commits continue as long as the current segment has
+    /// space.
     pub fn is_short(&self) -> bool {
         self.spares.is_short()
     }
 
-    /// It is short, and of the present segment less than a quarter is left.
+    /// Returns whether [`Wal::is_short`] is true and less than a quarter of the current segment is free.
     pub fn is_low(&self) -> bool {
         self.is_short() && self.current.file_bytes - self.current.end < self.current.file_bytes / 4
     }
 
-    /// While the log [is short](Wal::is_short): tries again to get room for the next segment, a little at a time. True when
-    /// the disk gave some, so that it is worth to go on.
+    /// Tries to allocate one more chunk of the next segment while [`Wal::is_short`] is true. Returns true if that
+    /// succeeded, in which case it is worth calling again.
     pub async fn seek_room(&mut self) -> Result<bool, WalError> {
         self.begin()?;
         let found = self.spares.seek(&*self.disk).await;
         self.end(found)
     }
 
-    /// Gives back some of the room that is held for later segments, for something that helps more.
+    /// Frees some of the disk space that spare segments occupy, for a more urgent use.
     pub async fn give_room(&mut self) -> Result<(), WalError> {
         self.begin()?;
         let given = self.spares.give(&*self.disk).await;
         self.end(given)
     }
 
-    /// Planted ([`Mutant::SingleNodeAck`]): like [`Wal::commit`], but durable only after [`Wal::sync_planted`].
+    /// Part of the mutant [`Mutant::SingleNodeAck`]. Like [`Wal::commit`], but the batch is durable only after
+    /// [`Wal::sync_planted`].
     pub async fn write_planted(&mut self, batch: Batch<'_>) -> Result<Committed, WalError> {
         self.unsynced = true;
         let committed = self.commit(batch).await;
@@ -108,7 +113,7 @@ impl Wal {
         committed
     }
 
-    /// Planted: see [`Wal::write_planted`].
+    /// Part of a mutant: see [`Wal::write_planted`].
     pub async fn sync_planted(&mut self) -> Result<(), WalError> {
         self.current.file.sync().await.map_err(WalError::io(&self.current.name, "syncing"))
     }
@@ -129,7 +134,7 @@ impl Wal {
             }
             let builder = match &mut building {
                 Some(builder) => builder,
-                // All of the rest in one batch when that is possible, even if it costs the end of a segment.
+                // Write all remaining records as one batch if possible, even if that wastes the end of a segment.
                 None => building.insert(self.start_batch(bytes.max(left.min(BATCH_BYTES)), kept).await?),
             };
             let place = builder.push(&record);
@@ -150,13 +155,13 @@ impl Wal {
         Ok(committed)
     }
 
-    /// Whether a record of `bytes` still goes into this batch.
+    /// Returns whether a record of `bytes` still fits into this batch.
     fn takes(&self, builder: &BatchBuilder, bytes: u64) -> bool {
         let after = builder.bytes() + bytes;
         after <= BATCH_BYTES && sector_up(after) <= self.current.free_bytes()
     }
 
-    /// Begins a batch of `bytes`, in a new segment when the current one has no room for it and what is `kept`.
+    /// Starts a batch of `bytes`. Switches to a new segment if the current one cannot hold it and the `kept` reserve.
     async fn start_batch(&mut self, bytes: u64, kept: u64) -> Result<BatchBuilder, WalError> {
         let whole = sector_up(u64::from(BATCH_HEADER) + bytes);
         if self.current.free_bytes() < whole + kept {
@@ -169,7 +174,7 @@ impl Wal {
     async fn write(&mut self, builder: BatchBuilder, changes_membership: bool) -> Result<Place, WalError> {
         let (bytes, chain) = builder.finish();
         let len = bytes.len() as u32;
-        // Entries that this batch brings back count as missing until it is durable.
+        // Missing entries that this batch restores still count as missing until the batch is durable.
         let record = EndRecord { changes_membership, missing: self.missing, ..self.end_record() };
         let current = &mut self.current;
         let (offset, end) = (u64::from(current.end), u64::from(current.end) + u64::from(len));
@@ -180,7 +185,7 @@ impl Wal {
         } else if self.is_only_member {
             current.file.write_at_and_sync(offset, bytes).await
         } else {
-            // In this order, so that a process crash never leaves a trailer without its batch.
+            // Write the batch first, so that a process crash never leaves a trailer without its batch.
             let batch = current.file.write_at(offset, bytes);
             let trailer = current.write_trailer(&EndRecord { in_flight: end as u32, ..record }, self.options.identity);
             let synced = trailer.expect("a segment with room for a batch has a trailer").await;
@@ -198,7 +203,7 @@ impl Wal {
         Ok(place)
     }
 
-    /// Goes on in a new segment that has room for a batch of `batch_bytes`.
+    /// Switches to a new segment that has space for a batch of `batch_bytes`.
     async fn next_segment(&mut self, batch_bytes: u64) -> Result<(), WalError> {
         if self.unsynced {
             self.sync_planted().await?;
@@ -221,15 +226,15 @@ impl Wal {
         };
         let next = Wal::activate(&*self.disk, &self.values, spare, header).await?;
         let finished = std::mem::replace(&mut self.current, next);
-        // Before the new segment takes a batch, something outside it must show that it exists.
+        // Before a batch is written to the new segment, a record outside it must show that it exists.
         match finished.write_trailer(&self.end_record(), self.options.identity) {
             Some(written) => written.await.map_err(WalError::io(&finished.name, "writing the trailer")),
             None => self.write_end_file().await,
         }
     }
 
-    /// Turns a spare file into a segment: header, then name, then the name's durability. The commit that needs the segment
-    /// waits for all three.
+    /// Turns a spare file into a segment: writes and syncs the header, renames the file and syncs the directory. The
+    /// commit that needs the segment waits for all three steps.
     pub(super) async fn activate(
         disk: &dyn Disk,
         values: &Arc<ValueLog>,
@@ -239,7 +244,7 @@ impl Wal {
         let (sector, chain) = header.encode();
         spare.file.write_at_and_sync(0, sector).await.map_err(WalError::io(&spare.name, "writing the header"))?;
         let name = segment::path(header.segment);
-        disk.rename(&spare.name, &name).await.map_err(WalError::io(&name, "naming the segment"))?;
+        disk.rename(&spare.name, &name).await.map_err(WalError::io(&name, "renaming the spare segment"))?;
         disk.sync_dir(WAL_DIR).await.map_err(WalError::io(WAL_DIR, "syncing the directory"))?;
         values.add_segment(
             header.segment,
@@ -283,7 +288,7 @@ impl Wal {
 }
 
 impl Current {
-    /// The bytes that batches may still take.
+    /// Returns the space that is still available for batches.
     fn free_bytes(&self) -> u64 {
         let usable = self.file_bytes.saturating_sub(trailer_bytes(self.file_bytes.into()));
         usable.saturating_sub(self.end).into()
@@ -296,7 +301,7 @@ impl Current {
     }
 }
 
-/// The length of a segment file for a batch of this size: the usual one, unless the batch does not fit into that.
+/// Returns the length of a segment file for a batch of this size: the configured length, unless the batch needs more.
 fn file_bytes_for(batch_bytes: u64, usual: u64) -> u64 {
     let needed = |file_bytes| u64::from(SECTOR) + batch_bytes + u64::from(trailer_bytes(file_bytes));
     if needed(usual) <= usual { usual } else { needed(u64::MAX) }
@@ -326,7 +331,11 @@ fn records<'a>(batch: &Batch<'a>, configs: &'a [Vec<u8>]) -> impl Iterator<Item 
         match &entry.payload {
             Payload::Empty => Record::Entry { term, index, payload: None },
             Payload::Data(data) => Record::Entry { term, index, payload: Some(&data[..]) },
-            Payload::Config(_) => Record::Config { term, index, body: configs.next().expect("a body for each") },
+            Payload::Config(_) => Record::Config {
+                term,
+                index,
+                body: configs.next().expect("each configuration entry has an encoded body"),
+            },
         }
     });
     (hard_state.map(Record::HardState).into_iter())

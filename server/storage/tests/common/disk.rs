@@ -1,6 +1,7 @@
-//! The model of a disk behind the `Disk` seam, without time: every call is done when it returns.
+//! Implements the `Disk` trait on the disk model, without latency: every operation is complete when the call returns.
 //!
-//! What survives a power loss is the model's business. Here are the faults that tests aim exactly: the n-th change, one byte.
+//! The model decides what survives a power loss. This module adds precisely targeted faults, such as the failure of the
+//! n-th change or the corruption of one byte.
 
 use std::future::ready;
 use std::io::{self, ErrorKind};
