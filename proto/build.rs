@@ -24,7 +24,7 @@ const PROTOS: [&str; 14] = [
 
 const OURS: [&str; 2] = ["evenkeel/peer.proto", "evenkeel/store.proto"];
 
-/// Rare requests live behind a pointer, so that every log entry does not carry room for them.
+/// Rare requests are boxed, so that they do not increase the in-memory size of every log entry.
 const RARE: [&str; 8] = [
     "login",
     "authenticate",

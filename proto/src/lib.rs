@@ -1,10 +1,10 @@
-//! Wire types and services, generated from the `.proto` files beside this crate. No logic.
+//! Protobuf messages and gRPC services, generated from this crate's `.proto` files. The crate contains no logic.
 //!
-//! Field numbers and package names of etcd's part are etcd's: they are the protocol. A field whose name would read
-//! badly in Rust (`peerURLs`) has another name here and etcd's as its JSON name. All `bytes` fields are
-//! [`bytes::Bytes`], all maps are `BTreeMap`s.
+//! The etcd packages use etcd's package names and field numbers, which define the protocol. A field whose name would be
+//! awkward in Rust (`peerURLs`) is renamed here and keeps etcd's name as its JSON name. All `bytes` fields are
+//! [`bytes::Bytes`], and all maps are `BTreeMap`s.
 //!
-//! [`peer`] and [`store`] are ours.
+//! [`peer`] and [`store`] are Evenkeel's own packages.
 
 macro_rules! package {
     ($(#[$doc:meta])* $name:ident, $package:literal) => {
@@ -29,7 +29,7 @@ package!(
     authpb, "authpb"
 );
 package!(
-    /// Members, as they travel through the log.
+    /// Membership requests, as stored in Raft log entries.
     membershippb, "membershippb"
 );
 package!(
@@ -45,14 +45,15 @@ package!(
     health, "grpc.health.v1"
 );
 
-// As deep as their packages, for they name etcd's messages by relative paths.
+// The modules must be nested like their protobuf packages, because the generated code uses relative paths to etcd's
+// messages.
 mod evenkeel {
     package!(
-        /// Between members.
+        /// The peer protocol between members.
         peer, "evenkeel.peer"
     );
     package!(
-        /// In checkpoints.
+        /// The cluster metadata in checkpoints and membership changes.
         store, "evenkeel.store"
     );
 }

@@ -1,4 +1,4 @@
-//! Every RPC of etcd's API exists under its own path, with its own shape.
+//! Verifies that every RPC has the expected gRPC path and streaming mode.
 
 use evenkeel_proto::DESCRIPTORS;
 use prost::Message;

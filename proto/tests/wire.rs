@@ -1,5 +1,5 @@
-//! The bytes on the wire are etcd's. Each line is a message and its encoding, worked out by hand from the field
-//! numbers: tag = number * 8 + wire type (0 varint, 2 length-delimited).
+//! Verifies that messages have etcd's wire encoding. Each check pairs a message with its expected bytes, derived from
+//! the field numbers: tag = number * 8 + wire type (0 for varint, 2 for length-delimited).
 
 use evenkeel_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use evenkeel_proto::etcdserverpb::*;
