@@ -1,4 +1,5 @@
-# Prometheus rules for what etcd does not have. Load them beside etcd's; docs/monitoring.md says what to do about each.
+# Prometheus alert rules for Evenkeel's own metrics. Load them together with etcd's rules.
+# docs/monitoring.md explains how to respond to each alert.
 groups:
   - name: evenkeel
     rules:
@@ -7,15 +8,15 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: A member's data are damaged, and it has not repaired them.
-          description: "{{ $labels.instance }} cannot serve some or all of its data. Delete nothing; its log says what is damaged."
+          summary: A member's data is corrupt and has not been repaired.
+          description: "{{ $labels.instance }} cannot serve some or all of its data. Do not delete any files. Its logs say what is corrupt."
 
       - alert: EvenkeelMemberRepaired
         expr: increase(evenkeel_repairs_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: A member has replaced damaged data with those of the others.
-          description: "{{ $labels.instance }} serves again. Check the disk and the memory of its machine."
+          summary: A member has repaired corrupt data from its peers.
+          description: "{{ $labels.instance }} is serving again. Check the disk and the memory of its machine."
 
       - alert: EvenkeelChecksUndecided
         expr: |
@@ -25,17 +26,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A member cannot tell whether its data are those of the others.
-          description: "No check of {{ $labels.instance }} has a result: too few members answer, or no majority has the same data."
+          summary: A member cannot verify that its data matches the other members' data.
+          description: >-
+            The corruption checks of {{ $labels.instance }} are inconclusive.
+            Either too few members respond, or no majority has the same data.
 
-      # etcdMembersDown looks at this counter, too, but behind an `or` whose left side is 0 while all members are scraped.
+      # etcdMembersDown also uses this counter, but on the right side of an `or`. While Prometheus can scrape all members,
+      # the left side returns 0 and hides the counter.
       - alert: EvenkeelPeerUnreachable
         expr: rate(etcd_network_peer_sent_failures_total[2m]) > 0.01 and ignoring (To) evenkeel_data_format
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: A member does not reach another one.
-          description: "{{ $labels.instance }} cannot send to {{ $labels.To }}. If that one runs, look at network and certificates."
+          summary: A member cannot reach one of its peers.
+          description: "{{ $labels.instance }} cannot send to {{ $labels.To }}. If that peer is running, check the network and the certificates."
 
       - alert: EvenkeelDiskFull
         expr: evenkeel_disk_full == 1
@@ -43,17 +47,17 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A member's disk is full.
-          description: "Make room for {{ $labels.instance }}, but remove no file of its data directory. It needs no restart."
+          description: "Free disk space on {{ $labels.instance }}, but do not delete files in its data directory. No restart is needed."
 
       - alert: EvenkeelLogFull
         expr: evenkeel_log_full == 1
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: A member stores nothing more.
-          description: "{{ $labels.instance }} counts for no write. Enlarge its file system: compacting helps no longer."
+          summary: A member has no space left for its WAL.
+          description: "{{ $labels.instance }} cannot acknowledge writes. Enlarge its file system, because compaction no longer helps."
 
-      # Long reads beyond their limit only wait for their turn.
+      # The long_reads limit is excluded, because reads that exceed it only wait in a queue.
       - alert: EvenkeelLimitNear
         expr: evenkeel_limit_used{limit!~"long_reads|.*_per_connection"} / evenkeel_limit > 0.8
         for: 10m
@@ -61,18 +65,18 @@ groups:
         annotations:
           summary: A member is near one of its limits.
           description: >-
-            {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}.
-            Find the client that takes so much, or raise the limit.
+            {{ $labels.instance }} is at {{ $value | humanizePercentage }} of its {{ $labels.limit }} limit.
+            Find the client that is responsible, or raise the limit.
 
       - alert: EvenkeelLimitReached
         expr: increase(evenkeel_limit_reached_total{limit!~"long_reads|.*_per_connection"}[5m]) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: A member keeps turning clients away.
+          summary: Clients keep hitting one of a member's limits.
           description: >-
-            {{ $labels.instance }} is at its limit of {{ $labels.limit }}.
-            Find the client that takes so much, or raise the limit.
+            {{ $labels.instance }} has reached its {{ $labels.limit }} limit.
+            Find the client that is responsible, or raise the limit.
 
       - alert: EvenkeelLoginsFailing
         expr: rate(evenkeel_auth_logins_failed_total[5m]) > 0.1
@@ -80,7 +84,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Logins keep failing.
-          description: "{{ $labels.instance }} refuses {{ $value | humanize }} logins a second. Look for a client with an old password."
+          description: "{{ $labels.instance }} rejects {{ $value | humanize }} logins per second. Look for a client with an old password."
 
       - alert: EvenkeelNoBackup
         expr: sum by (cluster, namespace, job) (increase(evenkeel_backups_sent_total[24h])) == 0
@@ -88,7 +92,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No backup was taken in the last day.
-          description: "No member of {{ $labels.job }} has sent a whole backup. Look at the job that runs etcdctl snapshot save."
+          description: "No member of {{ $labels.job }} has sent a complete snapshot. Check the job that runs etcdctl snapshot save."
 
       - alert: EvenkeelCertificateExpiring
         expr: evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
