@@ -1,4 +1,4 @@
-//! What the rest of a member says to the driver of its Raft core.
+//! The messages that the rest of the server sends to the Raft driver.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,52 +10,53 @@ use super::readers::Readers;
 use crate::env::queue::Weigh;
 use crate::state::received::ReceivedSnapshot;
 
-/// What the driver can be told.
+/// A message to the Raft driver.
 pub enum Input {
-    /// A client's request to put into the log.
+    /// Propose a request to the Raft log.
     Propose {
         /// The encoded request.
         data: Data,
-        /// The term in which this member must lead, or `None` to let any leader have it.
+        /// The term in which this member must be the leader, or `None` if the request may go to any leader.
         only_in_term: Option<u64>,
-        /// Its id; who waits for it is told when it is refused.
+        /// The request ID, used to notify the caller if the proposal is rejected.
         id: u64,
     },
-    /// Leadership is to change hands.
+    /// Start a leadership transfer.
     Transfer {
-        /// The next leader; none to leave the choice to the driver.
+        /// The transferee, or `None` to let the driver choose.
         to: Option<NodeId>,
-        /// Told who it will be, if a transfer has begun.
+        /// Receives the transferee, or `None` if no transfer was started.
         began: oneshot::Sender<Option<NodeId>>,
     },
-    /// Reads want an index.
+    /// Obtain a read index for a group of linearizable reads.
     Read {
-        /// Get the index to wait for.
+        /// The reads that receive the index to wait for.
         readers: Readers,
-        /// A lease is to be renewed or ended.
+        /// Whether the reads are for a lease operation, such as a renewal or an expiry.
         for_leases: bool,
     },
-    /// Nobody gets the entries of this member.
+    /// Give up leadership, because no follower is receiving this leader's entries.
     Resign(Resignation),
-    /// A transfer of a snapshot has ended.
+    /// Sending a Raft snapshot has ended.
     SnapshotDone {
         /// The receiver.
         peer: NodeId,
     },
-    /// A change of who takes part.
+    /// Propose a membership change.
     Change(Proposal),
-    /// What is seen of the others.
+    /// Report the health of the other members.
     Health {
-        /// Gets it.
+        /// Receives the report.
         reply: oneshot::Sender<Health>,
     },
-    /// A snapshot has arrived completely and waits to replace the state.
+    /// A Raft snapshot has been received in full and is ready to be installed.
     SnapshotArrived(Box<ReceivedSnapshot>),
-    /// The state is damaged: nothing more is applied until a snapshot has come. The reply names the last entry that is.
+    /// The state is corrupt: stop applying entries until a Raft snapshot arrives. The reply is the index of the last
+    /// entry that is still applied.
     BeginRepair(oneshot::Sender<Index>),
-    /// None will come.
+    /// Stop waiting for the snapshot that was requested for a repair.
     GiveUpRepair,
-    /// The state of this follower is damaged: it gets a snapshot.
+    /// Send a Raft snapshot to this follower, whose state is corrupt.
     SendState(NodeId),
 }
 
@@ -65,59 +66,59 @@ impl Weigh for Input {
             Input::Propose { data, .. } | Input::Change(Proposal { data, .. }) => data.len(),
             Input::Transfer { .. } | Input::Resign(_) | Input::Read { .. } | Input::Health { .. } => 0,
             Input::BeginRepair(_) | Input::GiveUpRepair | Input::SendState(_) => 0,
-            // Its values are on disk, and few can wait (see `RECEIVED_MAX`).
+            // A snapshot's values are on disk, and only a few snapshots can be queued (see `RECEIVED_MAX`).
             Input::SnapshotDone { .. } | Input::SnapshotArrived(_) => 0,
         }
     }
 }
 
-/// A change for the driver of the leader.
+/// A membership change that the leader's driver is asked to propose.
 pub struct Proposal {
-    /// The request.
+    /// The request ID.
     pub id: u64,
-    /// Only while it leads in this term,
+    /// The change is proposed only if this member is the leader in this term.
     pub term: u64,
-    /// and the configuration is still the one that was checked.
+    /// The index of the configuration that the change was validated against. It must still be the current one.
     pub configuration_index: Index,
-    /// What Raft is told.
+    /// The configuration change for Raft.
     pub changes: Vec<MemberChange>,
-    /// What the state machine is told.
+    /// The payload for the state machine.
     pub data: Data,
-    /// Gets the entry's index.
+    /// Receives the entry's index.
     pub reply: oneshot::Sender<Result<Index, ChangeError>>,
 }
 
-/// What the leader sees at this moment.
+/// The leader's current view of the cluster's health.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
-    /// Its term.
+    /// The leader's term.
     pub term: u64,
-    /// Its own id.
+    /// The leader's member ID.
     pub own: u64,
-    /// The entry of the newest configuration.
+    /// The log index of the latest configuration.
     pub configuration_index: Index,
-    /// The end of its durable log.
+    /// The last index that is durable on the leader.
     pub persisted: Index,
-    /// How far the others' durable logs agree with it.
+    /// The match index of each other member.
     pub matched: BTreeMap<NodeId, Index>,
-    /// For how long the others have been heard or connected without a break; absent when they are not heard now.
+    /// How long each other member has been in uninterrupted contact. Members that are out of contact are absent.
     pub heard_for: BTreeMap<NodeId, Duration>,
     /// This member has just become the leader, and a connected voter has not responded to it yet.
     pub awaits_responses: bool,
-    /// The bugs that are planted in this member.
+    /// The mutants that are enabled on this member.
     pub mutants: Mutants,
 }
 
-/// How far all have come: what is committed, and what the other voters have stored, added up.
+/// Replication progress: the commit index, and the sum of the other voters' match indexes.
 pub type Come = (Index, u64);
 
-/// Somebody else should lead.
+/// A request that the leader transfer leadership because replication has stalled.
 #[derive(Clone, Copy, Debug)]
 pub struct Resignation {
-    /// Who.
+    /// The transferee.
     pub to: NodeId,
-    /// The term in which that was found,
+    /// The term in which the stall was detected.
     pub term: u64,
-    /// and how far all had come.
+    /// The replication progress when the stall was detected.
     pub come: Come,
 }

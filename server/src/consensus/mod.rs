@@ -1,8 +1,8 @@
-//! Propose and hear the outcome; the barrier of reads; who leads.
+//! The member's interface to Raft: proposals, the linearizable read barrier, and the current leader.
 //!
-//! [`Consensus`] is all that the rest of a member knows of Raft. The driver (`pipeline/driver.rs`) has the other ends: it takes
-//! the [`input`]s, and publishes the [`standing`]. Begin with [`Consensus::submit`]; [`waiters`] says why a request
-//! survives its leader.
+//! The rest of the server uses Raft only through [`Consensus`]. The Raft driver (`pipeline/driver.rs`) is on the other
+//! side: it consumes the [`input`]s and publishes the term, role and leader ([`standing`]). Start reading at
+//! [`Consensus::submit`]. The [`waiters`] module explains how a request survives a leader change.
 //!
 //! Imports `state` and `env`.
 
@@ -37,34 +37,35 @@ use input::{Health, Input};
 use readers::{Newest, Readers};
 use waiters::{Answer, Waiters};
 
-/// Requests are looked through for those whose time is up no more often than this.
+/// The minimum interval between scans for requests that have timed out.
 const TIME_OUT_STEP: Duration = Duration::from_millis(10);
 
-/// A request as the log will have it. A thousand calls may wait with one each, so it is a small fraction of the message.
+/// A request encoded as a Raft entry. Thousands of calls may be waiting, each holding one of these, so it is much
+/// smaller than the decoded message.
 pub struct Prepared {
     id: u64,
-    /// None when it is too large.
+    /// `None` if the request exceeds the size limit.
     data: Option<Data>,
     kind: RequestKind,
-    /// What it would add to the store: see [`quota::cost`].
+    /// The number of bytes that the request would add to the store. See [`quota::cost`].
     pub cost: Option<u64>,
 }
 
-/// The way into the log, and what is known of who leads.
+/// The handle for proposing to the Raft log and for reading the current term, role and leader.
 pub struct Consensus {
     context: Arc<Context>,
     shared: Arc<Shared>,
     inputs: Sender<Input>,
     waiters: Waiters,
-    /// Of reads, and of leases.
+    /// The newest read group for client reads (index 0) and for lease operations (index 1).
     readers: [Newest; 2],
     first_request: u64,
     next_request: AtomicU64,
     standing: watch::Sender<Standing>,
     transferring: watch::Sender<Option<NodeId>>,
-    /// Milliseconds of [`Context::now`].
+    /// In milliseconds on the clock of [`Context::now`].
     leaderless_since: AtomicU64,
-    /// Of `standing`, without its lock: every answer names it.
+    /// A lock-free copy of the term in `standing`, because every response header includes it.
     term: AtomicU64,
     committed: AtomicU64,
     last_index: AtomicU64,
@@ -72,11 +73,12 @@ pub struct Consensus {
 }
 
 impl Consensus {
-    /// The handle, and the driver's end of its queue.
+    /// Creates the handle and the receiving end of the driver's input queue.
     pub fn open(context: &Arc<Context>, shared: &Arc<Shared>) -> (Arc<Consensus>, Receiver<Input>) {
         let limits = context.config.limits;
         let (inputs, driver) = queue(Limits { items: limits.inputs, bytes: limits.input_bytes });
-        // Ids of this process life must not meet those of an earlier one that is still in the log.
+        // Request IDs must not collide with those of an earlier process incarnation, which may still be in the Raft
+        // log.
         let first_request = (context.ids.member << 48) | (Drawn::Requests.number(context.env.seed) >> 16);
         let consensus = Consensus {
             context: context.clone(),
@@ -97,26 +99,27 @@ impl Consensus {
         (Arc::new(consensus), driver)
     }
 
-    /// Proposes a request of this member's own, and waits until it has applied it.
+    /// Proposes a request on behalf of this member, and waits until it is applied locally.
     pub async fn propose(&self, request: pb::InternalRaftRequest) -> Answer {
         self.propose_in(request, None).await
     }
 
-    /// As [`Consensus::propose`], but only while this member leads in `only_in_term`.
+    /// Like [`Consensus::propose`]. If `only_in_term` is set, this member must be the leader in that term.
     pub async fn propose_in(&self, request: pb::InternalRaftRequest, only_in_term: Option<u64>) -> Answer {
         self.submit(&self.prepare(&Caller::Member, request), only_in_term).await
     }
 
-    /// So much is committed and not applied that proposals are refused.
+    /// Whether so many entries are committed but not yet applied that new proposals are rejected.
     pub fn lags(&self) -> bool {
         self.shared.applied_index().0 + (self.context.config.limits.apply_backlog as u64)
             < self.committed.load(Ordering::Relaxed)
     }
 
-    /// Gives a request its id and its header, and encodes it.
+    /// Assigns the request an ID and a header, and encodes it.
     pub fn prepare(&self, caller: &Caller, mut request: pb::InternalRaftRequest) -> Prepared {
         let (id, published) = (self.next_request_id(), self.shared.published());
-        // Authentication may be enabled before the entry is applied, and a client with a certificate has no login to retry.
+        // Authentication may be enabled before the entry is applied, and a client with a certificate has no login to
+        // retry.
         let is_named = published.has_users() || matches!(caller, Caller::User(_, Proof::Certificate));
         let header = request.header.insert(auth::header(if is_named { caller } else { &Caller::Nobody }));
         header.id = id;
@@ -135,7 +138,8 @@ impl Consensus {
 
     /// Proposes a request, and waits until this member has applied it.
     ///
-    /// It may be submitted again after [`RequestError::TooManyRequests`] alone: whoever says so knows that it is in no log.
+    /// The same request may be submitted again only after [`RequestError::TooManyRequests`], because that error
+    /// guarantees that the request is not in any member's Raft log.
     pub async fn submit(&self, request: &Prepared, only_in_term: Option<u64>) -> Answer {
         if self.lags() {
             self.context.metrics.limits.apply_backlog.reached.inc();
@@ -163,7 +167,7 @@ impl Consensus {
         outcome
     }
 
-    /// The one timer of all proposals. Ends their wait when their time is up, or the member stops.
+    /// Runs the single timer shared by all proposals. It fails each one at its deadline, and all of them at shutdown.
     pub async fn time_out(self: Arc<Self>) {
         let mut pause = self.context.request_timeout();
         while self.context.sleep(pause).await.is_ok() {
@@ -178,7 +182,7 @@ impl Consensus {
         self.barrier(false).await
     }
 
-    /// The same for the clock of leases, which is not turned away however many clients read.
+    /// Like [`Consensus::read_barrier`], but for lease operations, which are not rejected under heavy read load.
     pub async fn lease_barrier(&self) -> Result<(), RequestError> {
         self.barrier(true).await
     }
@@ -210,11 +214,11 @@ impl Consensus {
         if index <= self.shared.applied_index() {
             return Ok(());
         }
-        // On the heap: every read would carry room for it.
+        // Boxed so that this rarely needed future does not increase the size of every read's future.
         Box::pin(self.shared.wait_applied(index, self.context.now() + self.context.request_timeout())).await
     }
 
-    /// What the driver sees of the others.
+    /// Returns the driver's view of the other members' health.
     pub async fn health(&self) -> Result<Health, RequestError> {
         loop {
             let (reply, health) = oneshot::channel();
@@ -228,7 +232,7 @@ impl Consensus {
         }
     }
 
-    /// Gives the driver something to do, unless too much waits for it.
+    /// Queues an input for the driver. Fails if the queue is full or the driver has stopped.
     pub fn hand_in(&self, input: Input) -> Result<(), RequestError> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(_) => RequestError::TooManyRequests,
@@ -241,7 +245,7 @@ impl Consensus {
         self.kept_bytes.load(Ordering::Relaxed)
     }
 
-    /// The driver says so.
+    /// Called by the driver to update [`Consensus::kept_bytes`].
     pub fn publish_kept_bytes(&self, bytes: usize) {
         self.kept_bytes.store(bytes as u64, Ordering::Relaxed);
     }
@@ -251,12 +255,12 @@ impl Consensus {
         &self.inputs
     }
 
-    /// An id that no other request has.
+    /// Allocates a unique request ID.
     pub fn next_request_id(&self) -> u64 {
         self.next_request.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Begins to wait for the request `id`.
+    /// Registers a waiter, without a deadline, for request `id`.
     pub(crate) fn await_answer(&self, id: u64) -> Awaited<'_> {
         self.await_until(id, Duration::MAX)
     }
@@ -267,30 +271,30 @@ impl Consensus {
         Awaited { consensus: self, id, is_answered: false }
     }
 
-    /// Whether somebody waits for this request.
+    /// Whether a caller on this member is waiting for request `id`.
     pub fn awaits(&self, id: u64) -> bool {
         self.waiters.awaits(id)
     }
 
-    /// The same for a request that was [prepared](Consensus::prepare) by some member. Mostly that is another one, which takes no lock
-    /// to see.
+    /// Like [`Consensus::awaits`], for a request that any member [prepared](Consensus::prepare). Most such requests
+    /// come from other members, which the ID reveals without taking a lock.
     pub fn awaits_prepared(&self, id: u64) -> bool {
         let own = self.next_request.load(Ordering::Relaxed).wrapping_sub(self.first_request);
         id.wrapping_sub(self.first_request) < own && self.waiters.awaits(id)
     }
 
-    /// Answers whoever waits for a request.
+    /// Delivers the result of request `id` to its waiting caller, if there is one.
     pub fn answer(&self, id: u64, answer: Answer) {
         self.waiters.answer(id, answer);
     }
 
-    /// Requests that wait for their entry.
+    /// The requests that are waiting for their entries to be applied.
     pub fn waiters(&self) -> &Waiters {
         &self.waiters
     }
 }
 
-/// A request that is waited for. It is forgotten when its caller is gone, for whatever reason.
+/// The future of a pending request. Dropping it unregisters the waiter.
 pub(crate) struct Awaited<'a> {
     consensus: &'a Consensus,
     id: u64,

@@ -1,7 +1,7 @@
-//! Linearizable reads that come together are one input of the driver.
+//! Batches concurrent linearizable reads into a single driver input.
 //!
-//! A read joins the group that is on its way there. The driver closes a group before it asks for an index, so every read
-//! in it began before that.
+//! A read joins the group that is currently queued for the driver. The driver closes a group before it requests a read
+//! index, so every read in the group started before that request.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -11,7 +11,7 @@ use evenkeel_raft::Index;
 
 use crate::error::RequestError;
 
-/// Reads in one group: as many as may always wait.
+/// The maximum number of reads in a group. This many reads are always allowed to wait.
 const GROUP_MAX: usize = 64;
 
 #[derive(Default)]
@@ -26,7 +26,7 @@ fn lock(group: &Mutex<Group>) -> MutexGuard<'_, Group> {
     group.lock().expect("not poisoned")
 }
 
-/// The driver's end of a group. Dropped without an answer, it says that the member has stopped.
+/// The driver's end of a read group. If it is dropped without a result, the reads fail with `Stopped`.
 pub struct Readers(Arc<Mutex<Group>>);
 
 /// Resolves to the index that one read must wait for.
@@ -35,7 +35,7 @@ pub struct Reader {
     place: usize,
 }
 
-/// The newest group that was handed in.
+/// The group that was most recently queued for the driver.
 #[derive(Default)]
 pub(super) struct Newest(Mutex<Weak<Mutex<Group>>>);
 
@@ -55,25 +55,25 @@ impl Newest {
 }
 
 impl Readers {
-    /// A group of one.
+    /// Creates a group that contains one read.
     pub fn begin() -> (Readers, Reader) {
         let group = Arc::new(Mutex::new(Group { wakers: vec![None], ..Group::default() }));
         (Readers(group.clone()), Reader { group, place: 0 })
     }
 
-    /// Nobody joins any more. Says how many have.
+    /// Closes the group to further reads, and returns how many have joined.
     pub fn close(&self) -> usize {
         let mut group = lock(&self.0);
         group.is_closed = true;
         group.wakers.len()
     }
 
-    /// Those that have not given up.
+    /// The number of reads that have not been canceled.
     pub fn left(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }
 
-    /// Answers them all. The first answer stays.
+    /// Completes all reads in the group. Only the first result counts.
     pub fn answer(&self, outcome: Result<Index, RequestError>) {
         let mut group = lock(&self.0);
         group.is_closed = true;

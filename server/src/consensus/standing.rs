@@ -1,4 +1,5 @@
-//! Who leads, and how far the log is: published by the driver, read and waited for by everybody.
+//! Raft's soft state (term, role and leader) and log indexes. The driver publishes them, and any task can read them or
+//! wait for a change.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use tokio::sync::watch;
 use super::Consensus;
 use crate::env::Event;
 
-/// Where the member stands in the log.
+/// The member's Raft status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// The leader's id, 0 when unknown.
+    /// The leader's ID, or 0 if it is unknown.
     pub leader: u64,
     /// The term.
     pub term: u64,
@@ -22,9 +23,9 @@ pub struct RaftStatus {
     pub committed: u64,
     /// Applied index.
     pub applied: u64,
-    /// Last entry in the log.
+    /// The last index in the Raft log.
     pub last_index: u64,
-    /// It does not vote.
+    /// Whether this member is a learner.
     pub is_learner: bool,
 }
 
@@ -34,12 +35,12 @@ impl Consensus {
         *self.standing.borrow()
     }
 
-    /// Follows term, role and leader.
+    /// Subscribes to changes of the term, role and leader.
     pub fn follow_standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }
 
-    /// Whether it leads, and in which term.
+    /// The current term if this member is the leader, and `None` otherwise.
     pub fn reign(&self) -> Option<u64> {
         let standing = self.standing();
         (standing.role == Role::Leader).then_some(standing.term.0)
@@ -52,7 +53,7 @@ impl Consensus {
         let _ = ended.await.is_ok();
     }
 
-    /// Whom leadership is being transferred to.
+    /// The transferee of the leadership transfer in progress, if any.
     pub fn transferring(&self) -> &watch::Sender<Option<NodeId>> {
         &self.transferring
     }
@@ -67,7 +68,7 @@ impl Consensus {
         }
     }
 
-    /// Where it stands in the log.
+    /// Returns the member's current Raft status.
     pub fn raft_status(&self) -> RaftStatus {
         let standing = self.standing();
         RaftStatus {
@@ -80,8 +81,8 @@ impl Consensus {
         }
     }
 
-    /// Resolves once there has been no leader for three election timeouts, or none whom this member can follow, for want of
-    /// room on its disk.
+    /// Resolves once this member has had no leader for three election timeouts, or has been unable to follow the leader
+    /// for that long because its disk is full.
     pub async fn leader_lost(&self) {
         tokio::select! {
             biased;
@@ -108,7 +109,7 @@ impl Consensus {
         }
     }
 
-    /// When the last known leader was lost, in the time of [`crate::env::Context::now`].
+    /// When the last known leader was lost, on the clock of [`crate::env::Context::now`].
     pub fn leaderless_since(&self) -> Duration {
         Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed))
     }
@@ -122,7 +123,7 @@ impl Consensus {
         }
     }
 
-    /// For the driver: term, role or leader have changed.
+    /// Called by the driver when the term, role or leader changes.
     pub fn publish_standing(&self, standing: Standing) {
         if standing.leader.is_none() && self.standing.borrow().leader.is_some() {
             self.leaderless_since.store(self.context.now().as_millis() as u64, Ordering::Relaxed);
@@ -138,7 +139,7 @@ impl Consensus {
         self.context.observe(Event::Standing(standing));
     }
 
-    /// For the driver: how far the log is.
+    /// Called by the driver to publish the commit index and the last log index.
     pub fn publish_progress(&self, committed: Index, last_index: Index) {
         let before = self.committed.swap(committed.0, Ordering::Relaxed);
         self.last_index.store(last_index.0, Ordering::Relaxed);

@@ -1,13 +1,14 @@
-//! Requests that wait for their entry to be applied, and what is known of the way it went.
+//! Tracks requests that are waiting for their entries to be applied, and the term in which each was proposed.
 //!
-//! A proposal handed to the leader of term *t*, by message or by this member's own core, can enter a log in term *t*
-//! alone: the core drops a forwarded one of another term. Committed entries have ever growing terms. So when this
-//! member has applied an entry of a later term, and not the proposal's, **the proposal is lost for certain**, and may
-//! be proposed again without ever being applied twice. That is how a request survives the death of its leader: it
-//! waits for the next one, and nobody has to guess.
+//! A proposal given to the leader of term *t*, whether locally or by forwarding, can be appended only in term *t*,
+//! because the Raft core drops forwarded proposals from other terms. The terms of committed entries never decrease. So
+//! if this member applies an entry of a later term without having applied the proposal, **the proposal is definitely
+//! lost**, and it can be proposed again with no risk of being applied twice. This is how a request survives the failure
+//! of its leader: it is retried with the next one.
 //!
-//! A snapshot applies entries without showing them: what was proposed until its last entry's term stays in doubt, and
-//! its client hears of a time-out. So it is with a proposal whose message was lost, for as long as the same leader leads.
+//! Installing a Raft snapshot skips entries without revealing them. Proposals made up to the term of the snapshot's
+//! last entry therefore remain in doubt, and their clients get a timeout. The same happens to a proposal whose message
+//! was lost, as long as the leader does not change.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,28 +22,28 @@ use hashbrown::HashTable;
 use crate::error::RequestError;
 use crate::state::values::Pin;
 
-/// Room for so many requests stays when none waits.
+/// The table is not shrunk unless its capacity exceeds this many requests.
 const IDLE_ROOM: usize = 256;
 
-/// The answer to an applied request.
+/// The result of an applied request.
 #[derive(Debug)]
 pub struct Reply {
-    /// What the state machine said.
+    /// The state machine's result.
     pub result: Result<Response, Error>,
-    /// The revision after it.
+    /// The store's revision after the request was applied.
     pub revision: i64,
-    /// What it shows can be read as long as this lives, whatever compaction frees.
+    /// Keeps the values in the result readable, even if a compaction frees them.
     pub pin: Option<Pin>,
 }
 
 impl Reply {
-    /// Says that it is done, and shows nothing.
+    /// A successful reply that carries no data.
     pub(crate) fn done(revision: i64) -> Reply {
         Reply { result: Ok(Response::Compact), revision, pin: None }
     }
 }
 
-/// What the client of a request gets.
+/// The outcome of a request, as delivered to its caller.
 pub type Answer = Result<Reply, RequestError>;
 
 struct Waiter {
@@ -54,7 +55,7 @@ struct Waiter {
 }
 
 impl Waiter {
-    /// The first answer stays. Says whom to wake.
+    /// Stores the result unless there already is one, and returns the waker to wake.
     fn take(&mut self, answer: Answer) -> Option<Waker> {
         self.answer.get_or_insert(answer);
         self.proposed = None;
@@ -67,30 +68,30 @@ impl Waiter {
 }
 
 struct Proposed {
-    /// To the leader of this term.
+    /// The term of the leader that the proposal was given to.
     term: Term,
-    /// None: it is for one term only, and not to be tried again.
+    /// The payload for a retry, or `None` if the proposal is valid in that term only.
     again: Option<Data>,
 }
 
 /// A proposal that will never be applied.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// The request.
+    /// The request ID.
     pub id: u64,
-    /// To be proposed again; none for one that was meant for that term only.
+    /// The payload to propose again, or `None` if the proposal was valid in its original term only.
     pub again: Option<Data>,
 }
 
-/// The requests of this member that wait, by id.
+/// This member's pending requests, by ID.
 #[derive(Default)]
 pub struct Waiters {
     open: Mutex<HashTable<Waiter>>,
     has_stopped: AtomicBool,
 }
 
-/// Ids are counted up and answered in that order. The table takes a place from the low bits, so neighbours stay neighbours in
-/// memory; and it tells ids apart by the top seven.
+/// IDs are sequential and complete in order. The table picks a bucket from the low bits of the hash, so consecutive IDs
+/// stay adjacent in memory. It uses the top seven bits as a tag, so the low bits are mixed into those too.
 fn hash(id: u64) -> u64 {
     id ^ id << 57
 }
@@ -99,7 +100,7 @@ fn find(open: &mut HashTable<Waiter>, id: u64) -> Option<&mut Waiter> {
     open.find_mut(hash(id), |waiter| waiter.id == id)
 }
 
-/// Those that are `meant`, oldest first: the table's own order is nobody's business.
+/// Returns the waiters that match `meant`, oldest first, so that behavior does not depend on the table's order.
 fn in_order(open: &mut HashTable<Waiter>, meant: impl Fn(&Waiter) -> bool) -> Vec<&mut Waiter> {
     let mut waiters = Vec::from_iter(open.iter_mut().filter(|waiter| meant(waiter)));
     waiters.sort_unstable_by_key(|waiter| waiter.id);
@@ -107,13 +108,13 @@ fn in_order(open: &mut HashTable<Waiter>, meant: impl Fn(&Waiter) -> bool) -> Ve
 }
 
 impl Waiters {
-    /// Somebody waits for request `id`, and nobody else does.
+    /// Registers the only waiter for request `id`.
     pub fn add(&self, id: u64, deadline: Duration) {
         let waiter = Waiter { id, answer: None, waker: None, deadline, proposed: None };
         self.open().entry(hash(id), |waiter| waiter.id == id, |waiter| hash(waiter.id)).insert(waiter);
     }
 
-    /// Takes the answer, once it is there.
+    /// Removes and returns the result of request `id` once it is available.
     pub fn poll(&self, id: u64, waker: &Waker) -> Poll<Answer> {
         let mut open = self.open();
         let Ok(mut waiter) = open.find_entry(hash(id), |waiter| waiter.id == id) else {
@@ -126,7 +127,7 @@ impl Waiters {
         Poll::Pending
     }
 
-    /// Answers those whose time is up. Says when that of the next one is.
+    /// Fails the requests whose deadlines have passed, and returns the next deadline.
     pub fn time_out(&self, now: Duration) -> Duration {
         let mut open = self.open();
         if IDLE_ROOM.max(8 * open.len()) < open.capacity() {
@@ -138,30 +139,30 @@ impl Waiters {
         open.iter().map(|waiter| waiter.deadline).filter(|later| now < *later).min().unwrap_or(Duration::MAX)
     }
 
-    /// No answer will come any more.
+    /// Fails all current and future waiters with `Stopped`.
     pub fn stop(&self) {
         self.has_stopped.store(true, Ordering::Release);
         in_order(&mut self.open(), |_| true).into_iter().for_each(|waiter| waiter.answer(Err(RequestError::Stopped)));
     }
 
-    /// Nobody waits any more.
+    /// Unregisters the waiter for request `id`.
     pub fn forget(&self, id: u64) {
         if let Ok(waiter) = self.open().find_entry(hash(id), |waiter| waiter.id == id) {
             waiter.remove();
         }
     }
 
-    /// Whether somebody waits.
+    /// Whether a caller is still waiting for request `id`.
     pub fn awaits(&self, id: u64) -> bool {
         find(&mut self.open(), id).is_some_and(|waiter| waiter.answer.is_none())
     }
 
-    /// Answers whoever waits.
+    /// Delivers the result of request `id`, if a caller is waiting for it.
     pub fn answer(&self, id: u64, answer: Answer) {
         self.answer_all([(id, answer)]);
     }
 
-    /// The same for many. They are woken when the lock is free, which each of them asks for first.
+    /// Delivers several results. Callers are woken after the lock is released, because each of them takes it at once.
     pub fn answer_all(&self, answers: impl IntoIterator<Item = (u64, Answer)>) {
         let mut open = self.open();
         let wakers = answers.into_iter().filter_map(|(id, answer)| find(&mut open, id)?.take(answer));
@@ -170,26 +171,27 @@ impl Waiters {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Answers everybody whose request was proposed: what becomes of it cannot be waited for.
+    /// Fails all requests that have already been proposed. Used when this member cannot wait to learn their outcome.
     pub fn give_up(&self, error: RequestError) {
         for waiter in in_order(&mut self.open(), |waiter| waiter.proposed.is_some()) {
             waiter.answer(Err(error));
         }
     }
 
-    /// It was given to the leader of `term`.
+    /// Records that request `id` was given to the leader of `term`.
     pub fn proposed(&self, id: u64, term: Term, again: Option<Data>) {
         if let Some(waiter) = find(&mut self.open(), id).filter(|waiter| waiter.answer.is_none()) {
             waiter.proposed = Some(Proposed { term, again });
         }
     }
 
-    /// An entry of `term` was applied: names the proposals of earlier terms that still wait. Each once.
+    /// Called after an entry of `term` is applied. Returns the pending proposals of earlier terms, each only once.
     pub fn lost_before(&self, term: Term) -> Vec<Lost> {
         self.take_proposed(|of| of < term)
     }
 
-    /// A snapshot takes the place of entries up to `term`: nobody can say of the proposals until then.
+    /// Called when a Raft snapshot replaces entries up to `term`. Proposals up to that term have an unknown outcome and
+    /// are never retried.
     pub fn in_doubt_until(&self, term: Term) {
         self.take_proposed(|of| of <= term);
     }
