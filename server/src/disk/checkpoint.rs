@@ -1,6 +1,7 @@
-//! Checkpoints of the state: how one is written, and how a member comes back from it.
+//! Writes checkpoints of the state, and loads the newest one at startup.
 //!
-//! One is written at a time, and exists from its rename on. When one is due, [`super::checkpointer`] decides.
+//! Only one checkpoint is written at a time. It takes effect atomically when its file is renamed.
+//! [`super::checkpointer`] decides when a checkpoint is due.
 
 use std::sync::Arc;
 
@@ -17,20 +18,20 @@ use crate::env::{Ids, point};
 use crate::release::{Release, Version};
 use crate::state::State;
 
-/// Records between two pauses of a background writer.
+/// The number of records to write before yielding to other tasks.
 const RECORDS_PER_TURN: usize = 4_096;
 
-/// A state read back, and where the log goes on behind it.
+/// A state loaded from a checkpoint, with the WAL position at which replay starts.
 pub struct Found {
     /// The state.
     pub state: State,
-    /// Where a restart reads the log from.
+    /// The WAL position at which replay starts.
     pub start: LogStart,
     /// The storage version.
     pub storage: Version,
 }
 
-/// The newest checkpoint that can be read, if there is any.
+/// Loads the newest readable checkpoint. Returns `None` if there are no checkpoints.
 pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Result<Option<Found>, String> {
     let found = newest_file(disk, identity).await.map_err(|e| e.to_string())?;
     for rejected in &found.rejected {
@@ -61,28 +62,29 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
     Ok(Some(Found { state, start, storage }))
 }
 
-/// There are checkpoints, and none has the bytes that were written.
+/// Whether checkpoints exist and all of them are corrupt.
 pub async fn all_damaged(disk: &dyn Disk, identity: Identity) -> bool {
     newest_file(disk, identity).await.is_ok_and(|found| found.reader.is_none() && !found.rejected.is_empty())
 }
 
-/// Writes the checkpoint of a new cluster's first state: from then on the directory counts as initialised.
+/// Writes the initial checkpoint at bootstrap. After this, the data directory counts as initialized.
 pub async fn found(disk: &Arc<dyn Disk>, ids: Ids, state: &State, start: LogStart) -> Result<(), CheckpointError> {
     let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
     sealed.publish().await.map(|_| ())
 }
 
-/// Writes a checkpoint of `state` and removes older ones. None when one that is as new exists already.
+/// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
 pub async fn write(stored: &Stored, state: &State) -> Result<Option<LogStart>, CheckpointError> {
-    // One at a time: removing older files must not meet a file being written, nor a newer one.
+    // Hold the lock throughout, so that pruning cannot remove a newer checkpoint or one that is being written.
     let mut newest = stored.newest.lock().await;
-    // The one that a joining member begins with holds nothing: not even what the cluster was founded with, which a
-    // snapshot of entry 0 brings.
+    // A joining member's initial checkpoint is empty. It lacks even the cluster's bootstrap state, which arrives as a
+    // Raft snapshot at index 0 and must be able to replace it.
     let holds_nothing = *newest == Index(0) && stored.shared.state().cluster().configuration.members().is_empty();
     if Index(state.store.applied().0) <= *newest && !holds_nothing {
         return Ok(None);
     }
-    // What the cluster version turned on must be in it; what a higher level turned on stays until it is migrated.
+    // The checkpoint must include everything that the cluster version enables. Data of a higher storage version is kept
+    // until a migration removes it.
     let level = stored.storage().level().max(state.cluster().level());
     point!(stored.context, "checkpoint.before_write");
     let (sealed, start) = seal(stored, &newest, state, level).await?;
@@ -94,8 +96,8 @@ pub async fn write(stored: &Stored, state: &State) -> Result<Option<LogStart>, C
     Ok(Some(start))
 }
 
-/// Writes a checkpoint of `state` at its cluster's level in the place of `newest`, which may be of the same entry. The
-/// rename in it is the moment at which the level changes.
+/// Replaces checkpoint `newest`, which may be at the same index, with a checkpoint of `state` whose storage version is
+/// the cluster version. The storage version changes atomically with the rename.
 pub(crate) async fn migrate(stored: &Stored, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
     let level = state.cluster().level();
     point!(stored.context, "storage.migrate.before_checkpoint");
@@ -106,23 +108,24 @@ pub(crate) async fn migrate(stored: &Stored, newest: &mut Index, state: &State) 
     published(stored, newest, start, level).await
 }
 
-/// Writes a checkpoint of the present state, also in the place of one of the same entry, and lets go of what only that needed.
+/// Writes a checkpoint of the current state, even if one exists at the same index, and releases the WAL segments that
+/// only the old checkpoint needed.
 pub(crate) async fn renew(stored: &Stored, log: &WeakLog) -> Result<(), CheckpointError> {
     let mut newest = stored.newest.lock().await;
     let (state, unused) = stored.shared.checkpoint_state();
     if Index(state.store.applied().0) < *newest {
-        return Ok(()); // A snapshot is about to replace everything, and has its own.
+        return Ok(()); // A Raft snapshot with its own checkpoint is about to replace the state.
     }
     let level = stored.storage().level().max(state.cluster().level());
     let (sealed, start) = seal(stored, &newest, &state, level).await?;
     sealed.publish().await.map_err(space::in_doubt)?;
     published(stored, &mut newest, start, level).await?;
-    drop(newest); // The log task may wait for it.
+    drop(newest); // The WAL task may be waiting for this lock.
     log.release(start, unused).await;
     Ok(())
 }
 
-/// Writes a checkpoint that does not exist yet.
+/// Writes and syncs a checkpoint file, but does not publish it yet.
 async fn seal(
     stored: &Stored,
     newest: &Index,
@@ -144,7 +147,7 @@ async fn seal(
     Ok((sealed?, start))
 }
 
-/// The planted bug: the newest checkpoint is written anew with the present state, but not with its place in the log.
+/// Implements the `DefragSkipsCi` mutant: rewrites the newest checkpoint with the current state but the old log index.
 pub(crate) async fn rewrite(stored: &Stored) -> Result<(), String> {
     let _newest = stored.newest.lock().await;
     let identity = Identity { cluster_id: stored.context.ids.cluster, member_id: stored.context.ids.member };
@@ -167,7 +170,7 @@ pub(crate) async fn rewrite(stored: &Stored) -> Result<(), String> {
     Ok(())
 }
 
-/// It exists: older ones go.
+/// Records a published checkpoint and removes the older ones.
 async fn published(
     stored: &Stored,
     newest: &mut Index,

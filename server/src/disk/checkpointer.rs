@@ -1,20 +1,20 @@
-//! When a checkpoint is taken.
+//! Decides when to take a checkpoint.
 //!
-//! A checkpoint is taken in the background from a pinned copy, every `snapshot_count` applied entries, or earlier when
-//! they are large. Only when it is durable may older log segments go. What is in memory does not wait for it: see
-//! `retention`.
+//! A background task writes a checkpoint from a pinned copy of the state every `snapshot_count` applied entries, or
+//! sooner if the entries are large. Older WAL segments can be released only after the checkpoint is durable. Entries in
+//! memory are released independently of checkpoints; see `retention`.
 //!
-//! A checkpoint writes the whole index, and the log behind it is what has changed since. So the larger the index, the more entries
-//! lie between two: an entry pays for `VERSIONS_PER_ENTRY` versions, and a restart applies one entry for as many versions that it
-//! reads. Under a load that would have them follow within `REST`, one is put off until then, and an entry pays for fewer. It pays
-//! for more where one comes early: after `checkpoint_log_bytes`, or to free segments. Files of changes alone would need a new
-//! format and their merging, and to find ten thousand scattered changes among a million keys they would still walk a third of
-//! the index.
+//! A checkpoint contains the whole key index, and the WAL after it holds the changes since. The interval between
+//! checkpoints therefore grows with the index: checkpoints write `VERSIONS_PER_ENTRY` versions per applied entry, and a
+//! restart replays one entry for that many versions that it loads. If the load would make checkpoints less than `REST`
+//! apart, the next one is deferred, which lowers the cost per entry. The cost is higher when a checkpoint is taken
+//! early, either after `checkpoint_log_bytes` or to free segments. Incremental checkpoints would need a new format and
+//! merging, and finding ten thousand scattered changes among a million keys would still scan a third of the index.
 //!
-//! One that does not fit on the disk leaves nothing behind, and is tried again.
+//! A checkpoint that does not fit on the disk is deleted and retried.
 //!
-//! The background task ends with the task that applies, and that one with the server: a successor in the same directory
-//! never meets it.
+//! The background task stops with the apply task, which stops with the server. It therefore never overlaps with a later
+//! server in the same data directory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,24 +33,24 @@ use crate::env::space::{Room, lacks_room};
 use crate::env::{Event, point};
 use crate::state::State;
 
-/// A checkpoint that is wanted to free segments comes after this part of the usual distance.
+/// A checkpoint requested to free segments is taken after `snapshot_count` divided by this many entries.
 const EARLIER_MAX: u64 = 8;
-/// Fewer make writes cheaper, and a restart slower.
+/// A lower value makes writes cheaper and restarts slower.
 const VERSIONS_PER_ENTRY: u64 = 16;
 const REST: Duration = Duration::from_secs(3);
-/// A lower `snapshot_count` than the usual one is meant as it is.
+/// A `snapshot_count` below this value is followed exactly, and is not scaled with the size of the store.
 const STRETCHED_COUNT_MIN: u64 = 10_000;
-/// On a full disk a checkpoint is tried this often.
+/// How often a checkpoint is retried when the disk is full.
 const ROOM_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Decides when a checkpoint is due, and takes it. One at a time.
+/// Schedules and runs checkpoints, one at a time.
 pub struct Checkpointer {
-    /// Weak: the log task ends when the driver is gone, and must not wait for the task that applies.
+    /// A weak handle, because the WAL task exits when the driver does and must not wait for the apply task.
     log: WeakLog,
     last: Index,
-    /// Payload bytes applied since.
+    /// Payload bytes applied since the last checkpoint.
     bytes: u64,
-    /// [`REST`] after the last one was begun.
+    /// [`REST`] after the start of the last checkpoint.
     rested_at: Duration,
     is_put_off: bool,
     running: Option<JoinHandle<()>>,
@@ -69,17 +69,19 @@ impl Checkpointer {
         }
     }
 
-    /// A snapshot has replaced the state, and came with a checkpoint of its own. What was here before may go, and what
-    /// earlier transfers left: a member that gets one snapshot after the other applies nothing by which it would.
+    /// Called after a Raft snapshot, which has its own checkpoint, has replaced the state. Releases the segments of the
+    /// old state and of earlier transfers. This cannot wait for a regular checkpoint, because a member that receives
+    /// one snapshot after another applies no entries that would trigger one.
     pub fn installed(&mut self, index: Index, start: Option<LogStart>, unused: BTreeSet<u32>) {
         (self.last, self.bytes) = (index, 0);
         let Some(start) = start else { return };
         let log = self.log.clone();
-        // Not waited for: the log task may be waiting for room in our queue.
+        // Do not wait here: the WAL task may itself be waiting for capacity in the apply queue.
         tokio::spawn(async move { log.release(start, unused).await });
     }
 
-    /// Told after each batch of entries with so many payload bytes, by the task that applies.
+    /// Called by the apply task after each batch of entries, with the batch's payload size. Starts a checkpoint if one
+    /// is due.
     pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
@@ -91,17 +93,17 @@ impl Checkpointer {
         let large = config.checkpoint_log_bytes <= self.bytes;
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
-        // A compaction may have made room, and little else is written by now.
+        // When space is low, few entries are written, and any of them may be a compaction that frees space.
         let is_low = Room::Low <= stored.context.space.room();
         let pressed = is_low && self.last < index;
-        // One that is to free segments waits until their values are swept.
+        // A checkpoint whose purpose is to free segments waits until the compacted versions have been swept.
         let is_due =
             if stored.shared.is_swept() { many || large || wanted || pressed } else { (many || large) && !is_low };
         if !is_due {
             return;
         }
         if self.running.as_ref().is_some_and(|running| !running.is_finished()) {
-            // No further entry may come that would bring it.
+            // Defer it again, because there may be no further entry to trigger it.
             if was_put_off && !self.is_put_off {
                 (self.rested_at, self.is_put_off) = (stored.context.now() + REST, true);
             }
@@ -114,12 +116,12 @@ impl Checkpointer {
         self.running = Some(tokio::spawn(take(Arc::clone(stored), self.log.clone(), state, unused)));
     }
 
-    /// When it wants to be told again, even if nothing has been applied.
+    /// When [`Checkpointer::applied`] must be called again for a deferred checkpoint, even if nothing has been applied.
     pub fn put_off_until(&self) -> Option<Duration> {
         self.is_put_off.then_some(self.rested_at)
     }
 
-    /// Ends what still runs, and waits until it has: a checkpoint that is not there yet will not come.
+    /// Aborts the running checkpoint, if any, and waits for its task. No checkpoint is published after this returns.
     pub async fn stop(mut self) {
         if let Some(running) = self.running.take() {
             running.abort();
@@ -136,11 +138,11 @@ impl Drop for Checkpointer {
     }
 }
 
-/// Whether the entries since the last checkpoint are worth another.
+/// Whether enough entries have been applied since the last checkpoint to justify another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Count {
     Few,
-    /// After the [`REST`].
+    /// A checkpoint is due once [`REST`] has passed.
     Enough,
     Many,
 }
@@ -159,7 +161,8 @@ async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut un
     misname(&stored, &mut state).await;
     loop {
         let (index, mut was_swept) = save(&stored, &log, state, unused).await;
-        // While the log has hardly any room, the next entry may be the compaction that makes some, and the last for long.
+        // While the WAL is almost out of space, keep checkpointing: the next entry may be a compaction that frees
+        // space, and no other entry may follow it for a long time.
         loop {
             if stored.context.space.room() < Room::Low {
                 return;
@@ -171,7 +174,8 @@ async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut un
             if index < stored.shared.applied_index() {
                 break;
             }
-            // That checkpoint has freed too little, and no entry may fit that would bring another.
+            // The checkpoint preceded the sweep and freed too little, and there may be no space for an entry that would
+            // trigger another.
             if !was_swept {
                 match checkpoint::renew(&stored, &log).await {
                     Ok(()) => was_swept = true,
@@ -184,7 +188,8 @@ async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut un
     }
 }
 
-/// Saves the state, or a later one when the disk had no room before. Says of which entry, and whether it was swept.
+/// Writes a checkpoint of `state`, retrying with a newer state while the disk is full. Returns the checkpoint's index
+/// and whether its state was swept.
 async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unused: BTreeSet<u32>) -> (Index, bool) {
     let mut written = checkpoint::write(stored, &state).await;
     while written.as_ref().is_err_and(lacks_room) {
@@ -208,7 +213,7 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unuse
     (Index(state.store.applied().0), state.store.is_swept())
 }
 
-/// The planted bug: the checkpoint is named after what is applied by the time its records could be durable.
+/// Implements the `CiAhead` mutant: labels the checkpoint with a later applied index than that of its contents.
 async fn misname(stored: &Stored, state: &mut State) {
     if stored.context.config.mutants.has(Mutant::CiAhead) {
         let _ = stored.context.env.disk.sync_dir("").await;

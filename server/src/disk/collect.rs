@@ -1,21 +1,22 @@
-//! Collection of the value log: live values move out of segments that are mostly garbage, so that these can go.
+//! Value-log garbage collection: moves live values out of mostly dead WAL segments so that those can be freed.
 //!
-//! A segment goes when its last live value goes; one old value among overwritten ones would hold all of it. So when the
-//! log is larger than twice what lives in it and a constant, the values of the emptiest segments are written to its
-//! end once more, as carries, and the index points there from then on. That is this member's own business: places are
-//! not in the state hash, and nothing of it is replicated.
+//! A segment is freed only when it has no live values, so a single old value could retain a whole segment. When the WAL
+//! grows beyond twice its live data plus a constant, the collector appends the values of the emptiest segments to the
+//! WAL as value records and updates the key index to point to them. This is local to the member: value locations are
+//! not part of the state hash, and nothing is replicated.
 //!
-//! Nothing is lost in a crash: a segment is freed only by a checkpoint in which no value lies there any more, and until
-//! then a restart finds the values where the older checkpoint says. Whoever still holds an older place, such as an event
-//! or a pinned copy, asks the newest state for the new one (`state/to_wire.rs`); a snapshot on its way to a member
-//! holds its segments.
+//! Collection is crash-safe. A segment is freed only by a checkpoint that no longer refers to it, and until then a
+//! restart finds the values at the locations in the older checkpoint. A reader that holds an old location, such as a
+//! watch event or a pinned copy of the store, looks up the new one in the latest state (`state/to_wire.rs`). An
+//! outgoing Raft snapshot keeps its segments from being freed.
 //!
-//! Bounded: `collect_segments` in a round, `BATCH_BYTES` in memory, `BYTES_PER_SECOND` to the disk. On a disk that is full,
-//! one at a time, and only when its values take little of what the log has left: entries, such as the compaction that would
-//! help, need that more.
+//! The work is bounded by `collect_segments` per round, `BATCH_BYTES` in memory and `BYTES_PER_SECOND` of disk writes.
+//! On a full disk, one segment is collected at a time, and only if its values need a small part of the remaining WAL
+//! space. Raft entries, such as a compaction that would free space, take priority.
 //!
-//! The index is walked to find what lives in a segment: the log does not say whose value a carry is. A walk costs about
-//! as much as a checkpoint without its writes, and is made only when there is enough to gain.
+//! The WAL does not record which key a value record belongs to, so the collector scans the key index to find a
+//! segment's live values. A scan costs about as much as a checkpoint without the writes, and runs only when there is
+//! enough space to reclaim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,23 +34,23 @@ use crate::env::{Event, point};
 use crate::state::shared::Move;
 use crate::state::values::values_of;
 
-/// After a walk that found nothing worth moving, this many looks are left out.
+/// The number of rounds to skip after a scan that found nothing worth moving.
 const LOOKS_SKIPPED: u32 = 60;
-/// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the limit of a round
-/// would limit the rate of collection, and a log that grows faster would grow without bound.
+/// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the
+/// limit of a round would limit the rate of collection, and a log that grows faster would grow without bound.
 const BACKLOG_SPEEDUP: u32 = 50;
-/// Bytes of values moved together, unless one has more.
+/// The size at which a batch of values is moved. A single larger value is not split.
 const BATCH_BYTES: usize = 1024 * 1024;
-/// How fast values are moved.
+/// The rate limit for moving values.
 const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
-/// What a carry costs beside its bytes, roughly.
+/// The approximate size of a value record, excluding the value.
 const CARRY_OVERHEAD: u64 = 16;
-/// Of what the log has left on a full disk, one part in so many may be used.
+/// On a full disk, collection may use the remaining WAL space divided by this number.
 const SHARE_WHEN_FULL: u64 = 4;
-/// Versions looked at between two turns for others.
+/// The number of versions to visit before yielding to other tasks.
 const VERSIONS_PER_TURN: usize = 4_096;
 
-/// Collects for as long as the member lives.
+/// Runs garbage collection until the member stops.
 pub async fn run(stored: Arc<Stored>, log: WeakLog) {
     let (mut skip, pace, mut unreadable) = (0, Pace::default(), BTreeSet::new());
     let mut has_backlog = false;
@@ -67,14 +68,14 @@ pub async fn run(stored: Arc<Stored>, log: WeakLog) {
             () = stored.context.life.stopped() => return,
             outcome = round.run() => match outcome {
                 Ok(Found::Nothing) | Err(Stuck::Stops) => {}
-                // (On a full disk anything that frees a segment is worth another look.)
+                // On a full disk, any chance to free a segment is worth another scan.
                 Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
                 Ok(Found::Moved { values, bytes, is_at_limit }) => {
                     has_backlog = is_at_limit;
                     tracing::info!(values, bytes, "moved values out of log segments that are mostly garbage");
                     stored.want_checkpoint();
                 }
-                // Nobody may ever ask for that value, and the rest of the segment is fine.
+                // This is not fatal: the value may never be read, and the rest of the segment is intact.
                 Err(Stuck::Unreadable(segment, error)) => {
                     tracing::error!(segment, %error, "a value cannot be read; its segment stays as it is");
                     stored.context.observe(Event::Distrusted { reason: &error.to_string() });
@@ -92,9 +93,9 @@ fn is_full(stored: &Stored) -> bool {
 enum Found {
     /// There is not much garbage.
     Nothing,
-    /// There is, but moving what lives would not help.
+    /// There is garbage, but moving the live values would not reclaim enough space.
     Vain,
-    /// Values were moved, perhaps out of as many segments as one round may empty.
+    /// Values were moved. `is_at_limit` is set if the round reached its limit of segments.
     Moved { values: u64, bytes: u64, is_at_limit: bool },
 }
 
@@ -108,7 +109,7 @@ struct Round<'a> {
 
 /// Why values were not moved.
 enum Stuck {
-    /// This member stops, or its log has no room.
+    /// The member is stopping, or the WAL is out of space.
     Stops,
     /// A value of this segment cannot be read.
     Unreadable(u32, ValueError),
@@ -116,7 +117,7 @@ enum Stuck {
 
 impl Round<'_> {
     async fn run(self) -> Result<Found, Stuck> {
-        // While a checkpoint is written, it will free something by itself.
+        // Skip this round if a checkpoint is being written, because it will free segments anyway.
         let Ok(newest) = self.stored.newest.try_lock().map(|newest| *newest) else {
             return Ok(Found::Nothing);
         };
@@ -158,8 +159,8 @@ impl Round<'_> {
         Ok(Found::Moved { values: moved, bytes, is_at_limit })
     }
 
-    /// Those of the candidates, emptiest first, whose values need less than half the room as carries. The present segment
-    /// has `left` bytes.
+    /// Selects the candidates that reclaim the most space, among those whose values would take less than half of the
+    /// segment as value records. `left` is the free space in the current segment.
     async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64) -> BTreeSet<u32> {
         let mut needs: BTreeMap<u32, u64> = candidates.keys().map(|segment| (*segment, 0)).collect();
         for (count, (_, at)) in values_of(store).enumerate() {
@@ -183,7 +184,7 @@ impl Round<'_> {
         gains.into_iter().take(self.stored.context.config.limits.collect_segments).map(|(_, segment)| segment).collect()
     }
 
-    /// Writes values to the end of the log, and points the index there. Says how many were still in use.
+    /// Appends the values to the WAL and updates the key index. Returns how many of them were still live.
     async fn relocate(&self, batch: Vec<Move>, batch_bytes: usize) -> Result<u64, Stuck> {
         let clock = &self.stored.context.env.clock;
         let turn = self.pace.book(batch_bytes, BYTES_PER_SECOND, clock.monotonic());
@@ -197,7 +198,7 @@ impl Round<'_> {
                     moves.push(one);
                     values.push(bytes);
                 }
-                // Compacted meanwhile, and its segment freed.
+                // The value was compacted in the meantime, and its segment was freed.
                 Err(ValueError::Gone { .. }) => {}
                 Err(error) => return Err(Stuck::Unreadable(one.from.segment, error)),
             }
@@ -220,8 +221,9 @@ async fn turn(count: usize) {
     }
 }
 
-/// Segments with their lengths that could be emptied: none while the log is small enough. A segment that a restart reads
-/// for its entries, or that waits for a checkpoint to be freed, is not one. (Followers get entries from memory.)
+/// Returns the segments that could be collected, with their sizes, or none if the WAL is small enough. It excludes
+/// segments that a restart would replay and segments that are only waiting for a checkpoint to free them. Followers do
+/// not need old segments, because they are sent entries from memory.
 fn candidates(segments: &[SegmentUse], needed_from: u32, slack: u64) -> BTreeMap<u32, u64> {
     let in_use = || segments.iter().filter(|segment| 0 < segment.live_bytes || needed_from <= segment.segment);
     let total: u64 = in_use().map(|segment| u64::from(segment.file_bytes)).sum();

@@ -1,4 +1,4 @@
-//! The way to the task that owns the write-ahead log.
+//! The handle for sending work to the task that owns the WAL.
 
 use std::collections::BTreeSet;
 
@@ -12,65 +12,66 @@ use crate::env::life::Stopped;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 
-/// What the log task can be asked.
+/// A request to the WAL task.
 pub enum LogWork {
-    /// Make a hand-over of the core durable.
+    /// Make a pending write from the Raft core durable.
     Write {
-        /// The hand-over.
+        /// The pending write.
         write: Write,
-        /// The state that its snapshot names.
+        /// The received state, if the write installs a Raft snapshot.
         received: Option<Box<ReceivedSnapshot>>,
     },
-    /// Store values that did not come through the log, durably.
+    /// Durably store values that do not belong to a Raft entry, as value records.
     Carry {
         /// The values.
         values: Vec<Bytes>,
-        /// On a full disk they wait for room; otherwise there is no reply then.
+        /// Whether to wait for space on a full disk. If not, the reply is dropped when the disk is full.
         patient: bool,
-        /// Where they are, counted as in use.
+        /// Receives the values' locations and a pin that keeps them live.
         reply: oneshot::Sender<(Vec<Place>, Pin)>,
     },
-    /// A checkpoint is durable; what only older ones needed may go.
+    /// A checkpoint is durable, so segments that only older checkpoints needed can be freed.
     Release {
-        /// Where a restart from it begins to read the log.
+        /// The WAL position at which replay starts after that checkpoint.
         start: LogStart,
-        /// Segments without a single value that the checkpoint refers to.
+        /// The segments that hold no value that the checkpoint refers to.
         unused: BTreeSet<u32>,
     },
-    /// A checkpoint does not fit on the disk: it may have some of what is held for later segments, for it frees more.
+    /// A checkpoint does not fit on the disk. Give up some of the space reserved for future segments, because the
+    /// checkpoint will free more than it takes.
     GiveRoom,
     /// The leader has revealed that entries are missing from the WAL. That must be remembered across a restart.
     NoteMissing(MissingEntries),
-    /// Go on in a new segment. The reply names the last entry before it; there is none without room.
+    /// Start a new segment. The reply is the last index before that segment, and is dropped if there is no space.
     LeaveSegment(oneshot::Sender<Index>),
 }
 
-/// The payloads of these.
+/// The total payload size of `entries`.
 pub(crate) fn size_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(|e| e.payload.size_bytes()).sum()
 }
 
-/// The queue of the log task, which ends when the last of these is gone.
+/// The handle to the WAL task's queue. The task exits when the last handle is dropped.
 #[derive(Clone)]
 pub struct Log(mpsc::Sender<LogWork>);
 
-/// The same, for a task that the log task must not wait for to end.
+/// A weak [`Log`] handle, which does not keep the WAL task running.
 #[derive(Clone)]
 pub struct WeakLog(mpsc::WeakSender<LogWork>);
 
 impl Log {
-    /// Sends through `queue`.
+    /// Creates a handle that sends to `queue`.
     pub fn new(queue: mpsc::Sender<LogWork>) -> Log {
         Log(queue)
     }
 
-    /// Queues a hand-over of the core, as soon as there is room. Does not wait for the disk.
+    /// Queues a pending write from the Raft core. Waits for capacity in the queue, but not for the disk.
     pub async fn write(&self, write: Write, received: Option<Box<ReceivedSnapshot>>) -> Result<(), Stopped> {
         self.0.send(LogWork::Write { write, received }).await.map_err(|_| Stopped)
     }
 
-    /// Makes values durable, and says where they lie for as long as the pin lives. None when the member stops, or when the
-    /// disk is full and the caller is not `patient`.
+    /// Makes values durable and returns their locations, which stay valid while the pin exists. Returns `None` if the
+    /// member is stopping, or if the disk is full and `patient` is false.
     pub async fn store(&self, values: Vec<Bytes>, patient: bool) -> Option<(Vec<Place>, Pin)> {
         let (reply, answer) = oneshot::channel();
         self.0.send(LogWork::Carry { values, patient, reply }).await.ok()?;
@@ -82,19 +83,19 @@ impl Log {
         self.0.try_send(LogWork::NoteMissing(missing)).is_ok()
     }
 
-    /// A handle that does not keep the log task.
+    /// Returns a handle that does not keep the WAL task running.
     pub fn downgrade(&self) -> WeakLog {
         WeakLog(self.0.downgrade())
     }
 }
 
 impl WeakLog {
-    /// The queue, unless the log task ends.
+    /// Returns a strong handle, or `None` if the WAL task is exiting.
     pub fn upgrade(&self) -> Option<Log> {
         self.0.upgrade().map(Log)
     }
 
-    /// Lets segments go: see [`LogWork::Release`].
+    /// Frees segments. See [`LogWork::Release`].
     pub async fn release(&self, start: LogStart, unused: BTreeSet<u32>) {
         self.send(LogWork::Release { start, unused }).await;
     }
@@ -106,7 +107,7 @@ impl WeakLog {
         last.await.ok()
     }
 
-    /// Asks for room: see [`LogWork::GiveRoom`].
+    /// Requests disk space for a checkpoint. See [`LogWork::GiveRoom`].
     pub async fn give_room(&self) {
         self.send(LogWork::GiveRoom).await;
     }

@@ -1,16 +1,17 @@
-//! The level of the stored data, and its migration.
+//! Migrates the storage version so that it follows the cluster version.
 //!
-//! A checkpoint is written at a level, which decides what is in it and how; the storage version of a member is the
-//! level of its newest one. It follows the cluster version:
+//! Each checkpoint is written at a storage version, which determines its contents and encoding. A member's storage
+//! version is that of its newest checkpoint.
 //!
-//! - *up* with the next checkpoint, and one is taken at once. Nothing is written below the cluster version.
-//! - *down* by a migration alone: a checkpoint at the lower level, also of the very entry that the newest one is of.
-//!   It is refused while the log behind the newest checkpoint has applied entries that need more than the lower level
-//!   (a program of that level would meet them at its start); then a checkpoint is forced, and it is tried again. On
-//!   the way down from 3.7 that is the rule: there every write names its proposer.
+//! - An *upgrade* happens with the next checkpoint, and one is taken immediately. A checkpoint is never written below
+//!   the cluster version.
+//! - A *downgrade* happens only by migration, which writes a checkpoint at the lower version, possibly at the same
+//!   index as the newest one. The migration is rejected if the WAL after the newest checkpoint has applied entries that
+//!   need a higher version, because the older release would replay them at startup. A checkpoint is then forced and the
+//!   migration is retried. This is the normal case when downgrading from 3.7, where every write records its proposer.
 //!
-//! The rename of the checkpoint is the one moment at which the level changes. A crash before it leaves the old level
-//! and the log behind it, a crash after it the new one; both are whole.
+//! The storage version changes atomically when the checkpoint is renamed. A crash before the rename leaves the old
+//! checkpoint and its WAL, and a crash after it leaves the new checkpoint. Both are consistent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,17 +25,17 @@ use crate::env::Event;
 use crate::env::space::lacks_room;
 use crate::release::Release;
 
-/// A migration that was refused is tried again after this (etcd's interval).
+/// The delay before a rejected migration is retried. etcd uses the same interval.
 const RETRY: Duration = Duration::from_secs(4);
 
 enum Refused {
-    /// By the log.
+    /// The WAL has entries that need a higher version than the target.
     NewerEntries { target: Release, needed: Release },
-    /// By the disk.
+    /// The checkpoint could not be written.
     Disk(CheckpointError),
 }
 
-/// Follows the cluster version with the stored data, for as long as the member runs.
+/// Keeps the storage version in line with the cluster version until the member stops.
 pub async fn keep(stored: Arc<Stored>) {
     let mut changes = stored.shared.published().cluster_changes();
     changes.mark_changed();
@@ -55,7 +56,7 @@ pub async fn keep(stored: Arc<Stored>) {
     }
 }
 
-/// Migrates, if there is something to do; after a refusal by the log, a second time behind a forced checkpoint.
+/// Migrates if necessary. If newer WAL entries prevent it, forces a checkpoint and tries once more.
 async fn look(stored: &Stored) -> Result<(), CheckpointError> {
     for _ in 0..2 {
         let state = stored.shared.for_long(stored.shared.state());
@@ -80,12 +81,12 @@ async fn look(stored: &Stored) -> Result<(), CheckpointError> {
     Ok(())
 }
 
-/// One attempt.
+/// Makes one attempt to migrate.
 async fn migrate(stored: &Stored) -> Result<(), Refused> {
     let mut newest = stored.newest.lock().await;
     let state = stored.shared.for_long(stored.shared.state());
     let (from, target) = (stored.storage().level(), state.cluster().level());
-    // A received snapshot whose checkpoint is written, but which is not the state yet, is newer than the state.
+    // The newest checkpoint is ahead of the state if it belongs to a Raft snapshot that is not installed yet.
     if from == target || Index(state.store.applied().0) < *newest {
         return Ok(());
     }

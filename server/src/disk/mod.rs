@@ -1,8 +1,9 @@
-//! What a member stores, above the files of `evenkeel-storage`.
+//! A member's persistent state, built on the file formats of `evenkeel-storage`.
 //!
-//! Begin with [`checkpoint`], which writes the state as [`records`] whenever the [`checkpointer`] says so; [`stored`] knows the
-//! newest one, and [`migrate`] moves it between levels. [`log`] is the way to the write-ahead log, whose segments [`collect`]
-//! empties. [`backup`] is the state in etcd's own file.
+//! Start reading at [`checkpoint`], which writes the state as a stream of [`records`] when the [`checkpointer`]
+//! schedules it. [`stored`] tracks the newest checkpoint, and [`migrate`] changes its storage version. [`log`] is the
+//! handle to the WAL task, and [`collect`] garbage-collects WAL segments. [`backup`] reads and writes etcd's snapshot
+//! file format.
 //!
 //! Imports `state` and `env`.
 

@@ -1,7 +1,7 @@
-//! The state as a stream of records: what a checkpoint file and a snapshot on the wire have in common.
+//! Encodes and decodes the state as a stream of records. Checkpoint files and Raft snapshots share this format.
 //!
-//! A checkpoint refers to values by their place in this member's log. A snapshot for another member carries them
-//! along, and the receiver puts its own places in.
+//! A checkpoint refers to values by their location in this member's WAL. A Raft snapshot includes the values, and the
+//! receiver substitutes the locations at which it stores them.
 
 use std::fmt;
 
@@ -20,14 +20,14 @@ const CLUSTER: u8 = 1;
 const HEADER: u8 = 2;
 const LEASE: u8 = 3;
 const VERSION: u8 = 4;
-/// A version with its value behind it: length of the version's record (4 bytes), that record, the value.
+/// A version and its value: the length of the version record (4 bytes), that record, and then the value.
 const VERSION_AND_VALUE: u8 = 5;
-/// A lease as 3.5 stores it.
+/// A lease without its remaining TTL, as storage version 3.5 stores it.
 const LEASE_WITHOUT_TIME: u8 = 6;
-/// All users and roles. From data format 2 on.
+/// All users and roles. Requires data format 2 or later.
 const AUTH: u8 = 7;
 
-/// Why a stream of records is not a state.
+/// The error for a record stream that does not describe a valid state.
 #[derive(Debug)]
 pub struct BadRecords(String);
 
@@ -57,11 +57,11 @@ enum Part<'a> {
     Version(VersionRow<&'a Key>),
 }
 
-/// So many records come before those of users, leases and versions.
+/// The number of records that precede the auth, lease and version records.
 pub const HEAD: usize = 2;
 
-/// All records of a state as a level stores them, in the order in which they are read back. Never lower than the
-/// cluster version: what that stores would be lost.
+/// Returns all records of `state` at storage version `level`, in the order in which they are read back. `level` must
+/// not be below the cluster version, or data would be lost.
 pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
     assert!(state.cluster().level() <= level, "a level stores what the cluster version turns on");
     let head: [_; HEAD] = [Part::Cluster(state), Part::Header(state.store.header())];
@@ -72,7 +72,7 @@ pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
 }
 
 impl Record<'_> {
-    /// Encodes the record with values by their place. Returns its kind.
+    /// Encodes the record, referring to its value by WAL location. Returns the record's kind.
     pub fn encode(&self, out: &mut Vec<u8>) -> u8 {
         match &self.part {
             Part::Cluster(state) => {
@@ -107,7 +107,7 @@ impl Record<'_> {
         }
     }
 
-    /// Where the value is that the record refers to; the empty one for a record without any.
+    /// The location of the record's value, or the empty reference if it has none.
     pub fn value(&self) -> ValueRef {
         match &self.part {
             Part::Version(VersionRow { kind: VersionKind::Put(value), .. }) => *value,
@@ -115,7 +115,7 @@ impl Record<'_> {
         }
     }
 
-    /// Encodes the record with its value in it. Returns its kind.
+    /// Encodes the record with its value inline. Returns the record's kind.
     pub fn encode_with_value(&self, value: &[u8], out: &mut Vec<u8>) -> u8 {
         let Part::Version(row) = &self.part else { return self.encode(out) };
         let at = out.len();
@@ -128,20 +128,20 @@ impl Record<'_> {
     }
 }
 
-/// A state being put together from its records.
+/// Rebuilds a state from its records.
 #[derive(Default)]
 pub struct Rebuild {
     cluster: Option<storepb::CheckpointMeta>,
     auth: Option<Auth>,
     restore: Option<Restore>,
-    /// Versions held back since the first of them whose value waits for a place.
+    /// Versions that are buffered because their value, or an earlier version's value, has no WAL location yet.
     held: Vec<VersionRow>,
-    /// The values that wait, in the order of their versions.
+    /// The values that need a WAL location, in the order of their versions.
     arrived: Vec<Arrived>,
 }
 
 impl Rebuild {
-    /// Takes one record of another member's state. Places in its log mean nothing here.
+    /// Consumes one record from another member. Rejects records that refer to locations in the sender's WAL.
     pub fn take_from_peer(&mut self, kind: u8, record: &[u8]) -> Result<(), BadRecords> {
         if kind == VERSION {
             return Err(bad("a version without its value"));
@@ -149,7 +149,7 @@ impl Rebuild {
         self.take(kind, record)
     }
 
-    /// Takes one record.
+    /// Consumes one record.
     pub fn take(&mut self, kind: u8, mut record: &[u8]) -> Result<(), BadRecords> {
         let input = &mut record;
         match kind {
@@ -205,12 +205,12 @@ impl Rebuild {
         self.version(row)
     }
 
-    /// The values that came along since the last call of [`Rebuild::placed`]; each needs a place in our log.
+    /// The values received since the last call to [`Rebuild::placed`]. Each needs a location in the local WAL.
     pub fn arrived(&self) -> &[Arrived] {
         &self.arrived
     }
 
-    /// The places of [`Rebuild::arrived`], in their order.
+    /// Supplies the WAL locations of the values in [`Rebuild::arrived`], in the same order.
     pub fn placed(&mut self, places: &[Place]) -> Result<(), BadRecords> {
         assert_eq!(places.len(), self.arrived.len(), "a place for each value");
         self.arrived.clear();
@@ -237,7 +237,7 @@ impl Rebuild {
         }
     }
 
-    /// The state, when it is whole and its hash is the one it was written with.
+    /// Returns the state, after verifying that it is complete and that its hash matches the recorded one.
     pub fn finish(self) -> Result<State, BadRecords> {
         let said = self.cluster.as_ref().map(|cluster| cluster.state_hash.clone()).unwrap_or_default();
         let state = self.unverified()?;
@@ -247,7 +247,7 @@ impl Rebuild {
         Ok(state)
     }
 
-    /// The state, whatever its hash: a fuzzer has to know the one to write.
+    /// Returns the state without verifying its hash. Fuzzers use this to compute the hash that they need to write.
     pub fn unverified(self) -> Result<State, BadRecords> {
         let cluster = self.cluster.ok_or_else(|| bad("no record about the cluster"))?;
         let restore = self.restore.ok_or_else(|| bad("no header record"))?;
@@ -259,11 +259,11 @@ impl Rebuild {
     }
 }
 
-/// A value that came along, and what it is known by.
+/// A value received in a Raft snapshot, with the information that identifies it.
 pub struct Arrived {
-    /// The revision of the change that wrote it, and its place among the changes of that revision.
+    /// The main revision and sub-revision of the change that wrote the value.
     pub change: (Revision, u32),
-    /// Length and checksum count; where it lay in the sender's log does not.
+    /// Only the length and checksum are meaningful. The location refers to the sender's WAL.
     pub value: ValueRef,
     /// The value.
     pub bytes: Bytes,

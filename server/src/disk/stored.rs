@@ -1,4 +1,4 @@
-//! What a member knows about its stored data: its newest checkpoint, the level of that, and whether another one is wanted.
+//! Tracks a member's newest checkpoint, its storage version, and whether an early checkpoint has been requested.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,15 +13,15 @@ use crate::state::shared::Shared;
 pub struct Stored {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
-    /// The entry after which the newest durable checkpoint was taken; held while one is written.
+    /// The index of the newest durable checkpoint. The lock is held while a checkpoint is being written.
     pub(super) newest: tokio::sync::Mutex<Index>,
-    /// A checkpoint would let log segments go.
+    /// Set when a checkpoint would free WAL segments.
     pub(super) wanted: AtomicBool,
     level: StorageLevel,
 }
 
 impl Stored {
-    /// Of a member that has just read the shared state from a checkpoint at `level`.
+    /// Creates the tracker for a member that has just loaded its state from a checkpoint at storage version `level`.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, level: Release) -> Arc<Stored> {
         let newest = shared.applied_index();
         Arc::new(Stored {
@@ -33,12 +33,12 @@ impl Stored {
         })
     }
 
-    /// The level of the stored data.
+    /// The storage version of the data on disk.
     pub fn storage(&self) -> &StorageLevel {
         &self.level
     }
 
-    /// A checkpoint would let log segments go: the next one comes early.
+    /// Requests an early checkpoint, because it would free WAL segments.
     pub fn want_checkpoint(&self) {
         self.wanted.store(true, Ordering::Relaxed);
     }
@@ -49,22 +49,22 @@ impl Stored {
     }
 }
 
-/// The level of the newest checkpoint, and what the log behind it needs.
+/// The storage version of the newest checkpoint, and the version that the WAL entries after it require.
 pub struct StorageLevel {
     inner: Mutex<Inner>,
 }
 
 struct Inner {
-    /// Of the newest checkpoint.
+    /// The storage version of the newest checkpoint.
     level: Release,
-    /// The entry it is of.
+    /// The index of the newest checkpoint.
     checkpoint: Index,
-    /// The newest applied entry that needs each level.
+    /// For each version, the index of the last applied entry that requires it.
     needed: [Index; Release::ALL.len()],
 }
 
 impl Inner {
-    /// The lowest level that has everything in the log behind the newest checkpoint.
+    /// The lowest version that supports all entries applied after the newest checkpoint.
     fn needed(&self) -> Release {
         let behind = Release::ALL.into_iter().zip(self.needed).filter(|(_, index)| self.checkpoint < *index);
         behind.map(|(level, _)| level).max().unwrap_or(Release::V3_5)
@@ -72,7 +72,7 @@ impl Inner {
 }
 
 impl StorageLevel {
-    /// Of a member whose newest checkpoint is of `checkpoint`, at `level`.
+    /// Creates the tracker for a newest checkpoint at index `checkpoint` and storage version `level`.
     pub fn new(level: Release, checkpoint: Index) -> StorageLevel {
         let inner = Inner { level, checkpoint, needed: Default::default() };
         StorageLevel { inner: Mutex::new(inner) }
@@ -82,28 +82,28 @@ impl StorageLevel {
         self.inner.lock().expect("not poisoned")
     }
 
-    /// The level of the newest checkpoint.
+    /// The storage version of the newest checkpoint.
     pub fn level(&self) -> Release {
         self.inner().level
     }
 
-    /// The lowest level that has everything in the log behind the newest checkpoint.
+    /// The lowest version that supports all entries applied after the newest checkpoint.
     pub(super) fn needed(&self) -> Release {
         self.inner().needed()
     }
 
-    /// The storage version, where there is one.
+    /// The storage version as a string, or `None` for 3.5, which does not record one.
     pub fn version(&self) -> Option<&'static str> {
         Some(self.level()).filter(|level| crate::state::level::STORAGE_VERSION <= *level).map(Release::cluster)
     }
 
-    /// An entry was applied that needs this level.
+    /// Records that the applied entry at `index` requires version `needs`.
     pub(crate) fn applied(&self, index: Index, needs: Release) {
         let place = Release::ALL.iter().position(|level| *level == needs).expect("all levels are there");
         self.inner().needed[place] = index;
     }
 
-    /// A checkpoint has become the newest one.
+    /// Records a new newest checkpoint.
     pub(crate) fn written(&self, level: Release, index: Index) {
         let before = {
             let mut inner = self.inner();

@@ -1,7 +1,8 @@
-//! Grants that etcd stores but does not honour. A restore must not activate them, so they are dropped when a backup is read.
+//! Grants that etcd stores but does not honour. A restore must not activate them, so they are dropped when a backup is
+//! read.
 //!
-//! The other oddities that etcd can store mean the same here, and are kept: a range that ends before it begins, a role that a
-//! user holds but that does not exist, and a password hash of a user that is marked as having no password.
+//! The other oddities that etcd can store mean the same here, and are kept: a range that ends before it begins, a role
+//! that a user holds but that does not exist, and a password hash of a user that is marked as having no password.
 
 use evenkeel_auth::ROOT;
 use evenkeel_proto::authpb;
@@ -26,7 +27,8 @@ pub fn drop_permissions(role: &mut authpb::Role, warnings: &mut Vec<String>) {
     });
 }
 
-/// Drops the role `root` from `user` if etcd would not find it: etcd uses a binary search, and expects the list to be sorted.
+/// Drops the role `root` from `user` if etcd would not find it: etcd uses a binary search, and expects the list to be
+/// sorted.
 pub fn drop_root_role(user: &mut authpb::User, warnings: &mut Vec<String>) {
     let (mut low, mut high) = (0, user.roles.len());
     while low < high {

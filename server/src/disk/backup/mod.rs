@@ -1,7 +1,7 @@
-//! Backups: the state as a database file of etcd, with the SHA-256 of that behind it.
+//! Backups in etcd's snapshot file format: a bbolt database followed by its SHA-256.
 //!
-//! [`save`] makes one while the member serves, [`read`] takes one apart, whichever system made it, and `schema` says what is in
-//! which bucket. `restore.rs`, beside `boot.rs`, makes a data directory of one.
+//! [`save`] produces a backup while the member keeps serving. [`read`] parses a backup made by Evenkeel or etcd.
+//! `schema` describes the buckets. `server/src/restore.rs` builds a data directory from a backup.
 
 mod dormant;
 pub mod read;

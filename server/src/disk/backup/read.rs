@@ -1,4 +1,4 @@
-//! Takes a backup apart, ours or etcd's, and says what is wrong with one.
+//! Parses and validates a snapshot file made by Evenkeel or etcd.
 
 use std::fmt;
 
@@ -13,20 +13,20 @@ use super::{dormant, schema};
 use crate::state::from_wire;
 
 const SHA_BYTES: u64 = 32;
-/// Pages are whole sectors. What is left over is the SHA-256.
+/// The database is a whole number of sectors long, so any remainder is the SHA-256.
 const SECTOR: u64 = 512;
 const HASHED_AT_ONCE: usize = 1 << 20;
 
-/// What is wrong with a file.
+/// The reason why a snapshot file is invalid.
 #[derive(Debug)]
 pub enum Fault {
-    /// With its pages.
+    /// The database pages cannot be read.
     Pages(ReadError),
-    /// It does not end in a SHA-256.
+    /// The file does not end in a SHA-256.
     NoChecksum,
-    /// It has changed since it was made.
+    /// The SHA-256 does not match the contents.
     Checksum,
-    /// With what the pages hold.
+    /// The pages are readable, but their contents are invalid.
     Contents(String),
 }
 
@@ -53,9 +53,9 @@ impl fmt::Display for Fault {
 
 impl std::error::Error for Fault {}
 
-/// Whether a file is as it was saved.
+/// Verifies the SHA-256 at the end of a snapshot file.
 pub fn verify(file: &dyn Source) -> Result<(), Fault> {
-    // First: a file that is cut short lacks its checksum too.
+    // Check the structure first, so that a truncated file is not reported as merely lacking its checksum.
     Reader::open(file)?;
     if file.size() % SECTOR != SHA_BYTES {
         return Err(Fault::NoChecksum);
@@ -68,35 +68,35 @@ pub fn verify(file: &dyn Source) -> Result<(), Fault> {
     if told[..] == sha.finalize()[..] { Ok(()) } else { Err(Fault::Checksum) }
 }
 
-/// What a backup holds beside its versions. Members are left out: a restored cluster has its own.
+/// The contents of a backup other than its key versions. Members are omitted, because a restored cluster has its own.
 #[derive(Default)]
 pub struct Contents {
-    /// Of all names and rows, as `etcdutl snapshot status` computes it.
+    /// The hash of all bucket names and rows, as `etcdutl snapshot status` computes it.
     pub hash: u32,
-    /// Of all pages.
+    /// The total size of the pages.
     pub bytes: u64,
-    /// The storage version; empty up to 3.5.
+    /// The storage version. It is empty for etcd 3.5 and earlier.
     pub version: String,
-    /// That of the newest row.
+    /// The revision of the newest row.
     pub revision: i64,
-    /// The floor. Versions below it may still be there: etcd takes its time to drop them.
+    /// The compact revision. Older versions may still be present, because etcd deletes them gradually.
     pub compacted: Option<Revision>,
-    /// With their times to live.
+    /// The leases and their TTLs.
     pub leases: Vec<(LeaseId, i64)>,
     /// Users and roles.
     pub auth: storepb::Auth,
     /// A warning for each grant that was left out of `auth` because etcd does not honour it.
     pub dropped_grants: Vec<String>,
-    /// Those that were raised.
+    /// The active alarms.
     pub alarms: Vec<pb::AlarmMember>,
 }
 
-/// Where the versions of a backup go, oldest first.
+/// A sink for the key versions of a backup, which arrive oldest first.
 pub trait Versions {
-    /// Why it cannot go on.
+    /// The error that aborts reading.
     type Error: From<Fault>;
 
-    /// One version, whose value has no place yet.
+    /// Consumes one version. Its value has no WAL location yet.
     fn take(&mut self, version: VersionRow, value: Bytes) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
@@ -125,7 +125,7 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
             }
             let (row, value) = version(&key, value).ok_or_else(bad)?;
             contents.revision = row.main.0;
-            // etcd bumps its revision by a row without a key.
+            // etcd records a revision bump as a row without a key.
             if !row.key.is_empty() {
                 versions.take(row, value).await?;
             }
@@ -151,7 +151,7 @@ fn version(key: &[u8], encoded: Bytes) -> Option<(VersionRow, Bytes)> {
 }
 
 impl Contents {
-    /// None when the row is malformed.
+    /// Decodes one row. Returns `None` if it is malformed.
     fn take(&mut self, bucket: &str, key: &[u8], value: &[u8]) -> Option<()> {
         match (bucket, key) {
             (schema::META, schema::COMPACTION_BEGUN | schema::COMPACTION_DONE) => {
@@ -166,7 +166,8 @@ impl Contents {
             }
             (schema::AUTH, schema::AUTH_REVISION) => self.auth.revision = u64::from_be_bytes(value.try_into().ok()?),
             (schema::USERS, _) => {
-                // Nobody knows when a password changed last. The bucket with the revision has come before.
+                // The backup does not record when a password last changed, so use the auth revision, whose bucket has
+                // already been read.
                 let (mut user, now) =
                     (authpb::User::decode(value).ok().filter(|user| user.name == key)?, self.auth.revision);
                 dormant::drop_root_role(&mut user, &mut self.dropped_grants);

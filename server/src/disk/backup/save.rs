@@ -1,7 +1,8 @@
-//! Makes a backup of the state of one moment, piece by piece, while writes go on.
+//! Streams a point-in-time backup while the member continues to accept writes.
 //!
-//! A pinned index costs memory for every page of it that writes change meanwhile, up to all of it. But what a revision has written
-//! never changes. So the pin moves on to the newest index at each turn, and stays behind only once a compaction has come.
+//! Pinning the key index costs memory for every page that later writes modify, up to the size of the whole index.
+//! However, the versions written by a revision never change. The backup therefore moves its pin to the newest index at
+//! each step, and keeps an old index only after a compaction.
 
 use std::sync::Arc;
 
@@ -19,30 +20,30 @@ use crate::error::RequestError;
 use crate::state::shared::Shared;
 use crate::state::{State, to_wire};
 
-/// Each slice of versions takes a walk through the index, so one is at least this part of the store.
+/// Each slice of versions requires a scan of the key index, so the store is split into at most this many slices.
 const SLICES_MAX: usize = 16;
-/// Between two moments at which other tasks get their turn.
+/// The number of keys to visit before yielding to other tasks.
 const KEYS_PER_TURN: usize = 16_384;
 const LEASES_PER_TURN: usize = 4_096;
-/// What a version takes of a piece beside its key and value, about.
+/// The approximate size of a row, excluding its key and value.
 const ROW_BYTES: usize = 64;
 
-/// What an old copy has kept of more changes takes over a millisecond to free.
+/// Freeing an old copy of the index that differs by more changes than this takes over a millisecond.
 const QUICKLY_FREED_CHANGES: u64 = 1_024;
 
-/// A backup on its way out, without its SHA-256.
+/// A backup that is being streamed. It does not include the trailing SHA-256.
 pub struct Backup {
     context: Arc<Context>,
     shared: Arc<Shared>,
-    /// Has all versions up to `revision`, and perhaps later ones.
+    /// Contains all versions up to `revision`, and possibly later ones.
     pinned: Bulky<(Store, Hold)>,
     revision: Revision,
-    /// That of the newest row so far.
+    /// The revision of the newest row written so far.
     written: Revision,
     version: Option<&'static str>,
     small: Vec<(&'static str, Rows)>,
     leases: Vec<Lease>,
-    /// Known from the first pass, which reads no value.
+    /// Computed by the first pass, which reads no values.
     layout: Option<Layout>,
     writer: Writer,
     next: Next,
@@ -56,7 +57,7 @@ enum Next {
 }
 
 impl Backup {
-    /// Of `state`, whose values `hold` keeps.
+    /// Starts a backup of `state`. `hold` keeps its values from being freed.
     pub async fn begin(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -88,22 +89,22 @@ impl Backup {
         }
     }
 
-    /// The length of all pages.
+    /// The total size of the backup's pages.
     pub fn bytes(&self) -> u64 {
         self.layout.unwrap_or_default().bytes()
     }
 
-    /// The newest revision in it.
+    /// The newest revision in the backup.
     pub fn revision(&self) -> Revision {
         self.revision
     }
 
-    /// The oldest etcd that takes it; none for 3.5.
+    /// The oldest etcd version that can read the backup, or `None` for 3.5.
     pub fn version(&self) -> Option<&'static str> {
         self.version
     }
 
-    /// One turn's pages, which may be none yet; `None` after the last.
+    /// Performs one step and returns the pages it completed, which may be empty. Returns `None` after the last step.
     pub async fn next_pages(&mut self) -> Result<Option<Bytes>, RequestError> {
         tokio::task::yield_now().await;
         self.move_pin();
@@ -159,13 +160,14 @@ impl Backup {
         Ok(Some(self.writer.take()))
     }
 
-    /// The new hold keeps all that the old one kept.
+    /// Moves the pin to the newest index unless there was a compaction. The new hold covers everything the old one did.
     fn move_pin(&mut self) {
         let newest = self.shared.held_view();
         if newest.0.compacted() == self.pinned.0.compacted()
             || self.context.config.mutants.on(Mutant::BackupPassedByCompaction)
         {
-            // After a client that has stalled, they are far apart. What a sweep has dropped meanwhile is not counted.
+            // The two copies can differ greatly after a client has stalled. This count omits versions swept in the
+            // meantime.
             let changes = newest.0.version_count().abs_diff(self.pinned.0.version_count());
             let old = std::mem::replace(&mut *self.pinned, newest);
             drop(Bulky::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes || !old.0.is_swept(), old));

@@ -1,12 +1,12 @@
-//! etcd's buckets and what lies in them. Numbers are big-endian.
+//! etcd's bbolt buckets and their contents. Numbers are big-endian.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
-//! | `key` | revision, `_`, place in it, and `t` for a deletion | `mvccpb.KeyValue` |
-//! | `lease` | id | [`Lease`] |
+//! | `key` | main revision, `_`, sub-revision, and `t` for a tombstone | `mvccpb.KeyValue` |
+//! | `lease` | ID | [`Lease`] |
 //! | `authUsers`, `authRoles` | name | `authpb.User`, `authpb.Role` |
-//! | `members`, `members_removed` | id in hex | JSON; `removed` |
-//! | `alarm` | `AlarmMember` | nothing |
+//! | `members`, `members_removed` | ID in hex | JSON; `removed` |
+//! | `alarm` | `AlarmMember` | empty |
 //! | `meta`, `auth`, `cluster` | names | counters and versions |
 
 use std::collections::BTreeMap;
@@ -47,12 +47,12 @@ pub struct Lease {
 /// A bucket that is small enough to be in memory.
 pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What a backup says it is; at level 3.5, nothing.
+/// The storage version recorded in a backup. It is `None` at cluster version 3.5.
 pub fn storage_version(state: &State) -> Option<&'static str> {
     Some(state.cluster().level()).filter(|at| level::STORAGE_VERSION <= *at).map(|at| at.cluster())
 }
 
-/// All buckets but those of keys and leases.
+/// All buckets except the key and lease buckets.
 pub fn small_buckets(state: &State) -> Vec<(&'static str, Rows)> {
     let (cluster, auth) = (state.cluster(), stored::to_proto(&state.auth().cloned().unwrap_or_default()));
     let hex = |id: &u64| format!("{id:x}").into_bytes();
@@ -108,7 +108,7 @@ fn meta(state: &State) -> Rows {
     rows
 }
 
-/// The revision in a key, the place in it, and whether it is a deletion.
+/// Decodes a key of the `key` bucket into the main revision, the sub-revision and the tombstone flag.
 pub fn revision(key: &[u8]) -> Option<(Revision, u32, bool)> {
     let (main, rest) = key.split_first_chunk()?;
     let (sub, mark) = rest.strip_prefix(b"_")?.split_first_chunk()?;
@@ -116,8 +116,8 @@ pub fn revision(key: &[u8]) -> Option<(Revision, u32, bool)> {
     (0 <= main && matches!(mark, [] | [to_wire::TOMBSTONE])).then_some((Revision(main), sub, !mark.is_empty()))
 }
 
-/// The key of an empty row for a revision that was bumped to, and has none of its own: `etcdutl` goes by the last row. A deletion,
-/// for at the floor those count for no `HashKV`.
+/// The key of an empty row that records a bumped revision with no row of its own, because `etcdutl` takes the revision
+/// from the last row. The row is a tombstone because `HashKV` ignores tombstones at the compact revision.
 pub fn bumped(revision: Revision) -> Vec<u8> {
     let mut key = Vec::new();
     to_wire::bucket_revision(revision, 0, &mut key);

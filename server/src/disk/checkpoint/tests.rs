@@ -1,4 +1,4 @@
-//! What a restart finds.
+//! Tests of loading a checkpoint at startup.
 
 use std::collections::BTreeMap;
 

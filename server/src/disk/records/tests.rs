@@ -1,4 +1,4 @@
-//! The same state at every level.
+//! Tests of encoding and rebuilding the same state at every storage version.
 
 use evenkeel_mvcc::{Command, LeaseCheckpoint, LeaseId, Store, Values};
 
