@@ -1,8 +1,9 @@
-//! A member compares its state with those of the others.
+//! Compares this member's state hash with those of the other members.
 //!
-//! The hash is kept up to date by every entry, and covers all versions with the checksums of their values. So a comparison costs
-//! one message for each member, whatever the store holds, and need not wait for a compaction as etcd's does. It rides on a
-//! question that every build answers: one that cannot compare abstains.
+//! The hash is updated incrementally by every entry, and covers all versions and the checksums of their values. A
+//! comparison therefore costs one RPC per member regardless of the store's size, and unlike etcd's it does not need to
+//! wait for a compaction. The hash is piggybacked on the version RPC, which every release supports. A release that
+//! cannot compare hashes abstains.
 
 use std::pin::pin;
 
@@ -18,12 +19,12 @@ use super::verdict::{Moment, Poll, Verdict};
 use crate::disk::log::WeakLog;
 use crate::env::Event;
 
-/// After a comparison that another member has caused, the next such one waits for so many election timeouts.
+/// The minimum interval, in election timeouts, between comparisons that other members trigger.
 const DOUBT_PAUSE_ELECTIONS: u32 = 10;
 
 impl Integrity {
-    /// Before the first client is served. A member that comes back with data that nobody confirms, and somebody disputes, waits
-    /// for a majority.
+    /// Runs the initial corruption check, before any client is served. If no other voter confirms this member's hash
+    /// and at least one disputes it, the member waits for a majority before it serves data.
     pub async fn check_at_start(&self) {
         if !self.context.config.checks.at_start {
             return;
@@ -71,9 +72,9 @@ impl Integrity {
         }
     }
 
-    /// While the state differs: repairs it, if it may, and serves again when a majority confirms it.
+    /// While the state differs, repairs it if that is allowed. Resumes serving once a majority confirms the hash.
     async fn until_agreed(&self, log: &WeakLog) {
-        // Not the number of now: the state may have been replaced since it was compared, and only in memory.
+        // Use the count from the time of the comparison: the state may since have been replaced, but only in memory.
         let states = self.differed.borrow().states;
         while self.context.damage.differs() {
             let poll = self.poll(|_| false).await;
@@ -96,13 +97,14 @@ impl Integrity {
         }
     }
 
-    /// Asks all others, until what they have said is `enough`. Those that are far ahead remember only milestones.
+    /// Asks all other members for their hashes until the responses satisfy `enough`. Members that are far ahead
+    /// remember only the hashes at milestones, so this may retry at a milestone.
     pub(super) async fn poll(&self, enough: impl Fn(&Poll) -> bool) -> Poll {
         let (states, state) = (self.shared.recent_hashes().states(), self.shared.state());
         let (index, hash) = (state.store.applied().0, state.data_hash());
         drop(state);
         let poll = self.poll_at(Moment { states, index }, hash, &enough).await;
-        // That they agreed before they differed clears nobody.
+        // A match from before the detected mismatch proves nothing.
         let since = self.differed.borrow().index;
         match self.shared.recent_hashes().milestone() {
             Some((index, hash)) if since <= index && poll.lacks_hashes() => {
@@ -133,7 +135,7 @@ impl Integrity {
         poll
     }
 
-    /// Answers a member that compares.
+    /// Responds to another member's hash comparison.
     pub async fn condition(&self, theirs: peer::DataHash) -> peer::Condition {
         let _ = self
             .shared
@@ -146,7 +148,7 @@ impl Integrity {
         peer::Condition { data, damaged: self.context.damage.exists() }
     }
 
-    /// Counts and tells a verdict, and acts on it.
+    /// Computes the verdict, records it in metrics and logs, and acts on it.
     async fn judge(&self, check: &str, poll: &Poll) -> Verdict {
         let verdict = poll.verdict();
         let result = match verdict {
@@ -164,7 +166,7 @@ impl Integrity {
                     hashes = hashes(poll),
                     "members differ, and too few answer to say who is right; next: start the others"
                 );
-                // Either may be the damaged one, also who has served until now.
+                // Either side may be the corrupt one, even a member that has been serving until now.
                 self.differs(poll);
             }
             Verdict::Undecided => {}
@@ -201,7 +203,8 @@ impl Integrity {
         }
     }
 
-    /// As etcd when it cannot name anybody: an alarm for member 0 stops all writes.
+    /// Raises a CORRUPT alarm for member 0, which stops all writes. etcd does the same when it cannot identify the
+    /// corrupt member.
     async fn raise_alarm(&self, poll: &Poll) {
         const REASON: &str = "members differ, and no majority has the same data";
         self.context.observe(Event::Distrusted { reason: REASON });
@@ -212,7 +215,7 @@ impl Integrity {
         if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) {
             let action = pb::alarm_request::AlarmAction::Activate.into();
             let alarm = Some(pb::AlarmRequest { action, member_id: 0, alarm: pb::AlarmType::Corrupt.into() });
-            // Who fails tries again with the next comparison.
+            // If the proposal fails, the next comparison retries it.
             let _ = self.consensus.propose(pb::InternalRaftRequest { alarm, ..Default::default() }).await;
         }
     }

@@ -1,14 +1,16 @@
-//! A member looks after its own data: it finds damage, keeps it from clients, and repairs it from the others.
+//! Corruption detection and repair. A member checks its own data, keeps corrupt data from clients, and repairs it from
+//! its peers.
 //!
-//! | damage | found by | repair |
+//! | Corruption | Detected by | Repair |
 //! |---|---|---|
-//! | a value on the disk is not the one that was written | any read, and `scrub` | `values`: from any member, by its checksum |
-//! | the state is not that of the majority | `compare` | `state`: the leader's takes its place |
-//! | the WAL's last batch cannot be read | the start ([`wal`]) | the leader sends its entries again |
-//! | log or checkpoint cannot be read | the start | [`rejoin`]: as a new member |
+//! | a value on disk fails its checksum | any read, and `scrub` | `values`: fetch it from any member |
+//! | the state differs from the majority's | `compare` | `state`: install a Raft snapshot from the leader |
+//! | the WAL's last batch is unreadable | startup ([`wal`]) | the leader sends the entries again |
+//! | the WAL or the checkpoint is unreadable | startup | [`rejoin`]: join as a new member |
 //!
-//! Each member judges itself. So a damaged leader condemns nobody, and nothing is in the log that older builds would have to know.
-//! What follows from a verdict, the others read in [`crate::env::damage`].
+//! Each member decides only about itself. A corrupt leader therefore cannot mark healthy members as corrupt, and the
+//! Raft log needs no entries that older releases would not understand. The rest of the server reads the result from
+//! [`crate::env::damage`].
 //!
 //! Imports `cluster` and everything below it.
 
@@ -34,23 +36,23 @@ use crate::env::{Context, Event};
 use crate::peers::ask::Asks;
 use crate::state::shared::Shared;
 
-/// The checks and repairs of one member.
+/// The corruption checks and repairs of one member.
 pub struct Integrity {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     stored: Arc<Stored>,
     asks: Arc<Asks>,
-    /// Another member has shown another hash.
+    /// Notified when another member reports a different hash.
     doubted: Notify,
-    /// Where its data were last found to differ.
+    /// The point at which this member's data was last found to differ.
     differed: watch::Sender<verdict::Moment>,
     /// Held while the whole state is replaced.
     fetches: Mutex<state::Fetches>,
 }
 
 impl Integrity {
-    /// One for a member.
+    /// Creates the member's integrity checker.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -81,10 +83,10 @@ impl Integrity {
         }
     }
 
-    /// Sees to it that a restart finds what was repaired, and reads no part of the log that was written before. False when that has
-    /// to be tried again.
+    /// Makes a repair durable, so that a restart loads the repaired state and replays no part of the WAL that was
+    /// written before. Returns false if this must be retried.
     async fn make_durable(&self, log: &WeakLog) -> bool {
-        // Each try may cost a segment.
+        // Each attempt may use up a WAL segment.
         if self.context.space.room() != Room::Enough || self.consensus.read_barrier().await.is_err() {
             return false;
         }
@@ -109,7 +111,7 @@ impl Integrity {
         );
     }
 
-    /// Never, without a time.
+    /// Sleeps for `time`, or forever if it is `None`.
     async fn after(&self, time: Option<Duration>) {
         match time {
             Some(time) => self.context.timer(time).await,

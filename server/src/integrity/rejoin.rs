@@ -1,10 +1,16 @@
-//! A member whose log or checkpoint cannot be read comes back as a new one, as with `--replace`: it no longer knows what it has promised.
+//! Automatic rejoin of a member whose WAL or checkpoint is unreadable. The member has lost its votes and the entries
+//! that it acknowledged, so it joins under a new ID, as with `--replace`.
 //!
-//! Only if the cluster has a leader without it. Nothing is deleted: its files stay where they are, under names that end in
-//! [`ASIDE`]. While such files exist this is not done again, for a disk that keeps failing needs an operator.
+//! This happens only if the cluster has a leader without this member. Nothing is deleted: the old files are renamed
+//! with the suffix [`ASIDE`]. While such files exist the member does not rejoin again, because a disk that keeps
+//! failing needs an operator's attention.
 //!
-//! Steps: the cluster adds the successor; a note says so; the log is set aside, then the checkpoints; the directory is initialised; the
-//! note goes. A start that finds the note takes up the work. (Asked again, the cluster names the same successor.)
+//! The steps are:
+//!
+//! 1. The cluster adds the replacement member. If it is asked again, it returns the same replacement.
+//! 2. A marker file records the rejoin. A startup that finds this file resumes the procedure.
+//! 3. The WAL segments are renamed, and then the checkpoints.
+//! 4. The data directory is initialized, and the marker file is removed.
 
 use std::io;
 use std::time::Duration;
@@ -23,18 +29,19 @@ use crate::env::{Env, Ids, address};
 use crate::error::ServeError;
 use crate::state::Cluster;
 
-/// Ends the names of files that were set aside.
+/// The suffix given to the corrupt member's files.
 pub const ASIDE: &str = ".damaged";
 const STAYS: &str = "this member does not come back by itself";
 const NOTE: &str = "rejoining";
-/// The others may be electing a leader, for this member was theirs.
+/// How many times to query the peers. They may be holding an election, if this member was the leader.
 const ROUNDS: u32 = 3;
 
-/// The cluster as the others have told it, and in `from` who this member was.
+/// The membership as reported by a peer, with this member's old ID in `from`.
 pub struct Plan(QueryAnswer);
 
 impl Plan {
-    /// Asks the members at these URLs, and those of the flags. None when the member is not to come back by itself.
+    /// Queries the members at `urls` and those in `--initial-cluster`. Returns `None` if this member must not rejoin
+    /// automatically.
     pub async fn make(config: &Config, env: &Env, ids: Ids, mut urls: Vec<String>) -> Option<Plan> {
         let allowed = config.checks.repair && config.checks.rejoin && !config.force_new_cluster;
         if !allowed {
@@ -55,8 +62,9 @@ impl Plan {
             }
             return None;
         };
-        // A copy that was started somewhere else replaces nobody. A learner is removed as soon as its successor is added,
-        // so an earlier start that ended before it wrote the note has left an unnamed learner at these URLs.
+        // A copy of the data directory that is started at other URLs must not replace the member. A learner is removed
+        // as soon as its replacement is added, so an earlier startup that stopped before it wrote the marker file has
+        // left an unnamed learner at these URLs.
         let is_successor = |member: &pb::Member| answer.removed && member.is_learner && member.name.is_empty();
         let mut here = answer.members.iter().filter(|member| address::same(own, &member.peer_urls));
         if !here.any(|member| member.id == ids.member || is_successor(member)) {
@@ -66,7 +74,7 @@ impl Plan {
         Some(Plan(QueryAnswer { from: ids.member, ..answer }))
     }
 
-    /// The one that an earlier start has not brought to its end.
+    /// Loads the plan of a rejoin that an earlier startup did not finish, if there is one.
     pub async fn unfinished(disk: &dyn Disk) -> io::Result<Option<Plan>> {
         let file = match disk.open(NOTE, OpenMode::Read).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -77,16 +85,16 @@ impl Plan {
         Ok(Some(Plan(QueryAnswer::decode(bytes)?)))
     }
 
-    /// The id of the damaged member.
+    /// The old ID of the corrupt member.
     pub fn predecessor(&self) -> u64 {
         self.0.from
     }
 
-    /// Has the cluster add the successor, and says who that is.
+    /// Asks the cluster to add the replacement member. Returns the new IDs and the membership.
     pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
         let is_own = |member: &pb::Member| address::same(&config.initial_advertise_peer_urls, &member.peer_urls);
         let is_here = |member: &pb::Member| member.id == self.predecessor() || is_own(member);
-        // The members may have changed since the note was written.
+        // The membership may have changed since the marker file was written.
         let others = self.0.members.iter().filter(|member| !is_here(member));
         let urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
         let ids = Ids { cluster: self.0.cluster_id, member: self.predecessor() };
@@ -97,7 +105,7 @@ impl Plan {
         join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env).await
     }
 
-    /// Leaves a directory that counts as empty.
+    /// Writes the marker file and renames the WAL and checkpoint files, so that the data directory counts as empty.
     pub async fn set_aside(&self, disk: &dyn Disk) -> io::Result<()> {
         let draft = format!("{NOTE}.tmp");
         let file = disk.open(&draft, OpenMode::Create).await?;
@@ -114,7 +122,7 @@ impl Plan {
         Ok(())
     }
 
-    /// The directory is the successor's.
+    /// Removes the marker file, once the data directory belongs to the replacement member.
     pub async fn finish(self, disk: &dyn Disk) -> io::Result<()> {
         disk.remove(NOTE).await?;
         disk.sync_dir("").await

@@ -1,7 +1,8 @@
-//! Reads everything back, so that damage is found while the others still have whole copies.
+//! Background scrubbing: reads all values back, so that corruption is found while other members have intact copies.
 //!
-//! It works on a pinned index and holds no segment: what is freed meanwhile needs no check. A read that fails makes its segment
-//! a suspect, as a client's would, and `values` takes it from there.
+//! The scrub works on a pinned key index and does not retain WAL segments, because values that are freed in the
+//! meantime need no check. A failed read marks its segment as suspect, as a failed client read does, and the `values`
+//! module then repairs it.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +15,10 @@ use crate::env::pace::Pace;
 use crate::state::shared::Move;
 use crate::state::values::{is_damage, values_of};
 
-/// Versions looked at between two turns for others, and bytes read together.
+/// The limits of one batch: the versions visited before yielding to other tasks, and the bytes read together.
 const BATCH_VERSIONS: usize = 1_024;
 const BATCH_BYTES: usize = 1 << 20;
-/// How fast everything is read. A value counts as a page at least: that is what it costs the disk.
+/// The scrub's rate limit. Each value counts as at least one page, which is what reading it costs the disk.
 const BYTES_PER_SECOND: u64 = 32 << 20;
 const PAGE_BYTES: usize = 4_096;
 
@@ -32,7 +33,7 @@ impl Integrity {
             self.after(checks.every).await;
             let store = self.shared.view();
             if block_in_place(&*self.context.env.clock, true, move || state_hash_of(&store) != store.state_hash()) {
-                // Before a checkpoint makes it last.
+                // Stop before a checkpoint persists the corrupt index.
                 return self.context.fail(
                     "the index in memory has changed by itself; check this machine's memory, then restart the member"
                         .into(),
@@ -42,7 +43,8 @@ impl Integrity {
         }
     }
 
-    /// The first `most` values that cannot be read, with the reason: of these segments at once, or of all at leisure.
+    /// Returns the first `most` unreadable values with their errors. Checks the given `segments` at full speed, or all
+    /// segments at the scrub's rate limit if `segments` is `None`.
     pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, ValueError)> {
         let (store, pace, mut found) = (self.shared.for_long(self.shared.view()), Pace::default(), Vec::new());
         let mut values = values_of(&store).peekable();

@@ -1,5 +1,4 @@
-//! The whole state is fetched from the leader, as a snapshot. How it takes the damaged one's place is in
-//! `pipeline/driver/repair.rs`.
+//! Repairs a corrupt state by fetching a Raft snapshot from the leader. `pipeline/driver/repair.rs` installs it.
 
 use evenkeel_proto::peer;
 use evenkeel_proto::peer::ask::Question;
@@ -12,15 +11,17 @@ use crate::consensus::input::Input;
 use crate::env::space::Room;
 use crate::error::RequestError;
 
-/// States that one process fetches. What is damaged again and again needs an operator, and the leader has other things to send.
+/// The maximum number of snapshot repairs per process. Repeated corruption needs an operator's attention, and each
+/// repair puts load on the leader.
 const STATES_MAX: u32 = 3;
-/// Questions in a row that the leader may leave without a yes.
+/// The number of consecutive failed requests to the leader after which an attempt is abandoned.
 const UNANSWERED_MAX: u32 = 3;
-/// No entry is applied while a state is awaited, so one that comes no farther for a request's time is given up. A large one may need
-/// longer for a step: the time doubles with each that was given up, so often at most.
+/// No entries are applied while a snapshot is awaited, so a transfer is abandoned if it makes no progress for one
+/// request timeout. A large transfer may need longer per step, so the timeout doubles after each abandoned transfer, at
+/// most this many times.
 const DOUBLINGS_MAX: u32 = 6;
 
-/// What has become of the states that this process has asked for.
+/// Counts this process's completed and stalled snapshot repairs.
 #[derive(Default)]
 pub(super) struct Fetches {
     whole: u32,
@@ -28,7 +29,7 @@ pub(super) struct Fetches {
 }
 
 impl Integrity {
-    /// True when the state was replaced. That takes a leader whom the poll has found sound.
+    /// Returns true if the state was replaced. This requires a leader that `poll` found to be healthy.
     pub(super) async fn replace_state(&self, poll: &Poll) -> bool {
         let Ok(mut fetches) = self.fetches.try_lock() else { return false };
         let (config, damage) = (&self.context.config, &self.context.damage);
@@ -53,7 +54,7 @@ impl Integrity {
                 tracing::warn!(%leader, ?patience, "the leader's data do not arrive, and are asked for anew; next: see its log");
                 break;
             }
-            // Again and again: a transfer that goes on is not disturbed by it, and one that has failed begins anew.
+            // Repeat the request. It does not affect a transfer in progress, and it restarts one that has failed.
             if damage.awaits_state() {
                 let said =
                     self.asks.ask(&self.context, leader, Question::StateWanted(peer::StateWanted { index })).await;
@@ -71,7 +72,7 @@ impl Integrity {
         is_done()
     }
 
-    /// Answers a member whose state is damaged.
+    /// Handles a request for a Raft snapshot from a member whose state is corrupt.
     pub async fn give_state(&self, to: NodeId, wanted: peer::StateWanted) -> Result<peer::StateComes, RequestError> {
         self.shared
             .wait_applied(Index(wanted.index), self.context.now() + self.context.config.election_timeout)

@@ -1,8 +1,9 @@
-//! Values that the disk has lost are fetched from the others, and written to the log once more.
+//! Repairs corrupt values by fetching them from other members and appending them to the WAL.
 //!
-//! The index knows length and checksum of each, so any member may give it, a damaged one too: a cluster in which every member has lost
-//! other values becomes whole again. Meanwhile the rest is served, for nothing wrong can be. Only when mending fails, and another member
-//! is sound, are clients sent there. The only member of a cluster serves what it has.
+//! The key index has the length and checksum of each value, so any member can supply it, even one with corruption of
+//! its own. A cluster in which every member has lost different values can therefore recover fully. The member keeps
+//! serving its other values during a repair, because checksums prevent it from returning wrong data. It turns clients
+//! away only if the repair fails and another member is healthy. The only member of a cluster always serves what it can.
 
 use std::time::Duration;
 
@@ -20,16 +21,18 @@ use crate::env::Event;
 use crate::env::damage::Values;
 use crate::state::shared::Move;
 
-/// Values in one question, and their bytes with those of their keys, unless one has more. They travel with the heartbeats.
+/// The limits of one request: the number of values, and the bytes of keys and values (a single value may exceed this).
+/// They are small because these messages share a connection with heartbeats.
 const ASKED_VALUES: usize = 256;
 const ASKED_BYTES: usize = 256 << 10;
-/// After so many rounds in vain, the values are not to be had one by one.
+/// After this many failed rounds, the member tries to fetch a Raft snapshot instead of individual values.
 const ROUNDS: u32 = 3;
-/// The pause after a round doubles with each that fails.
+/// The bounds of the delay between rounds, which doubles after each failed round.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A wrong checksum is damage at once. A read that the system refuses is when it still does after this: memory may be short, or
-/// the path to a volume may change. Entries that wait for a value have 5 s at least.
+/// A checksum mismatch counts as corruption immediately. An I/O error counts only if it persists for this long, because
+/// it may be caused by a memory shortage or by a path failover of the volume. Entries that need a value wait for at
+/// least 5 s.
 const REFUSED_MAX: Duration = Duration::from_secs(2);
 
 impl Integrity {
@@ -45,13 +48,13 @@ impl Integrity {
         let (damage, config) = (&self.context.damage, &self.context.config);
         let (most, began, mut failed) = (config.limits.mended_values, self.context.now(), 0);
         loop {
-            // What cannot be read now makes its segment a suspect again, for the next round.
+            // A value that is still unreadable marks its segment as suspect again for the next round.
             let lost = self.unreadable(Some(&self.shared.values().take_suspects()), most.max(1)).await;
             let Some((_, first)) = lost.first() else {
                 if damage.values() == Values::Whole {
                     return;
                 }
-                // Also when a compaction has taken them: a restart must not meet their bytes.
+                // This is also needed if a compaction removed the corrupt values, because a restart must not read them.
                 if self.make_durable(log).await {
                     damage.set_values(Values::Whole);
                     return self.repaired();
@@ -89,7 +92,7 @@ impl Integrity {
         }
     }
 
-    /// Sends clients elsewhere, if they are better off there.
+    /// Stops serving data if another voter is healthy, so that clients switch to it. Returns whether there is one.
     fn withhold(&self, poll: &Poll) -> bool {
         let elsewhere = poll.voters.iter().any(|id| poll.is_sound(*id));
         let before = self.context.damage.values();
@@ -100,7 +103,7 @@ impl Integrity {
         elsewhere
     }
 
-    /// Asks one member after the other for what is still missing. True when nothing is.
+    /// Requests the missing values from each member in turn. Returns true if all were recovered.
     async fn fetch(&self, mut lost: Vec<Move>, poll: &Poll, log: &WeakLog) -> bool {
         for id in poll.damaged.keys() {
             let mut open = std::mem::take(&mut lost);
@@ -138,7 +141,7 @@ impl Integrity {
         lost.is_empty()
     }
 
-    /// Answers a member that has lost values.
+    /// Handles another member's request for values that it has lost.
     pub async fn give_values(&self, wanted: peer::ValuesWanted) -> peer::ValuesGiven {
         let (store, _hold) = self.shared.held_view();
         let place = |version: &peer::values_wanted::Version| {
@@ -152,7 +155,7 @@ impl Integrity {
     }
 }
 
-/// How many of these sizes go into one message. One always does.
+/// How many items of these sizes fit into one message. The result is at least one.
 fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
     let sums = sizes.take(ASKED_VALUES).scan(0, |sum, size| {
         *sum += size;
@@ -161,7 +164,7 @@ fn fitting(sizes: impl Iterator<Item = usize>) -> usize {
     sums.take_while(|sum| *sum <= ASKED_BYTES).count().max(1)
 }
 
-/// Without the advice to an operator, who may have nothing to do.
+/// Describes the error without its advice to the operator, because the repair may need no action.
 fn finding(error: &ValueError) -> String {
     match error {
         ValueError::Damaged { file, offset, len } => format!("{file}: {len} bytes at offset {offset}"),

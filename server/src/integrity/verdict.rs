@@ -1,25 +1,25 @@
-//! What the hashes of members after one entry say of one of them.
+//! Decides whether a member is corrupt, given the members' state hashes at the same log index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Which data of a member are compared.
+/// Identifies the state whose hash is compared.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Moment {
-    /// How often its state had been replaced.
+    /// How many times the member's state had been replaced.
     pub states: u64,
-    /// After this entry.
+    /// The applied index.
     pub index: u64,
 }
 
-/// What was heard.
+/// The responses to one hash comparison.
 pub(super) struct Poll {
-    /// Who asks.
+    /// The ID of the member that runs the comparison.
     pub own: u64,
     pub at: Moment,
     pub voters: BTreeSet<u64>,
-    /// By member, who asks included.
+    /// The hash of each member, including this one.
     pub hashes: BTreeMap<u64, u64>,
-    /// The others that can help with a repair, and whether they know of damage to their own data.
+    /// The other members that can help with a repair, and whether each knows that its own data is corrupt.
     pub damaged: BTreeMap<u64, bool>,
 }
 
@@ -27,13 +27,13 @@ pub(super) struct Poll {
 pub(super) enum Verdict {
     /// A majority of the voters has this member's hash.
     Agreed,
-    /// It has another one.
+    /// A majority of the voters has a different hash.
     Outvoted,
-    /// All have spoken, and no hash has a majority: nobody can say who is right.
+    /// All voters responded and no hash has a majority, so the correct one is unknown.
     Split,
-    /// Too few have spoken, and all other voters among them have another hash.
+    /// Too few voters responded for a majority, and all other voters that did have a different hash from this member.
     Disputed,
-    /// Too few have spoken.
+    /// Too few voters responded to decide.
     Undecided,
 }
 
@@ -42,7 +42,7 @@ impl Poll {
         self.hashes.iter().map(|(id, hash)| (*id, *hash)).filter(|(id, _)| self.voters.contains(id))
     }
 
-    /// The hash of a majority of all voters, heard or not.
+    /// The hash that a majority of all voters reported, counting those that did not respond in the total.
     pub(super) fn majority(&self) -> Option<u64> {
         let hashes = || self.votes().map(|(_, hash)| hash);
         hashes().find(|hash| self.voters.len() / 2 < hashes().filter(|other| other == hash).count())
@@ -61,13 +61,13 @@ impl Poll {
         }
     }
 
-    /// No verdict, although a voter more has answered: it has no hash of this entry.
+    /// Whether the verdict is undecided and a voter responded without a hash for this index.
     pub(super) fn lacks_hashes(&self) -> bool {
         let has_none = |id| self.damaged.contains_key(id) && !self.hashes.contains_key(id);
         self.verdict() == Verdict::Undecided && self.voters.iter().any(has_none)
     }
 
-    /// Another member, which is with the majority and knows of no damage.
+    /// Whether `id` is another member that has the majority's hash and reports no corruption.
     pub(super) fn is_sound(&self, id: u64) -> bool {
         self.damaged.get(&id) == Some(&false) && self.majority().is_some_and(|hash| self.hashes.get(&id) == Some(&hash))
     }
@@ -78,7 +78,8 @@ mod tests {
     use super::Verdict::*;
     use super::*;
 
-    /// A letter for each member's hash, who asks first. Capitals are learners, `-` is a silent voter.
+    /// `members` has one letter per member's hash, this member first. Capitals are learners, and `-` is a voter that
+    /// did not respond.
     fn poll(members: &str) -> Poll {
         let members = || (0..).zip(members.chars());
         let heard = || members().filter(|(_, hash)| *hash != '-');
