@@ -1,9 +1,11 @@
-//! History that is compacted by itself: `--auto-compaction-mode` and `--auto-compaction-retention`.
+//! Automatic compaction: `--auto-compaction-mode` and `--auto-compaction-retention`.
 //!
-//! Every member notes which revision was the newest when, and the one that leads asks the cluster to compact: so whoever
-//! leads next knows as much, and goes on where the last one stopped. [`plan`] decides when and up to where.
+//! Every member samples the current revision over time, but only the leader proposes compactions. A new leader
+//! therefore has the samples that it needs to continue the schedule. [`plan`] decides when to compact and to which
+//! revision.
 //!
-//! Nothing is stored: a member that starts keeps all history for one retention before it compacts for the first time.
+//! The samples are not persisted. In periodic mode, a restarted member waits for one full retention period before its
+//! first compaction.
 
 use std::sync::Arc;
 
@@ -21,7 +23,7 @@ pub mod plan;
 
 use plan::Plan;
 
-/// Compacts for as long as the member runs.
+/// Runs automatic compaction until the member stops.
 pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Consensus>, keep: Keep) {
     let mut plan = Plan::new(keep, context.now(), history(&shared).0.0);
     loop {
@@ -39,7 +41,7 @@ pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Cons
             () = context.life.stopped() => return,
         };
         match outcome {
-            // Or somebody else was faster.
+            // `Compacted` means that a client or another leader has already compacted this far.
             Ok(()) | Err(RequestError::Compacted) => {
                 plan.done(context.now(), revision);
                 let took = context.now() - began;
@@ -53,7 +55,7 @@ pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Cons
     }
 }
 
-/// The newest revision, and the oldest that can be read.
+/// Returns the current revision and the compact revision.
 fn history(shared: &Shared) -> (Revision, Revision) {
     let state = shared.state();
     (state.store.revision(), state.store.compacted())

@@ -1,8 +1,8 @@
-//! What a leader does unasked, until its reign ends.
+//! Background tasks that run on the leader for the duration of its term.
 //!
-//! [`Duties::begin`] starts it all: the clock of [`lease`]s, the cluster's version (`version`), the promotion of learners
-//! (`promote`). Each acts through a [`Reign`]. [`compaction`] takes notes on every member and acts on the one that leads;
-//! [`transfer`] ends a reign on purpose.
+//! [`Duties::begin`] starts [`lease`] expiry, cluster version monitoring (`version`) and learner promotion (`promote`).
+//! Each task acts through a [`Reign`], which ties it to one term. Automatic [`compaction`] samples revisions on every
+//! member but compacts only on the leader. [`transfer`] implements leadership transfer.
 //!
 //! Imports `cluster`, `peers`, `disk`, `consensus`, `state` and `env`.
 
@@ -23,7 +23,7 @@ use crate::state::shared::Shared;
 use lease::Leases;
 use reign::Reign;
 
-/// What begins and ends with each reign of this member.
+/// The tasks that start and stop with each of this member's terms as leader.
 pub struct Duties {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -34,7 +34,7 @@ pub struct Duties {
 }
 
 impl Duties {
-    /// One for a member.
+    /// Creates the member's leader tasks without starting them.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -53,7 +53,7 @@ impl Duties {
         })
     }
 
-    /// This member has begun to lead. The tasks end with its reign.
+    /// Starts the tasks when this member becomes the leader. They exit when it loses leadership.
     pub fn begin(self: &Arc<Self>) {
         let reign = Reign::current(&self.consensus).expect("the driver has published that it leads");
         self.leases.reign_began(&reign);
@@ -63,7 +63,7 @@ impl Duties {
         self.spawn("promotion", promote::learners(self.clone(), reign));
     }
 
-    /// It does not lead.
+    /// Clears the lease deadlines when this member is not the leader.
     pub fn end(&self) {
         self.leases.deadlines().deposed();
     }

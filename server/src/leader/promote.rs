@@ -1,4 +1,4 @@
-//! Learners that become voters by themselves: those that replace a member, and all with `--auto-promote-learners`.
+//! Automatic promotion of learners: those that replace a member, and all learners with `--auto-promote-learners`.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::Duties;
 use super::reign::Reign;
 use crate::cluster::{Change, MembershipChange, rules};
 
-/// Promotes learners that have caught up. Ends with the reign.
+/// Promotes learners that have caught up, until this member loses leadership.
 pub async fn learners(duties: Arc<Duties>, reign: Reign) {
     while reign.lasts() {
         let Ok(()) = duties.context.sleep(duties.context.config.limits.promote_look).await else { return };
@@ -23,7 +23,7 @@ pub async fn learners(duties: Arc<Duties>, reign: Reign) {
         if waiting.is_empty() {
             continue;
         }
-        // Too busy to say so now: there is another look.
+        // If the driver is too busy to respond, try again in the next round.
         let Ok(health) = duties.consensus.health().await else { continue };
         if let Some(id) = waiting.into_iter().find(|id| rules::may_promote_unasked(&health, *id)) {
             let change =

@@ -1,4 +1,4 @@
-//! One term in which this member leads, as its duties see it.
+//! A handle that ties the leader's tasks to one term of leadership.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::consensus::Consensus;
 use crate::consensus::waiters::Answer;
 use crate::error::RequestError;
 
-/// The right to act as the leader of one term. What is proposed through it happens in that term or not at all.
+/// This member's leadership in one term. A proposal made through it is appended in that term or not at all.
 #[derive(Clone)]
 pub struct Reign {
     term: u64,
@@ -16,22 +16,22 @@ pub struct Reign {
 }
 
 impl Reign {
-    /// The reign of this member, if it leads.
+    /// Returns the handle for the current term, if this member is the leader.
     pub fn current(consensus: &Arc<Consensus>) -> Option<Reign> {
         consensus.reign().map(|term| Reign { term, consensus: consensus.clone() })
     }
 
-    /// Its term.
+    /// The term.
     pub fn term(&self) -> u64 {
         self.term
     }
 
-    /// Whether it goes on, as far as this member knows.
+    /// Whether this member is still the leader in this term, as far as it knows.
     pub fn lasts(&self) -> bool {
         self.consensus.reign() == Some(self.term)
     }
 
-    /// Resolves once a majority has said, after the call, that it goes on.
+    /// Resolves once a quorum has confirmed, after this call, that this member is still the leader in this term.
     pub async fn confirm(&self) -> Result<(), RequestError> {
         self.consensus.lease_barrier().await?;
         if self.lasts() { Ok(()) } else { Err(RequestError::LeaderChanged) }
@@ -42,7 +42,7 @@ impl Reign {
         self.consensus.propose_in(request, Some(self.term)).await
     }
 
-    /// Resolves when it is over.
+    /// Resolves when this member is no longer the leader in this term.
     pub async fn ended(&self) {
         self.consensus.reign_ended(self.term).await;
     }

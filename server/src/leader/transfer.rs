@@ -1,10 +1,10 @@
-//! Leadership that changes hands on purpose: at an operator's wish (MoveLeader), and before a leader stops.
+//! Leadership transfer, on an operator's request (`MoveLeader`) and before a leader shuts down.
 //!
-//! The core does the transfer (`evenkeel_raft::transfer`); here is who gets it, and how long one waits for it. Requests
-//! that arrive meanwhile are parked by the driver and go to the next leader, or are taken again when the transfer is
-//! given up.
+//! The Raft core performs the transfer (`evenkeel_raft::transfer`). This module chooses the transferee and waits for
+//! the result. The driver parks requests that arrive during a transfer. They go to the new leader, or are handled
+//! locally if the transfer is aborted.
 //!
-//! With no other voter in contact, a leader that stops just stops: waiting would not make a successor.
+//! If no other voter is reachable, the leader shuts down without waiting for a transfer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,15 @@ use crate::error::RequestError;
 use crate::peers::contacts::Contacts;
 use crate::state::shared::Shared;
 
-/// A voter that lacks no more entries than this counts as up to date: under load everybody lacks some, and the core sends
-/// them before the voter campaigns.
+/// A voter that lags by fewer entries than this counts as up to date. Under load every follower lags a little, and the
+/// core sends the missing entries before the transferee campaigns.
 const LAG_MAX: u64 = 512;
 
-/// Who should lead after this leader: of the voters in contact that hold all that is committed, or else are nearest to it,
-/// the one in contact for the longest time: who has just returned may go again. One whose disk hangs soon lacks something.
-/// None for whom `unfit` holds.
+/// Chooses the transferee among the reachable voters for which `unfit` is false.
+///
+/// It prefers voters that have all committed entries, and then those with the least lag, which also avoids a voter with
+/// a stalled disk. Ties go to the voter that has been in contact longest, because one that has just reconnected may
+/// fail again.
 pub fn successor(raft: &Raft, contacts: &Contacts, now: Duration, unfit: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let last = raft.last_index().0;
     let voters = &raft.configuration().voters;
@@ -39,7 +41,7 @@ pub fn successor(raft: &Raft, contacts: &Contacts, now: Duration, unfit: impl Fn
         .map(|(.., peer)| peer)
 }
 
-/// Gives leadership away.
+/// Transfers leadership to another member.
 pub struct LeaderTransfer {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -47,12 +49,12 @@ pub struct LeaderTransfer {
 }
 
 impl LeaderTransfer {
-    /// One for a member.
+    /// Creates the member's handle for leadership transfers.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<LeaderTransfer> {
         Arc::new(LeaderTransfer { context: context.clone(), shared: shared.clone(), consensus: consensus.clone() })
     }
 
-    /// Moves leadership from this member to another voter. Resolves when that one leads.
+    /// Transfers leadership from this member to another voter. Resolves when that voter is the leader.
     pub async fn transfer_to(&self, to: NodeId) -> Result<(), RequestError> {
         if self.consensus.reign().is_none() {
             return Err(RequestError::NotLeader);
@@ -67,8 +69,8 @@ impl LeaderTransfer {
         self.transfer(Some(to)).await
     }
 
-    /// Before this member stops: hands leadership over, if it leads and there is somebody to take it. A transfer that
-    /// is given up is tried again, with whoever is the best choice by then.
+    /// Transfers leadership before shutdown, if this member is the leader and a transferee is available. A transfer
+    /// that times out is retried with the best transferee at that time.
     pub async fn transfer_before_stop(&self) {
         while self.consensus.reign().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
             match self.transfer(None).await {
@@ -104,7 +106,7 @@ impl LeaderTransfer {
             "leadership transfer starting"
         );
         let given_up = async {
-            // When it ends without a new standing, this member leads on.
+            // If the transfer ends and this member is still the leader in the same term, the transfer was aborted.
             let mut transferring = self.consensus.transferring().subscribe();
             let _ = transferring.wait_for(|now| *now != Some(to)).await;
             if self.consensus.reign() != reign {
@@ -115,7 +117,7 @@ impl LeaderTransfer {
         tokio::select! {
             biased;
             () = self.context.life.stopped() => Err(RequestError::Stopped),
-            // Somebody else may have won the election that this began.
+            // A member other than the transferee may have won the election.
             led_by = async { standing.wait_for(decided).await.map(|standing| standing.leader) } => match led_by {
                 Ok(leader) if leader == Some(to) => Ok(()),
                 Ok(_) => Err(RequestError::TimeoutLeaderTransfer),

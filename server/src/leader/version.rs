@@ -1,9 +1,9 @@
-//! The leader's part: what the cluster version is to be, and when a downgrade is over.
+//! The leader's tasks that decide the cluster version and detect the end of a downgrade.
 //!
-//! The leader asks every member for its release, and proposes the lowest of them: at the beginning of its reign, when
-//! what was agreed changes, and every `version_look` while there is something to decide. The version rises only when
-//! every member has answered; it falls only to the target of an enabled downgrade, and for that nobody has to answer. The
-//! downgrade ends when every member says that it runs the target.
+//! The leader asks every member for its server version and proposes the lowest. It does so when it is elected, when the
+//! cluster's metadata changes, and every `version_look` while a decision is pending. The cluster version increases only
+//! if every member has responded. It decreases only to the target of an enabled downgrade, which needs no responses.
+//! The downgrade ends when every member reports that it runs the target version.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ use super::reign::Reign;
 use crate::env::point;
 use crate::release::{Release, Version};
 
-/// What the cluster version should become, if anything. `lowest` is the lowest release among the members, when all
-/// are known.
+/// Returns the new cluster version, if it should change. `lowest` is the lowest server version among the members, or
+/// `None` if any is unknown.
 fn decide(agreed: Option<Version>, downgrade: Option<Version>, lowest: Option<Version>) -> Option<Version> {
     match (agreed, downgrade) {
         (None, _) => Some(lowest.unwrap_or(Version::LOWEST)),
-        // One level at a time: the version may have risen between the question and the entry.
+        // Go down one minor version only: the cluster version may have increased since the downgrade was validated.
         (Some(agreed), Some(target)) => {
             let below = Release::turned_on_by(Some(agreed)).below().map(Release::version);
             Some(target).filter(|target| Some(*target) == below)
@@ -30,10 +30,10 @@ fn decide(agreed: Option<Version>, downgrade: Option<Version>, lowest: Option<Ve
     }
 }
 
-/// Keeps the cluster version.
+/// Updates the cluster version for as long as this member is the leader.
 pub async fn agree(duties: Arc<Duties>, reign: Reign) {
     let mut changes = duties.shared.published().cluster_changes();
-    // A leader that has not applied what was agreed before its reign would decide on old facts.
+    // Apply the entries of earlier terms first, so that the decision is not based on stale state.
     while let Err(error) = duties.consensus.read_barrier().await {
         tracing::debug!(%error, "a new leader cannot look at the versions yet");
         tokio::select! {
@@ -81,7 +81,7 @@ pub async fn agree(duties: Arc<Duties>, reign: Reign) {
     }
 }
 
-/// Whether there may be something to decide: the version cannot rise above what we are.
+/// Whether the cluster version may need to change. It cannot increase beyond this member's own version.
 fn open(duties: &Duties) -> bool {
     match (duties.shared.published().cluster_version(), duties.shared.downgrade()) {
         (None, _) => true,
@@ -126,7 +126,7 @@ pub async fn complete(duties: Arc<Duties>, reign: Reign) {
     }
 }
 
-/// The lowest of them, if all are known.
+/// The lowest of the versions, or `None` if any is unknown.
 fn lowest(releases: &BTreeMap<u64, Option<Version>>) -> Option<Version> {
     releases.values().copied().min().flatten()
 }

@@ -1,44 +1,44 @@
-//! When to compact, and up to which revision. Told the time and what is there; waits for nothing and asks nobody.
+//! The schedule of automatic compaction. This is pure logic: the caller supplies the time and the revisions.
 //!
-//! etcd's schedule. By time: what was the newest revision one retention ago goes every retention, or every hour if that is
-//! shorter, and is looked after ten times as often, so that a failure is soon tried again. By revisions: every five
-//! minutes all but the newest.
+//! The schedule matches etcd's. Periodic mode compacts to the revision that was current one retention period ago. It
+//! does so once per retention period, or hourly if that is more often, and checks ten times per interval so that a
+//! failure is retried soon. Revision mode compacts all but the newest revisions every five minutes.
 //!
-//! A client may compact as well. Where it has gone further, nothing is left to do until the next time.
+//! Clients can compact too. If a client has already compacted further, nothing is done until the next interval.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::config::Keep;
 
-/// Retentions longer than this are looked after as often as this one.
+/// The maximum interval between compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// Looks in one interval.
+/// The number of checks per interval.
 const LOOKS: u32 = 10;
-/// Looks are at least this far apart.
+/// The minimum time between checks.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// Revisions remembered, at most; longer retentions are kept less exactly.
+/// The maximum number of revision samples. Very long retention periods are sampled less precisely.
 const NOTED_MAX: u32 = 10_000;
 
-/// The revisions that were noted, and when the next compaction is due.
+/// The sampled revisions and the time of the next compaction.
 #[derive(Debug)]
 pub struct Plan {
     keep: Keep,
-    /// Revisions with the moment since which they have been the newest, as far as this member knows, oldest first.
+    /// Samples, oldest first: each is the time at which this member first saw a revision as current, and that revision.
     noted: VecDeque<(Duration, i64)>,
-    /// The start, or the last compaction.
+    /// The time of the last compaction, or of startup.
     since: Duration,
-    /// What was compacted last.
+    /// The revision of the last compaction.
     done: i64,
 }
 
 impl Plan {
-    /// Begins at `now`, when `newest` is the newest revision.
+    /// Starts a schedule at `now`, when the current revision is `newest`.
     pub fn new(keep: Keep, now: Duration, newest: i64) -> Plan {
         Plan { keep, noted: [(now, newest)].into(), since: now, done: 0 }
     }
 
-    /// Between two looks.
+    /// The time between two checks.
     pub fn pause(&self) -> Duration {
         let pause = match self.keep {
             Keep::Time(time) => (time.min(INTERVAL_MAX) / LOOKS).max(time / NOTED_MAX),
@@ -47,9 +47,9 @@ impl Plan {
         pause.max(PAUSE_MIN)
     }
 
-    /// `newest` is the newest revision at `now`.
+    /// Records that `newest` is the current revision at `now`.
     pub fn note(&mut self, now: Duration, newest: i64) {
-        // While nothing is written the first note says it all.
+        // If the revision has not changed, the earlier sample is sufficient.
         if self.noted.back().is_none_or(|(_, revision)| *revision < newest) {
             self.noted.push_back((now, newest));
         }
@@ -62,7 +62,7 @@ impl Plan {
         }
     }
 
-    /// Up to where to compact now, if at all. What is below `compacted` is gone already.
+    /// Returns the revision to compact to, if a compaction is due. `compacted` is the current compact revision.
     pub fn due(&mut self, now: Duration, compacted: i64) -> Option<i64> {
         let (at, noted) = *self.noted.front()?;
         let (interval, revision) = match self.keep {
@@ -80,7 +80,7 @@ impl Plan {
         Some(revision)
     }
 
-    /// Everything below `revision` is gone.
+    /// Records that the store has been compacted to `revision`.
     pub fn done(&mut self, now: Duration, revision: i64) {
         (self.since, self.done) = (now, revision);
     }
@@ -102,7 +102,7 @@ mod tests {
         Keep::Revisions { count, every: REVISIONS_INTERVAL }
     }
 
-    /// A member that writes once in a second, and what happens to it.
+    /// Models a member that commits one revision per second.
     struct Run {
         plan: Plan,
         now: Duration,
@@ -120,7 +120,7 @@ mod tests {
             self.plan.due(self.now, self.compacted)
         }
 
-        /// Compacts until `end`: when, in seconds, and up to where.
+        /// Runs until `end`, and returns the time in seconds and the revision of each compaction.
         fn until(&mut self, end: u64) -> Vec<(u64, i64)> {
             let mut made = Vec::new();
             while self.now < at(end) {
@@ -160,7 +160,7 @@ mod tests {
     fn who_leads_next_knows_as_much() {
         let (mut old, mut new) = (Run::new(Keep::Time(at(100))), Run::new(Keep::Time(at(100))));
         assert_eq!(old.until(250).last(), Some(&(200, 101)));
-        // It followed for as long, and noted; now it leads.
+        // The new leader has been sampling as a follower for the same time.
         while new.now < at(250) {
             new.now += new.plan.pause();
             new.plan.note(new.now, 1 + new.now.as_secs() as i64);

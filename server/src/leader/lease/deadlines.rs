@@ -1,11 +1,11 @@
-//! When each lease ends, as the leader's clock counts: an ordered index, so that nothing is looked through while
-//! nothing is due.
+//! Lease deadlines on the leader's clock. They are kept in an ordered index, so there is no scan while no lease has
+//! expired.
 //!
-//! Pure: time comes in as a number. Empty unless this member leads.
+//! This is pure logic: the caller supplies the time. The table is empty unless this member is the leader.
 //!
-//! A lease whose remaining time stands in a checkpoint, or may stand in one that is under way, is not renewed before
-//! that is taken back: otherwise the next leader would let it end by the old count although its client was promised a
-//! whole time to live.
+//! If a lease's remaining TTL has been checkpointed, or a checkpoint of it is in flight, the lease cannot be renewed
+//! until the checkpoint is cleared. Otherwise the next leader would expire it by the old remaining TTL, although its
+//! client was told that it has the full TTL.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard};
@@ -13,62 +13,64 @@ use std::time::Duration;
 
 use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
 
-/// Deadlines by lease; empty unless this member leads.
+/// The deadline of each lease. Empty unless this member is the leader.
 #[derive(Default)]
 pub struct Deadlines {
     reign: Mutex<Option<Timetable>>,
 }
 
-/// How a reign treats what leases had left.
+/// The lease timing parameters for one leader term.
 #[derive(Clone, Copy, Debug)]
 pub struct Terms {
-    /// Added for the time without a leader; none is a planted bug: then leases have no time at all.
+    /// Extra time that makes up for the period without a leader. `None` is for a mutant, and expires all leases at
+    /// once.
     pub grace: Option<Duration>,
-    /// Leases that may end in one second after a change of leaders; that there is no limit is a planted bug.
+    /// The maximum number of leases that expire per second after a leader change. `None` is for a mutant.
     pub ending_per_second: Option<usize>,
-    /// Between two checkpoints of a lease that is not renewed; none when there are no checkpoints.
+    /// The interval between checkpoints of a lease that is not renewed, or `None` if lease checkpoints are disabled.
     pub checkpoint_interval: Option<Duration>,
-    /// How much longer than its time a lease lives at most while a renewal waits that came in time.
+    /// The maximum time for which a pending on-time renewal delays a lease's expiry.
     pub hold: Duration,
 }
 
 struct Timetable {
     term: u64,
     terms: Terms,
-    /// An entry of the term is applied. Before that the state may lack what earlier leaders promised.
+    /// Whether an entry of this term has been applied. Until then, the state may lack entries of earlier leaders.
     caught_up: bool,
     use_remaining: bool,
     leases: BTreeMap<LeaseId, Timed>,
-    /// Renewals that came before it caught up. All leases have their whole time from then on, so these are in time.
+    /// Renewals that arrived before the leader caught up. They count as on time, because deadlines start only then.
     early: BTreeMap<LeaseId, u32>,
-    /// By deadline.
+    /// The leases, ordered by deadline.
     due: BTreeSet<(Duration, LeaseId)>,
-    /// By when to look whether a checkpoint is needed; only leases that live longer than the interval.
+    /// The leases whose TTL exceeds the checkpoint interval, ordered by when to consider checkpointing them.
     unchecked: BTreeSet<(Duration, LeaseId)>,
 }
 
 struct Timed {
-    /// Which lease of that id.
+    /// Identifies the grant, because lease IDs can be reused.
     granted_at: u64,
     ttl: Duration,
     deadline: Duration,
     renewed: Duration,
-    /// Its place in `unchecked`.
+    /// The lease's key in `unchecked`.
     check_at: Option<Duration>,
     checkpoint: Checkpoint,
-    /// Renewals under way that came in time.
+    /// The number of pending renewals that arrived on time.
     renewing: u32,
 }
 
 impl Timed {
-    /// Until when it lives for a renewal's sake. Who asks may be gone, and never take its answer.
+    /// Whether a pending renewal delays the expiry. The delay is bounded, because a client may never collect its
+    /// response.
     fn is_held(&self, terms: &Terms, now: Duration) -> bool {
         0 < self.renewing && now < self.deadline + terms.hold
     }
 }
 
-/// A renewal on its way, from its arrival at the leader on. A lease does not end while one is under way that came in time, for
-/// as long as a request may take.
+/// A renewal that has reached the leader and is not complete yet. If it arrived on time, it delays the lease's expiry
+/// for up to one request timeout.
 pub struct Renewing<'a> {
     leases: &'a Deadlines,
     term: u64,
@@ -76,19 +78,19 @@ pub struct Renewing<'a> {
     came: Came,
 }
 
-/// When a renewal came.
+/// When a renewal arrived, relative to the lease's deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Came {
-    /// Before the leader knew any lease.
+    /// Before the leader had loaded the leases.
     Early,
-    /// In the time of the lease that was granted there.
+    /// Before the deadline of the lease that was granted at this log index.
     InTime(u64),
-    /// Later, or for no lease.
+    /// After the deadline, or for an unknown lease.
     Late,
 }
 
 impl Renewing<'_> {
-    /// Whether it came before the lease was due.
+    /// Whether the renewal arrived before the lease's deadline.
     pub fn in_time(&self) -> bool {
         self.came != Came::Late
     }
@@ -117,37 +119,37 @@ impl Drop for Renewing<'_> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Checkpoint {
-    /// This reign has made none, or took it back.
+    /// The lease has not been checkpointed in this term, or its checkpoint was cleared.
     None,
-    /// On its way.
+    /// A checkpoint has been proposed, and the proposal is still pending.
     Proposed,
-    /// It may be in the log.
+    /// A checkpoint may be in the Raft log.
     Made,
 }
 
 /// The outcome of a renewal on the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Renewal {
-    /// It has its whole time again.
+    /// The lease has its full TTL again.
     Renewed,
-    /// It is past its deadline and waits for its revocation.
+    /// The lease is past its deadline and is waiting to be revoked.
     Expired,
-    /// A checkpoint of it is on its way: ask again soon.
+    /// A checkpoint of the lease is in flight. Retry shortly.
     BeingCheckpointed,
-    /// Its remaining time is in a checkpoint, which has to be taken back first.
+    /// The lease's remaining TTL is checkpointed, and the checkpoint must be cleared first.
     Checkpointed,
-    /// Another lease, or none, has this id here by now: look again.
+    /// The ID now refers to another lease or to none, or an on-time renewal is still pending. Check again.
     Changed,
-    /// This member does not lead in that term.
+    /// This member is not the leader in that term.
     NotLeader,
 }
 
 /// A lease past its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Its id.
+    /// The lease ID.
     pub id: LeaseId,
-    /// Which lease of that id.
+    /// Identifies the grant, because lease IDs can be reused.
     pub granted_at: u64,
 }
 
@@ -156,15 +158,16 @@ impl Deadlines {
         self.reign.lock().expect("not poisoned")
     }
 
-    /// A reign begins. It knows no leases before it has caught up.
+    /// Starts a leader term. The table has no leases until [`Deadlines::caught_up`] is called.
     pub fn reign_began(&self, term: u64, terms: Terms) {
         *self.lock() = Some(Timetable::new(term, terms));
     }
 
-    /// An entry of `term` was applied, so everything that earlier leaders promised is in the state. If this is the
-    /// first one of a reign, every lease gets what it had left, else its whole time to live, and the grace. Where that
-    /// lets too many end at once, some get more.
-    /// `use_remaining` says whether what they had left counts.
+    /// Called after an entry of `term` is applied, which means that the state includes all entries of earlier leaders.
+    ///
+    /// The first call in a leader term gives each lease its checkpointed remaining TTL, or else its full TTL, plus the
+    /// grace period. If too many leases would then expire at once, some deadlines are extended. Checkpointed TTLs are
+    /// ignored unless `use_remaining` is set.
     pub fn caught_up(&self, term: u64, store: &Store, use_remaining: bool, now: Duration) {
         let mut reign = self.lock();
         if let Some(reign) = reign.as_mut().filter(|reign| reign.term == term && !reign.caught_up) {
@@ -173,12 +176,12 @@ impl Deadlines {
         }
     }
 
-    /// The reign is over.
+    /// Clears the table when this member loses leadership.
     pub fn deposed(&self) {
         *self.lock() = None;
     }
 
-    /// The state was replaced by a snapshot's.
+    /// Rebuilds the table after a Raft snapshot has replaced the state.
     pub fn replaced(&self, store: &Store, now: Duration) {
         let mut reign = self.lock();
         if let Some(reign) = reign.as_mut().filter(|reign| reign.caught_up) {
@@ -187,7 +190,7 @@ impl Deadlines {
         }
     }
 
-    /// A command was applied, and this is the state after it.
+    /// Updates the table after `command` was applied. `store` is the resulting state.
     pub fn applied(&self, command: &Command, store: &Store, now: Duration) {
         let mut reign = self.lock();
         let Some(reign) = reign.as_mut().filter(|reign| reign.caught_up) else { return };
@@ -196,7 +199,7 @@ impl Deadlines {
         }
     }
 
-    /// Somebody asks to renew a lease.
+    /// Registers the arrival of a renewal.
     pub fn asked(&self, id: LeaseId, term: u64, now: Duration) -> Renewing<'_> {
         let mut came = Came::Late;
         if let Some(reign) = self.lock().as_mut().filter(|reign| reign.term == term) {
@@ -211,7 +214,7 @@ impl Deadlines {
         Renewing { leases: self, term, id, came }
     }
 
-    /// Gives a lease its whole time again. `lease` is what the state said after leadership in `term` was confirmed for
+    /// Resets a lease to its full TTL. `lease` must have been read from the state after leadership was confirmed for
     /// this renewal.
     pub fn renew(&self, renewing: &Renewing<'_>, lease: &Lease, now: Duration) -> Renewal {
         let (id, term) = (renewing.id, renewing.term);
@@ -221,7 +224,7 @@ impl Deadlines {
             Some(timed) if timed.granted_at == lease.granted_at => {
                 let held = timed.is_held(&reign.terms, now);
                 if timed.deadline <= now && !(held && renewing.is_for(timed)) {
-                    // One that came in time may still renew it, and then this one has its answer, too.
+                    // A pending on-time renewal may still save the lease, and then this renewal succeeds too.
                     return if held { Renewal::Changed } else { Renewal::Expired };
                 }
                 match timed.checkpoint {
@@ -239,7 +242,7 @@ impl Deadlines {
         }
     }
 
-    /// Planted: a lease has its whole time again, and the log still says what it had left.
+    /// Implements the `RenewalKeepsRemaining` mutant: renews a lease without clearing its checkpoint.
     pub(super) fn renew_planted(&self, id: LeaseId, now: Duration) {
         let mut reign = self.lock();
         let Some(reign) = reign.as_mut() else { return };
@@ -250,17 +253,18 @@ impl Deadlines {
         }
     }
 
-    /// Seconds left, 0 for one whose time is over and whose end is not in the log yet; none for an unknown lease.
+    /// The remaining TTL in seconds. It is 0 for an expired lease that is not revoked yet, and `None` for an unknown
+    /// one.
     pub fn remaining(&self, id: LeaseId, now: Duration) -> Option<i64> {
         Some(self.of(id)?.saturating_sub(now).as_secs() as i64)
     }
 
-    /// When a lease ends, if this member leads.
+    /// The lease's deadline, if this member is the leader.
     pub fn of(&self, id: LeaseId) -> Option<Duration> {
         Some(self.lock().as_ref()?.leases.get(&id)?.deadline)
     }
 
-    /// The first `max` leases past their deadline that nobody renews; none when there are none.
+    /// Returns the first `max` expired leases that no pending renewal holds, or `None` if there are none.
     pub fn due(&self, now: Duration, max: usize) -> Option<Vec<Due>> {
         let reign = self.lock();
         let reign = reign.as_ref()?;
@@ -270,7 +274,7 @@ impl Deadlines {
         (!due.is_empty()).then_some(due)
     }
 
-    /// Whether that very lease is still there, and still due: a renewal may have come in the same moment.
+    /// Whether the same lease still exists and is still expired. A renewal may have arrived in the meantime.
     pub fn is_due(&self, due: Due, now: Duration) -> bool {
         let reign = self.lock();
         let Some(reign) = reign.as_ref() else { return false };
@@ -278,8 +282,8 @@ impl Deadlines {
         timed.is_some_and(|timed| timed.deadline <= now && !timed.is_held(&reign.terms, now))
     }
 
-    /// At most `max` leases whose remaining time is to be put into the log: they live longer than the interval, and
-    /// were neither renewed nor checkpointed for so long. Until [`Deadlines::checkpointed`] they are not renewed.
+    /// Selects up to `max` leases to checkpoint: those whose TTL exceeds the checkpoint interval and that were neither
+    /// renewed nor checkpointed during it. They cannot be renewed until [`Deadlines::checkpointed`] is called.
     pub fn take_checkpoints(&self, term: u64, now: Duration, max: usize) -> Option<Vec<LeaseCheckpoint>> {
         let mut reign = self.lock();
         let reign = reign.as_mut().filter(|reign| reign.term == term)?;
@@ -303,19 +307,19 @@ impl Deadlines {
             timed.checkpoint = Checkpoint::Proposed;
             taken.push(LeaseCheckpoint {
                 id,
-                remaining_seconds: left.as_nanos().div_ceil(NANOS_PER_SECOND) as i64, // never too short, never 0
+                remaining_seconds: left.as_nanos().div_ceil(NANOS_PER_SECOND) as i64, // Rounds up, so never 0.
                 granted_at: Some(timed.granted_at),
             });
         }
         (!taken.is_empty()).then_some(taken)
     }
 
-    /// These checkpoints are in the log, or nobody knows whether they are.
+    /// Records that these checkpoints are in the Raft log, or that their outcome is unknown.
     pub fn checkpointed(&self, term: u64, checkpoints: &[LeaseCheckpoint]) {
         self.mark(term, checkpoints, Checkpoint::Proposed, Checkpoint::Made);
     }
 
-    /// A checkpoint that takes back those of this lease was applied.
+    /// Records that an entry clearing this lease's checkpoint was applied.
     pub fn uncheckpointed(&self, term: u64, checkpoint: LeaseCheckpoint) {
         self.mark(term, &[checkpoint], Checkpoint::Made, Checkpoint::None);
     }
@@ -381,7 +385,7 @@ impl Timetable {
         self.due.insert((deadline, id));
     }
 
-    /// Brings the deadline of an id in line with the state.
+    /// Adds, replaces or removes the deadline of lease `id` to match the store.
     fn follow(&mut self, id: LeaseId, store: &Store, now: Duration) {
         let lease = store.lease(id);
         if lease.map(|lease| lease.granted_at) == self.leases.get(&id).map(|timed| timed.granted_at) {
@@ -408,7 +412,7 @@ fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(seconds.max(0) as u64)
 }
 
-/// Puts off deadlines, given in order, so that no second holds more than `per_second` of them.
+/// Postpones sorted deadlines so that at most `per_second` of them fall within any second.
 fn spread(deadlines: &mut [(Duration, LeaseId)], per_second: usize) {
     for place in per_second..deadlines.len() {
         let earliest = deadlines[place - per_second].0 + Duration::from_secs(1);

@@ -1,8 +1,9 @@
-//! What a leader does about leases by itself: it revokes those past their deadline, and puts the remaining time of
-//! long ones into the log now and then.
+//! The leader's background work on leases: it revokes expired leases and periodically checkpoints the remaining TTL of
+//! long-lived ones.
 //!
-//! Both happen in turns, at most so many leases in each: thousands that end at once end over some seconds, and leave
-//! room for everything else. While nothing is due a turn is one look at the first entry of an ordered index.
+//! Both run in rounds with a bounded number of leases. If thousands of leases expire at once, their revocation is
+//! spread over several seconds, which leaves capacity for other requests. An idle round reads only the first element of
+//! an ordered index.
 
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ use crate::leader::reign::Reign;
 use crate::release::Release;
 use crate::state::level;
 
-/// At most so many are revoked in a second.
+/// The maximum number of leases revoked per second.
 pub fn revoked_per_second(limits: &Limits) -> usize {
     limits.revoked_per_look * 1_000 / limits.lease_look.as_millis() as usize
 }
 
-/// Revokes due leases and checkpoints long ones until the reign ends.
+/// Revokes expired leases and checkpoints long-lived ones, until this member loses leadership.
 pub async fn run(leases: Arc<Leases>, reign: Reign) {
     let revoking = async {
         while next_turn(&leases, &reign).await {
@@ -40,22 +41,22 @@ pub async fn run(leases: Arc<Leases>, reign: Reign) {
     futures_util::future::join(revoking, checkpointing).await;
 }
 
-/// Waits for the next turn. False when the reign is over, or the member stops.
+/// Waits for the next round. Returns false if this member has lost leadership or is stopping.
 async fn next_turn(leases: &Leases, reign: &Reign) -> bool {
     leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok() && reign.lasts()
 }
 
 async fn revoke_due(leases: &Leases, reign: &Reign) {
     if leases.context.space.refuses_writes() || leases.context.damage.differs() {
-        return; // They are as due when there is room, or a sound leader.
+        return; // They are revoked later, once there is disk space or a healthy leader.
     }
     let unlimited = leases.context.config.mutants.on(Mutant::LeasesAllAtOnce);
     let Limits { revoked_per_look, revoking, .. } = leases.context.config.limits;
     let (per_look, at_once) = if unlimited { (usize::MAX, usize::MAX) } else { (revoked_per_look, revoking) };
     let Some(due) = leases.deadlines.due(leases.now(), per_look) else { return };
-    // The planted bug believes what it knew when it looked, and lets whoever leads have the proposal.
+    // The mutant skips both checks below, and lets any leader accept the proposal.
     let believes = leases.context.config.mutants.on(Mutant::OldLeaderRevokes);
-    // Somebody else may lead by now, and renew: only a leadership confirmed after the look counts.
+    // Another leader may be renewing these leases by now, so confirm leadership after finding them expired.
     if !believes && reign.confirm().await.is_err() {
         return;
     }
@@ -67,7 +68,7 @@ async fn revoke_due(leases: &Leases, reign: &Reign) {
         let outcomes = tokio::select! {
             biased;
             outcomes = revocations => outcomes,
-            // What an old reign has not committed by now may never be answered.
+            // A proposal that a deposed leader has not committed may never complete.
             () = reign.ended(), if !believes => return,
             () = leases.context.life.stopped() => return,
         };
@@ -111,7 +112,7 @@ async fn checkpoint_long(leases: &Leases, reign: &Reign) {
         () = reign.ended() => Ok(()),
         () = leases.context.life.stopped() => return,
     };
-    // Whatever the outcome: it may be in the log, before everything this member proposes from now on.
+    // Whatever the outcome, the checkpoint may be in the Raft log, ahead of this member's later proposals.
     point!(leases.context, "lease.checkpointed");
     leases.deadlines.checkpointed(reign.term(), &taken);
     if let Err(error) = outcome {
@@ -119,7 +120,7 @@ async fn checkpoint_long(leases: &Leases, reign: &Reign) {
     }
 }
 
-/// The entry that notes these remaining times.
+/// Builds the request that records these remaining TTLs.
 pub(super) fn request(checkpoints: &[LeaseCheckpoint]) -> pb::InternalRaftRequest {
     let checkpoints = checkpoints.iter().map(|checkpoint| pb::LeaseCheckpoint {
         id: checkpoint.id.0,

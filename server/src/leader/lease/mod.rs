@@ -1,21 +1,20 @@
-//! Leases as members see them outside the log: renewals, questions about time, and expiry by the leader's clock.
+//! The leader's side of leases: keep-alives (renewals), time-to-live queries, and expiry.
 //!
-//! The replicated state knows which leases exist, for how long they were granted and what they had left at their last
-//! checkpoint. Deadlines live on the leader alone, in its own monotonic time ([`deadlines`]).
+//! The replicated state holds the leases, their granted TTLs, and their remaining TTLs as of the last lease checkpoint.
+//! Only the leader tracks deadlines, on its own monotonic clock ([`deadlines`]).
 //!
-//! - A new leader gives every lease what it had left at its last checkpoint, or else its full time to live, and one
-//!   election timeout more: no lease dies because the cluster was without a leader.
-//!   It begins when the leader has applied an entry of its own term: before, its state may lack a checkpoint, or that
-//!   one was taken back.
-//! - A renewal counts when it reaches the leader in time, however long the leader needs to confirm that it leads (its disk
-//!   may hang): meanwhile the lease does not end, for one request timeout at most.
-//! - A lease past its deadline is not renewed otherwise; it waits for its revocation. So a renewal that succeeded and a
-//!   revocation cannot pass each other.
-//! - After every wait a renewal looks again whether the lease is still there, and still the same.
-//! - A lease with a checkpoint is renewed only when the checkpoint was taken back in the log: a promise must bind the
-//!   next leader too. This costs one entry per lease and checkpoint, not per renewal.
-//! - Expiry is proposed only by a leader that has confirmed its leadership after it found the lease due, only within
-//!   that term, and for that very lease: granted again under its id, it is another one.
+//! - A new leader gives each lease its checkpointed remaining TTL, or else its full TTL, plus one election timeout, so
+//!   that no lease expires because the cluster had no leader. It does this after applying an entry of its own term.
+//!   Before that, its state may be missing a lease checkpoint or the clearing of one.
+//! - A renewal is on time if it reaches the leader before the deadline, even if the leader is then slow to confirm its
+//!   leadership (for example, because its disk stalls). Expiry is held off for at most one request timeout.
+//! - Otherwise, a lease past its deadline cannot be renewed and waits to be revoked. A successful renewal therefore
+//!   cannot race with a revocation.
+//! - After every wait, a renewal checks again that the same lease still exists.
+//! - A checkpointed lease is renewed only after its checkpoint has been cleared through the Raft log, because the next
+//!   leader must honor the renewal too. This costs one entry per lease and checkpoint, not one per renewal.
+//! - The leader proposes an expiry only after confirming its leadership since it found the lease expired. The proposal
+//!   is valid only in that term and for that grant: a lease granted again with the same ID is a different lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +38,7 @@ pub mod expiry;
 
 use deadlines::{Deadlines, Renewal, Renewing, Terms};
 
-/// The clock of leases, which runs while this member leads.
+/// Lease timekeeping, which is active while this member is the leader.
 pub struct Leases {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -48,7 +47,7 @@ pub struct Leases {
 }
 
 impl Leases {
-    /// One for a member.
+    /// Creates the member's lease timekeeping.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<Leases> {
         Arc::new(Leases {
             context: context.clone(),
@@ -58,12 +57,12 @@ impl Leases {
         })
     }
 
-    /// When each ends, in the time of [`Leases::now`].
+    /// The lease deadlines, on the clock of [`Leases::now`].
     pub fn deadlines(&self) -> &Deadlines {
         &self.deadlines
     }
 
-    /// The time that lease deadlines are in: monotonic, but for a planted bug.
+    /// The current time on the lease clock, which is monotonic unless the `LeaseByWallClock` mutant is enabled.
     pub fn now(&self) -> Duration {
         if self.context.config.mutants.on(Mutant::LeaseByWallClock) {
             self.context.env.clock.wall()
@@ -72,11 +71,11 @@ impl Leases {
         }
     }
 
-    /// A new reign of this member: deadlines begin anew.
+    /// Resets the deadlines when this member becomes the leader.
     pub(super) fn reign_began(&self, reign: &Reign) {
         let no_grace = self.context.config.mutants.on(Mutant::LeaseNoGrace);
         let grace = if no_grace { None } else { Some(self.context.config.election_timeout) };
-        // So that a pile-up leaves room for leases that end in their own time.
+        // Stay below the revocation rate, so that a backlog leaves capacity for leases that expire on schedule.
         let most = 3 * expiry::revoked_per_second(&self.context.config.limits) / 4;
         let ending_per_second = (!self.context.config.mutants.on(Mutant::LeasesAllAtOnce)).then_some(most);
         let (checkpoint_interval, hold) =
@@ -101,7 +100,7 @@ impl Leases {
         reign: &Reign,
         renewing: &Renewing<'_>,
     ) -> Result<i64, RequestError> {
-        // Shared by everybody who waits for one: many renewals cost one round.
+        // Concurrent renewals share one round of leadership confirmation.
         self.consensus.lease_barrier().await?;
         authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseKeepAliveRequest { id: id.0 })?;
         point!(self.context, "lease.renewal_confirmed");
@@ -132,7 +131,7 @@ impl Leases {
                 }
                 Renewal::Checkpointed => self.take_back_checkpoint(id, granted_at, reign).await?,
             }
-            // The planted bug does not look again.
+            // The mutant skips the second check that the lease exists.
             if self.context.config.mutants.has(Mutant::RenewAfterRevoke) {
                 self.context.config.mutants.bites(Mutant::RenewAfterRevoke, || self.shared.view().lease(id).is_none());
                 return Ok(ttl_seconds);
@@ -140,7 +139,7 @@ impl Leases {
         }
     }
 
-    /// Waits until something more is applied.
+    /// Waits until the applied index advances, for at most `patience`.
     async fn next_applied(&self, applied: &mut watch::Receiver<Index>, patience: Duration) -> Result<(), RequestError> {
         tokio::select! {
             biased;
@@ -150,17 +149,17 @@ impl Leases {
         }
     }
 
-    /// Makes the log forget what a lease had left.
+    /// Clears a lease's checkpointed remaining TTL through the Raft log.
     async fn take_back_checkpoint(&self, id: LeaseId, granted_at: u64, reign: &Reign) -> Result<(), RequestError> {
         let whole = LeaseCheckpoint { id, remaining_seconds: 0, granted_at: Some(granted_at) };
         point!(self.context, "lease.before_take_back");
         reign.propose(expiry::request(&[whole])).await?;
-        // Entries of one proposer keep their order: every earlier checkpoint of this reign is applied, or lost.
+        // One proposer's entries stay in order, so every earlier lease checkpoint of this term is applied or lost.
         self.deadlines.uncheckpointed(reign.term(), whole);
         Ok(())
     }
 
-    /// Time left of a lease, as the leader, if `caller` is allowed to see it.
+    /// Returns a lease's remaining TTL. This member must be the leader, and `caller` must have permission.
     pub async fn time_to_live(&self, caller: &Caller, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
         let Some(reign) = Reign::current(&self.consensus) else { return Err(RequestError::NotLeader) };
         reign.confirm().await?;
@@ -170,14 +169,14 @@ impl Leases {
         let Some(found) = view.lease(id) else {
             return Ok(LeaseTtl { ttl: -1, granted_ttl: 0, keys: Vec::new() });
         };
-        // It lives, and its time is another leader's by now.
+        // The lease exists but has no deadline here, so this member has lost leadership.
         let left = self.deadlines.remaining(id, self.now()).ok_or(RequestError::LeaderChanged)?;
         let keys = if keys { found.keys().map(|k| k.to_vec().into()).collect() } else { Vec::new() };
         Ok(LeaseTtl { ttl: left, granted_ttl: found.ttl_seconds, keys })
     }
 }
 
-/// Tells who watches that a renewal is under way, until it is answered or given up.
+/// Reports the start of a renewal to the observer, and its end when dropped.
 struct Told<'a> {
     context: &'a Context,
     lease: i64,
