@@ -1,8 +1,8 @@
-//! Questions between members outside the log: a member that does not lead asks the leader about leases, and the leader
-//! asks everybody what they are.
+//! Peer RPCs outside the Raft log. For example, followers forward lease requests to the leader, and the leader asks
+//! every member for its version.
 //!
-//! A question is one message and its answer another; either may be lost, so the asker waits a bounded time. A request that is
-//! forwarded for a client names that client, and the leader authorizes it.
+//! A request and its response are one message each. Either may be lost, so every call has a timeout. A request that is
+//! forwarded for a client identifies that client, and the leader authorizes it.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -22,16 +22,16 @@ use crate::env::{Context, MessageKind};
 use crate::error::RequestError;
 use crate::state::auth;
 
-/// What a member answers that does not lead.
+/// The error text with which a member responds if it is not the leader.
 const NOT_LEADER: &str = "not leader";
 
-/// The open questions of a member.
+/// A member's outstanding peer RPCs.
 pub struct Asks {
     next: AtomicU64,
     open: Mutex<BTreeMap<u64, (NodeId, oneshot::Sender<pb::Answer>)>>,
 }
 
-/// An open question, forgotten when nobody waits for its answer any more.
+/// Unregisters an outstanding RPC when its caller stops waiting.
 struct Open<'a> {
     asks: &'a Asks,
     id: u64,
@@ -44,12 +44,13 @@ impl Drop for Open<'_> {
 }
 
 impl Asks {
-    /// Numbers from this seed on: a late answer to an earlier life of the process must meet no question of this one.
+    /// Derives the first RPC ID from `seed`, so that a late response to an earlier process incarnation matches no RPC
+    /// of this one.
     pub fn seeded(seed: u64) -> Asks {
         Asks { next: AtomicU64::new(Drawn::Asks.number(seed)), open: Mutex::default() }
     }
 
-    /// Asks anything. [`RequestError::LeaderChanged`] when no answer comes.
+    /// Sends a request and waits for the response. Fails with [`RequestError::LeaderChanged`] if none arrives.
     pub async fn ask(&self, context: &Context, to: NodeId, question: Question) -> Result<Said, RequestError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (reply, answer) = oneshot::channel();
@@ -63,11 +64,11 @@ impl Asks {
         let _open = Open { asks: self, id };
         let bytes = message::encode_ask(context.ids, to, pb::Ask { id, question: Some(question) });
         context.env.network.send(to, MessageKind::Ask, bytes);
-        // Shorter than the whole request may take: an answer that is lost must leave time for another question.
+        // Shorter than the request timeout, so that there is time to retry after a lost response.
         let patience = 2 * context.config.election_timeout;
         let answer = tokio::select! {
             biased;
-            // Without an answer when the one asked is gone.
+            // The channel is closed without a response if the peer's process has exited.
             answer = answer => answer.map_err(|_| RequestError::LeaderChanged),
             () = context.life.stopped() => Err(RequestError::Stopped),
             () = context.timer(patience) => Err(RequestError::LeaderChanged),
@@ -95,7 +96,7 @@ impl Asks {
         }
     }
 
-    /// Asks a member what it is, and perhaps which data format it knows.
+    /// Asks a member for its versions and, if `data_format` is set, for the data format that it supports.
     pub async fn versions(
         &self,
         context: &Context,
@@ -116,8 +117,8 @@ impl Asks {
         }
     }
 
-    /// Asks the leader of `term` to change who belongs to the cluster. [`RequestError::LeaderChanged`] when no answer
-    /// came, [`RequestError::NotLeader`] when it is certain that nothing has come of it, and never will.
+    /// Asks the leader of `term` to change the membership. [`RequestError::LeaderChanged`] means that no response
+    /// arrived. [`RequestError::NotLeader`] guarantees that the change has not taken effect and never will.
     pub async fn change_membership(
         &self,
         context: &Context,
@@ -133,7 +134,7 @@ impl Asks {
         }
     }
 
-    /// Asks the leader for the time left of a lease.
+    /// Asks the leader for the remaining TTL of a lease.
     pub async fn lease_time_to_live(
         &self,
         context: &Context,
@@ -150,12 +151,12 @@ impl Asks {
         }
     }
 
-    /// The process of `peer` is gone: what it was asked will not be answered.
+    /// Fails all outstanding RPCs to `peer`, whose process has exited.
     pub fn lost(&self, peer: NodeId) {
         self.open.lock().expect("not poisoned").retain(|_, (asked, _)| *asked != peer);
     }
 
-    /// Takes an answer; one that nobody waits for any more is dropped, and one of somebody else than was asked.
+    /// Delivers a response. It is dropped if its caller is no longer waiting or if it comes from the wrong member.
     pub fn answered(&self, from: NodeId, answer: pb::Answer) {
         let mut open = self.open.lock().expect("not poisoned");
         if open.get(&answer.id).is_some_and(|(asked, _)| *asked == from)
@@ -166,18 +167,18 @@ impl Asks {
     }
 }
 
-/// The answer to a question about a lease's time.
+/// The result of a lease time-to-live query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseTtl {
-    /// Seconds left, -1 when there is no such lease.
+    /// The remaining TTL in seconds, or -1 if the lease does not exist.
     pub ttl: i64,
-    /// Seconds granted.
+    /// The granted TTL in seconds.
     pub granted_ttl: i64,
-    /// The keys attached, when asked for.
+    /// The attached keys, if they were requested.
     pub keys: Vec<bytes::Bytes>,
 }
 
-/// Answers the question `id` of another member.
+/// Sends the response to another member's RPC `id`.
 pub fn reply(context: &Context, to: NodeId, id: u64, said: Result<Said, RequestError>) {
     let (error, answer) = match said {
         Ok(said) => (String::new(), Some(said)),

@@ -1,6 +1,6 @@
-//! Since when each other member has been heard without interruption.
+//! Tracks how long each peer has been in uninterrupted contact.
 //!
-//! Silence for an election timeout is an interruption, and so is the end of its process.
+//! Contact is interrupted if the peer is silent for an election timeout or its process exits.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -14,7 +14,7 @@ struct Contact {
     last: Duration,
 }
 
-/// When each peer was first and last heard. Times are the member's monotonic ones.
+/// The times of the first and the latest message from each peer, on this member's monotonic clock.
 #[derive(Default)]
 pub struct Contacts {
     silence_max: Duration,
@@ -22,12 +22,12 @@ pub struct Contacts {
 }
 
 impl Contacts {
-    /// Nobody was heard yet. A member silent for `silence_max` is out of contact.
+    /// Creates an empty table. A peer that is silent for `silence_max` is out of contact.
     pub fn new(silence_max: Duration) -> Contacts {
         Contacts { silence_max, peers: Mutex::default() }
     }
 
-    /// A message of `peer` came at `now`.
+    /// Records that a message from `peer` arrived at `now`.
     pub fn heard(&self, peer: NodeId, now: Duration) {
         let mut peers = self.peers.lock().expect("not poisoned");
         let contact = peers.entry(peer).or_insert(Contact { since: now, last: now });
@@ -37,12 +37,12 @@ impl Contacts {
         contact.last = now;
     }
 
-    /// The process of `peer` is gone.
+    /// Records that the process of `peer` has exited.
     pub fn lost(&self, peer: NodeId) {
         self.peers.lock().expect("not poisoned").remove(&peer);
     }
 
-    /// Since when `peer` is in contact; none when it is not.
+    /// The start of the current contact with `peer`, or `None` if it is out of contact.
     pub fn since(&self, peer: NodeId, now: Duration) -> Option<Duration> {
         let peers = self.peers.lock().expect("not poisoned");
         peers.get(&peer).filter(|contact| now <= contact.last + self.silence_max).map(|contact| contact.since)

@@ -1,7 +1,7 @@
-//! The one translator between the core's messages and the bytes that members exchange.
+//! Converts between the Raft core's messages and the peer wire format.
 //!
-//! Everything that arrives is hostile until it has been read here: wrong cluster, wrong recipient, missing parts
-//! and unordered entries are refused with a reason.
+//! Incoming bytes are untrusted until they are decoded here. A message is rejected, with a reason, if it has the wrong
+//! cluster, recipient or sender, lacks a required part, or has too many entries.
 
 use std::collections::BTreeSet;
 
@@ -15,28 +15,28 @@ use prost::Message as _;
 use crate::env::{Context, Ids, MessageKind};
 use crate::state::published::Published;
 
-/// Entries in one message, above which it is refused before anything is built from it.
+/// The maximum number of entries in a message. A larger message is rejected before its entries are converted.
 const ENTRIES_MAX: usize = 65_536;
 
-/// An envelope no longer than this has no payload to speak of.
+/// An envelope up to this size has a negligible payload, so copying it is cheap.
 const SHORT_BYTES: usize = 96;
 
-/// What an envelope held.
+/// The decoded content of an envelope.
 #[derive(Debug)]
 pub enum Content {
-    /// A message of the core.
+    /// A Raft message.
     Raft(Message),
-    /// A piece of a snapshot.
+    /// A chunk of a Raft snapshot.
     SnapshotChunk(pb::SnapshotChunk),
-    /// The answer to one.
+    /// The acknowledgment of snapshot chunks.
     SnapshotAck(pb::SnapshotAck),
-    /// A question.
+    /// A peer RPC request.
     Ask(pb::Ask),
-    /// An answer.
+    /// A peer RPC response.
     Answer(pb::Answer),
 }
 
-/// Why an envelope was refused.
+/// The reason why an envelope was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused(String);
 
@@ -52,8 +52,8 @@ fn envelope(ids: Ids, to: NodeId, body: pb::envelope::Body) -> Bytes {
     envelope.encode_to_vec().into()
 }
 
-/// Encodes a message of the core. Candidates and leaders say that they listen at `urls`: who hears them may not know
-/// them yet.
+/// Encodes a Raft message. Vote requests and heartbeats include the sender's peer `urls`, because the recipient may not
+/// know the sender yet.
 pub fn encode_raft(ids: Ids, urls: &[String], to: NodeId, message: Message) -> (MessageKind, Bytes) {
     let introduces = matches!(message.body, Body::VoteRequest { .. } | Body::Heartbeat { .. });
     let (kind, body) = raft_body(message.body);
@@ -68,30 +68,30 @@ pub fn encode_raft(ids: Ids, urls: &[String], to: NodeId, message: Message) -> (
     (kind, envelope.encode_to_vec().into())
 }
 
-/// Encodes a piece of a snapshot.
+/// Encodes a snapshot chunk.
 pub fn encode_chunk(ids: Ids, to: NodeId, chunk: pb::SnapshotChunk) -> Bytes {
     envelope(ids, to, pb::envelope::Body::SnapshotChunk(chunk))
 }
 
-/// Encodes the answer to one.
+/// Encodes a snapshot acknowledgment.
 pub fn encode_ack(ids: Ids, to: NodeId, ack: pb::SnapshotAck) -> Bytes {
     envelope(ids, to, pb::envelope::Body::SnapshotAck(ack))
 }
 
-/// Encodes a question.
+/// Encodes a peer RPC request.
 pub fn encode_ask(ids: Ids, to: NodeId, ask: pb::Ask) -> Bytes {
     envelope(ids, to, pb::envelope::Body::Ask(ask))
 }
 
-/// Encodes an answer.
+/// Encodes a peer RPC response.
 pub fn encode_answer(ids: Ids, to: NodeId, answer: pb::Answer) -> Bytes {
     envelope(ids, to, pb::envelope::Body::Answer(answer))
 }
 
-/// Reads an envelope that claims to come from `from`. Where the sender listens, when it says so, and what it says.
+/// Decodes an envelope that must come from `from`. Returns the sender's peer URLs, if included, and the content.
 pub fn decode(bytes: &Bytes, ids: Ids, from: NodeId) -> Result<(Vec<String>, Content), Refused> {
     let refuse = |reason: String| Err(Refused(reason));
-    // From a slice it is quicker, but payloads are copied.
+    // Decoding from a slice is faster, but it copies payloads.
     let decoded =
         if bytes.len() <= SHORT_BYTES { pb::Envelope::decode(&bytes[..]) } else { pb::Envelope::decode(bytes.clone()) };
     let envelope = match decoded {
@@ -202,7 +202,7 @@ fn raft_message(raft: pb::Raft) -> Result<Message, &'static str> {
         },
         B::Heartbeat(m) => Body::Heartbeat { commit: Index(m.commit), round: Round(m.round) },
         B::HeartbeatResponse(m) => Body::HeartbeatResponse { round: Round(m.round) },
-        // Only the shell may tell the core that a snapshot is here: after its bytes are.
+        // Only this member may pass a snapshot message to the core, after it has received the snapshot's data.
         B::Snapshot(_) => return Err("a snapshot without its content"),
         B::ReadRequest(m) => Body::ReadRequest { context: ReadContext(m.context) },
         B::ReadResponse(m) => Body::ReadResponse { context: ReadContext(m.context), index: Index(m.index) },
@@ -236,7 +236,7 @@ fn from_entry(entry: pb::Entry) -> Entry {
     Entry { term: Term(entry.term), index: Index(entry.index), payload }
 }
 
-/// A snapshot's name on the wire.
+/// Converts snapshot metadata to its wire format.
 pub fn meta_to_proto(meta: &SnapshotMeta) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         index: meta.index.0,
@@ -257,7 +257,7 @@ fn configuration_from_proto(configuration: &pb::Configuration) -> Configuration 
     Configuration { voters: ids(voters), outgoing: ids(outgoing), learners: ids(learners) }
 }
 
-/// Back from [`meta_to_proto`].
+/// The inverse of [`meta_to_proto`].
 pub fn meta_from_proto(meta: &pb::SnapshotMeta) -> SnapshotMeta {
     SnapshotMeta {
         index: Index(meta.index),
@@ -266,7 +266,7 @@ pub fn meta_from_proto(meta: &pb::SnapshotMeta) -> SnapshotMeta {
     }
 }
 
-/// Encodes and sends messages of the core.
+/// Encodes and sends Raft messages.
 pub fn send_all(context: &Context, published: &Published, messages: Vec<(NodeId, Message)>) {
     let urls = published.peer_urls();
     for (to, message) in messages {

@@ -1,7 +1,8 @@
-//! What members say to each other.
+//! The protocol between members.
 //!
-//! Begin with [`message`]: every byte between members passes it. Beside Raft's messages there are questions ([`ask`]) and
-//! [`snapshot`]s; [`contacts`] knows who has been heard. The sockets are in `ports/peers`.
+//! Start reading at [`message`], which encodes and decodes all peer traffic. Besides Raft messages, there are peer RPCs
+//! ([`ask`]) and Raft [`snapshot`] transfers. [`contacts`] tracks which peers are in contact. The connections are in
+//! `ports/peers`.
 //!
 //! Imports `disk`, `consensus`, `state` and `env`.
 

@@ -1,16 +1,16 @@
-//! The pieces of a snapshot in the hands of its receiver, put back into order.
+//! Reorders the chunks of an incoming Raft snapshot.
 //!
-//! Pieces come in any order, some more than once. What follows the part already taken in is handed out; what lies
-//! behind a gap is held, within a bound. A piece that does not fit is dropped: its sender will send it again.
+//! Chunks can arrive out of order or more than once. The next chunk in sequence is delivered, and chunks after a gap
+//! are buffered up to a limit. A chunk that does not fit is dropped, and the sender retransmits it.
 
 use std::collections::BTreeMap;
 
 use super::window::Piece;
 
-/// Pieces that have arrived and wait for those before them.
+/// A reorder buffer for snapshot chunks.
 #[derive(Debug)]
 pub struct Assembly {
-    /// Pieces and bytes held behind a gap at most.
+    /// The maximum number of chunks and of bytes to buffer after a gap.
     max: (usize, usize),
     received: u64,
     held: BTreeMap<u64, Piece>,
@@ -19,12 +19,12 @@ pub struct Assembly {
 }
 
 impl Assembly {
-    /// Nothing has arrived; behind a gap there is room for what a sender may have under way.
+    /// Creates an empty buffer. The limits should cover what the sender may have in flight.
     pub fn new(pieces_max: usize, bytes_max: usize) -> Assembly {
         Assembly { max: (pieces_max, bytes_max), received: 0, held: BTreeMap::new(), bytes: 0, ended: false }
     }
 
-    /// Takes a piece that arrived.
+    /// Adds a received chunk.
     pub fn take(&mut self, piece: Piece) {
         let known = piece.offset < self.received || self.held.contains_key(&piece.offset) || self.ended;
         let next = piece.offset == self.received;
@@ -35,7 +35,7 @@ impl Assembly {
         }
     }
 
-    /// The next piece of the stream, when it is here. It counts as received.
+    /// Removes the next chunk in sequence, if it has arrived, and counts it as received.
     pub fn pop(&mut self) -> Option<Piece> {
         let piece = self.held.remove(&self.received)?;
         self.bytes -= piece.data.len();
@@ -44,12 +44,12 @@ impl Assembly {
         Some(piece)
     }
 
-    /// Everything before this offset was handed out.
+    /// The offset up to which all bytes have been delivered.
     pub fn received(&self) -> u64 {
         self.received
     }
 
-    /// Where the pieces begin that are held behind a gap.
+    /// The offsets of the chunks that are buffered after a gap.
     pub fn held(&self) -> Vec<u64> {
         self.held.keys().copied().collect()
     }

@@ -1,7 +1,7 @@
-//! The whole state, for a member that lags.
+//! Raft snapshots: transfers the whole state to a member that has fallen behind.
 //!
-//! Begin with [`send`], which keeps a `window` of pieces under way; [`receive`] puts them into order (`assembly`), and stores
-//! their [`values`].
+//! Start reading at [`send`], which keeps a sliding `window` of chunks in flight. [`receive`] reorders the chunks
+//! (`assembly`) and stores their [`values`].
 
 mod assembly;
 pub mod receive;

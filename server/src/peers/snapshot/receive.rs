@@ -1,11 +1,11 @@
-//! Takes a snapshot in: pieces become index rows in memory and values in our own log.
+//! Receives a Raft snapshot. It builds the key index in memory and writes the values to the local WAL.
 //!
-//! Nothing of the present state changes before the last piece has arrived and the whole has been checked against
-//! the sender's state hash; then the core decides whether the snapshot is still wanted. Values are durable in the log
-//! when their pieces are acknowledged, and never in memory together.
+//! The current state does not change until the last chunk has arrived and the result matches the sender's state hash.
+//! The Raft core then decides whether the snapshot is still needed. Values are durable in the WAL before their chunks
+//! are acknowledged, and are never all in memory at once.
 //!
-//! One transfer at a time. A newer one, of a new leader or of a sender that began anew, takes its place from the
-//! beginning; what is left of an older one is not heard any more.
+//! There is one transfer at a time. A newer transfer, from a new leader or from a sender that started over, replaces it
+//! and starts from the beginning. Late chunks of the replaced transfer are rejected.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,21 +33,21 @@ use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
-/// A transfer without news for this long is forgotten. Its sender gives up earlier.
+/// A transfer that is idle for this long is discarded. The sender's timeout is shorter.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Transfers remembered as over.
+/// The number of superseded transfers to remember.
 const OVER_MAX: usize = 16;
 
-/// The driver's side: hands pieces to the task of their transfer.
+/// The driver's side of the receiver, which routes chunks to the task of their transfer.
 pub struct Receiver {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     values: Arc<ArrivedValues>,
-    /// The entry of the newest snapshot that began to arrive.
+    /// The index of the snapshot that most recently started to arrive.
     newest: u64,
     current: Option<Current>,
-    /// Transfers whose place was taken: a late piece of theirs must not take it back.
+    /// Superseded transfers. A late chunk of one of them must not displace the current transfer.
     over: VecDeque<(NodeId, u64)>,
     tasks: u64,
 }
@@ -76,15 +76,15 @@ impl Receiver {
         }
     }
 
-    /// Takes a piece.
+    /// Handles a received chunk.
     pub fn chunk(&mut self, from: NodeId, chunk: pb::SnapshotChunk) {
         let (id, now) = ((from, chunk.transfer), self.context.now());
-        // What cannot be stored is not begun either: the sender repeats itself, and lets go of it if that takes long.
+        // Drop chunks that cannot be stored. The sender retransmits, and eventually abandons the transfer.
         if PIECE_BYTES_MAX < chunk.data.len() || self.context.space.room() == Room::None {
             return;
         }
         if self.over.contains(&id) {
-            // Its sender leads again, and did not notice that another one did meanwhile.
+            // The sender is the leader again, and did not notice that another member was the leader in between.
             return self.refuse(from, chunk.transfer, "another transfer took its place");
         }
         if self.current.as_ref().is_none_or(|c| (c.from, c.transfer) != id) && !self.begin(from, &chunk) {
@@ -93,17 +93,18 @@ impl Receiver {
         let current = self.current.as_mut().expect("begun, if it was not there");
         current.heard = now;
         current.term = current.term.max(chunk.term);
-        // A full queue means that the sender repeats itself: it will again.
+        // A full queue means that the sender is retransmitting, so it is safe to drop the chunk.
         if let Err(TrySendError::Closed(_)) = current.pieces.try_send(chunk) {
-            // It could not be taken in, and the word of that may have been lost.
+            // The transfer has failed, and the acknowledgment that reported this may have been lost.
             self.refuse(from, id.1, "the transfer has failed here");
         }
     }
 
-    /// Makes room for another transfer. False when it has to wait, or comes too late.
+    /// Starts a new transfer, replacing the current one. Returns false if the new one is obsolete or has to wait.
     fn begin(&mut self, from: NodeId, chunk: &pb::SnapshotChunk) -> bool {
         let index = chunk.meta.as_ref().map_or(0, |meta| meta.index);
-        // (A member that joins may get the empty state its cluster was founded with; the core knows whether it needs it.)
+        // Index 0 is allowed: a joining member may be sent the bootstrap state, and the core decides whether it is
+        // needed.
         if 0 < index && index <= self.shared.applied_index().0 && !self.context.damage.awaits_state() {
             self.refuse(from, chunk.transfer, "this member is past that entry");
             return false;
@@ -120,7 +121,7 @@ impl Receiver {
         self.newest = index;
         self.tasks += 1;
         let limits = self.context.config.limits;
-        // A sender has fewer under way.
+        // The queue is larger than the sender's window.
         let (pieces, queue) = mpsc::channel(2 * limits.snapshot_pieces);
         let task = Task {
             context: self.context.clone(),
@@ -145,17 +146,17 @@ impl Receiver {
         acknowledge(&self.context, to, pb::SnapshotAck { transfer, error: why.into(), ..Default::default() });
     }
 
-    /// Forgets a transfer that has gone quiet.
+    /// Discards an idle transfer, and cached values that are no longer needed.
     pub fn tick(&mut self, now: Duration) {
         if self.current.as_ref().is_some_and(|c| c.heard + IDLE_MAX < now) {
             self.current = None;
         }
         if self.newest <= self.shared.applied_index().0 {
-            self.values.forget(); // entries have come instead
+            self.values.forget(); // The member has caught up through entries instead.
         }
     }
 
-    /// A snapshot is about to be installed.
+    /// Called just before a snapshot is installed.
     pub fn installs(&self) {
         self.values.forget();
     }
@@ -172,7 +173,7 @@ struct Task {
     values: Arc<ArrivedValues>,
     from: NodeId,
     transfer: u64,
-    /// Tells the sender whether its pieces are still where it left them.
+    /// Identifies this task, so that the sender can detect that the receiver has started over.
     name: u64,
     decoder: BlockDecoder,
     rebuild: Rebuild,
@@ -222,7 +223,7 @@ impl Task {
         }
     }
 
-    /// Takes in what follows the part that is here.
+    /// Decodes and stores the chunks that are next in sequence.
     async fn take_in(&mut self, meta: &pb::SnapshotMeta, term: u64) -> Result<(), String> {
         let (mut bytes, mut last) = (0, false);
         while let Some(piece) = self.assembly.pop() {
@@ -266,7 +267,7 @@ impl Task {
         sent.map_err(|_| "this member stops".into())
     }
 
-    /// Stores the values that came along.
+    /// Writes the received values to the WAL.
     async fn carry(&mut self) -> Result<(), String> {
         if self.rebuild.arrived().is_empty() {
             return Ok(());

@@ -1,18 +1,18 @@
-//! Sends the state to a member that lacks entries we no longer hold.
+//! Sends a Raft snapshot to a member that needs entries that the leader no longer has.
 //!
-//! The state is a pinned copy, so the transfer holds up nobody; the values are read from the log while it goes on, so
-//! it needs no memory for them, and a [`Hold`] keeps their segments. Pieces travel as ordinary
-//! messages and may be lost, repeated or overtaken: `window` sees to that, [`Pace`] to the rate.
+//! The snapshot is a pinned copy of the state, so the transfer blocks nothing. Values are streamed from the WAL instead
+//! of being loaded into memory, and a [`Hold`] keeps their segments. Chunks are sent as ordinary messages and may be
+//! lost, duplicated or reordered. `window` handles retransmission, and [`Pace`] limits the rate.
 //!
-//! A transfer belongs to this process and this receiver, not to a connection or a reign. After a broken connection, a
-//! pause of either side, or an election that this member wins again, it goes on from what the receiver holds. It ends
-//! when the receiver refuses or has begun anew (a restart), when another member leads, and when nothing was heard for
-//! [`STALL_MAX`]: then its hold and its memory are given back, and the next transfer begins at the beginning. After a
-//! silence that is a while later: a receiver whose disk is full stays silent, and this member's log must get rid of segments
-//! meanwhile.
+//! A transfer is tied to the sending and receiving processes, not to a connection or a term. It resumes from what the
+//! receiver has after a broken connection, a pause of either side, or an election that this member wins again. It ends
+//! if the receiver rejects it or restarts, if another member becomes the leader, or if it makes no progress for
+//! [`STALL_MAX`]. Its hold and memory are then released, and the next transfer starts from the beginning. After a stall
+//! the next transfer is delayed: a receiver with a full disk stays silent, and the sender needs time to free its own
+//! WAL segments.
 //!
-//! The next leader cannot go on with it: only this process knows where the pieces are cut, and only its state is pinned. For
-//! that, members would have to store half a snapshot, under a name for its state on which all of them agree.
+//! A new leader cannot resume a transfer, because only the sending process knows the chunk boundaries and has the
+//! pinned state. That would require members to store partial snapshots under an identifier that they all agree on.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,25 +39,25 @@ use crate::state::State;
 use crate::state::shared::Shared;
 use crate::state::values::ValueReader;
 
-/// Bytes of one piece at most. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be less.
+/// The maximum chunk size. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be lower.
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;
-/// A transfer without news from its receiver ends after this.
+/// A transfer is abandoned if the receiver acknowledges nothing new for this long.
 pub const STALL_MAX: Duration = Duration::from_secs(30);
-/// Until a state that could not be read completely is sent anew: it would fail at the same value, most likely.
+/// The delay before a retry after a value was unreadable. The retry is likely to fail at the same value.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(30);
-/// Until one is sent anew to a receiver that was silent.
+/// The delay before a retry after the receiver was silent.
 const SILENCE_PAUSE: Duration = Duration::from_secs(15);
-/// Answers waiting for the sending task.
+/// The capacity of the sending task's queue of acknowledgments.
 const ANSWER_QUEUE: usize = 64;
-/// However little may be sent per second, it is sent in so many pieces or more.
+/// With a low rate limit, chunks are made smaller so that at least this many are sent per second.
 const PIECES_PER_SECOND_MIN: u64 = 4;
 const PIECE_BYTES_MIN: usize = 1024;
-/// Records whose values are read together.
+/// The maximum number of records whose values are read in one batch.
 const RECORDS_MAX: usize = 256;
-/// A sender looks around at least this often.
+/// The maximum time that a sender waits before it checks its leadership and its timeout again.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The transfers that go on, by receiver, and the way of answers to them.
+/// The outgoing snapshot transfers, by receiver. It routes acknowledgments to them.
 pub struct Transfers {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -75,7 +75,7 @@ struct Running {
 }
 
 impl Transfers {
-    /// None yet.
+    /// Creates an empty set of transfers.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<Transfers> {
         Arc::new(Transfers {
             context: context.clone(),
@@ -88,15 +88,16 @@ impl Transfers {
         })
     }
 
-    /// Begins to send the present state to `to`, or lets a transfer go on that is still of use: one that ends no earlier
-    /// than the log's `first` entry. Says after which entry that state is at the earliest: the driver, which calls this,
-    /// must not wait for the state.
+    /// Starts sending the current state to `to`, unless a running transfer is still useful because the Raft log, which
+    /// starts at `first`, can continue from its snapshot. Returns a lower bound of the snapshot's index. It is only a
+    /// bound because the caller is the driver, which must not wait for the state's lock.
     pub fn begin(self: &Arc<Self>, to: NodeId, first: Index) -> Index {
         if let Some(index) = self.goes_on(to, first) {
             return index;
         }
         let index = self.shared.applied_index();
-        // Distinct between process lives as well: a receiver may still hold half of an earlier one's transfer.
+        // Transfer IDs must differ between process incarnations, because a receiver may still have part of an old
+        // transfer.
         let count = self.next.fetch_add(1, Ordering::Relaxed);
         let transfer = self.context.env.seed.rotate_left(17).wrapping_add(count).max(1);
         let (answers, queue) = mpsc::channel(ANSWER_QUEUE);
@@ -118,7 +119,7 @@ impl Transfers {
         index
     }
 
-    /// Takes a receiver's answer.
+    /// Routes a receiver's acknowledgment to its transfer.
     pub fn acknowledged(&self, from: NodeId, ack: pb::SnapshotAck) {
         let running = self.running.lock().expect("not poisoned");
         if let Some(running) = running.get(&from).filter(|r| r.transfer == ack.transfer) {
@@ -126,18 +127,18 @@ impl Transfers {
         }
     }
 
-    /// How often a receiver has taken something in.
+    /// The number of acknowledgments that have reported progress.
     pub fn news(&self) -> u64 {
         self.news.load(Ordering::Relaxed)
     }
 
-    /// A running transfer to `to` that ends at an entry after which nothing is forgotten.
+    /// The snapshot index of the running transfer to `to`, if the Raft log still has all entries after that index.
     fn goes_on(&self, to: NodeId, first: Index) -> Option<Index> {
         let running = self.running.lock().expect("not poisoned");
         running.get(&to).map(|running| running.index).filter(|index| first <= index.next())
     }
 
-    /// Whether the transfer was still the one that counts.
+    /// Unregisters a transfer. Returns false if another transfer had already replaced it.
     fn end(&self, to: NodeId, transfer: u64) -> bool {
         let mut running = self.running.lock().expect("not poisoned");
         let current = running.get(&to).is_some_and(|r| r.transfer == transfer);
@@ -156,12 +157,12 @@ struct Sender {
     meta: SnapshotMeta,
     window: Window,
     answers: mpsc::Receiver<pb::SnapshotAck>,
-    /// Which of the receiver's tasks holds our pieces.
+    /// The ID of the receiver's task that has our chunks.
     receiver: Option<u64>,
-    /// When it last told us something new.
+    /// When the receiver last reported progress.
     heard: Duration,
     done: bool,
-    /// After a failure: until the next transfer may begin.
+    /// The delay after a failure before the next transfer may start.
     pause: Duration,
 }
 
@@ -177,7 +178,7 @@ impl Sender {
             let Ok(()) = self.context.sleep(self.pause).await else { return };
         }
         if !self.transfers.end(to, self.transfer) {
-            return; // another transfer took its place, and will tell how that one ended
+            return; // A newer transfer has replaced this one, and will report its own outcome.
         }
         match &outcome {
             Ok(()) => {
@@ -202,7 +203,7 @@ impl Sender {
         };
         let piece_bytes = config.snapshot_piece_bytes.clamp(1, most);
         let shared = self.transfers.shared.clone();
-        // At the cluster's level, not at ours: the receiver may be of a lower release.
+        // Encode at the cluster version, not at this member's, because the receiver may run an older release.
         let own = config.mutants.on(Mutant::SnapshotAtOwnLevel);
         let records = records::of(state, if own { config.release } else { state.cluster().level() });
         let mut stream = Stream::new(records, self.meta.index, piece_bytes);
@@ -238,7 +239,8 @@ impl Sender {
         tracing::error!(remote_peer_id = %self.to, reason, "a value cannot be read, so that no snapshot can be sent; next: move leadership to another member, then replace this one");
     }
 
-    /// The term in which this member leads; none while nobody does.
+    /// The term in which this member is the leader. Returns `None` if there is no leader, and an error if another
+    /// member is the leader.
     fn reign(&self) -> Result<Option<Term>, String> {
         let standing = self.transfers.consensus.standing();
         match standing.leader {
@@ -256,7 +258,7 @@ impl Sender {
         let turn = self.transfers.pace.book(piece.data.len(), rate, self.context.now());
         while self.context.now() < turn {
             if self.reign()?.is_none() {
-                return Ok(()); // as if it were lost
+                return Ok(()); // The chunk is treated as lost.
             }
             self.wait(Some(turn)).await?;
         }
@@ -275,7 +277,7 @@ impl Sender {
         Ok(())
     }
 
-    /// Waits for an answer, for `until`, and never long.
+    /// Waits for an acknowledgment or until `until`, but for at most `LOOK_INTERVAL`.
     async fn wait(&mut self, until: Option<Duration>) -> Result<(), String> {
         let now = self.context.now();
         let pause = until.map_or(LOOK_INTERVAL, |until| until.saturating_sub(now)).min(LOOK_INTERVAL);
@@ -307,12 +309,12 @@ impl Sender {
     }
 }
 
-/// The state as a stream of bytes, cut into pieces.
+/// Encodes the state as a byte stream and splits it into chunks.
 struct Stream<I> {
     records: I,
     encoder: Option<BlockEncoder>,
     piece_bytes: usize,
-    /// Encoded and not yet cut.
+    /// Encoded bytes that are not in a chunk yet.
     ready: BytesMut,
     offset: u64,
     scratch: Vec<u8>,
@@ -324,7 +326,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
         Stream { records, encoder, piece_bytes, ready: BytesMut::new(), offset: 0, scratch: Vec::new() }
     }
 
-    /// Records for a piece at most, and where their values are.
+    /// Returns up to one chunk's worth of records, and the locations of their values.
     fn some_records(&mut self) -> (Vec<records::Record<'a>>, Vec<ValueRef>) {
         let (mut records, mut places, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < self.piece_bytes
@@ -339,7 +341,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
         (records, places)
     }
 
-    /// The next piece; none after the last. The error says which value cannot be read.
+    /// Returns the next chunk, or `None` after the last one. An error identifies the value that cannot be read.
     async fn next(&mut self, reader: &ValueReader) -> Result<Option<Piece>, String> {
         if self.encoder.is_none() && self.ready.is_empty() {
             return Ok(None);
@@ -357,7 +359,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
                 encoder.push(kind, &self.scratch);
                 if 0 < encoder.ready_bytes() {
                     self.ready.extend_from_slice(&encoder.take());
-                    // A block is some work: others have their turn.
+                    // Yield to other tasks after encoding each block.
                     tokio::task::yield_now().await;
                 }
             }

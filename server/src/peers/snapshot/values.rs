@@ -1,9 +1,9 @@
-//! Stores the values of snapshots that arrive, each once.
+//! Stores the values of incoming Raft snapshots, and deduplicates them across transfers.
 //!
-//! When leaders change during a transfer, the next one begins at the beginning and sends mostly the same values again.
-//! They lie in our log already, and there they stay: this member applies nothing meanwhile, so no newer checkpoint lets
-//! segments go. So a value is found again by the change that wrote it, until this member has come that far in one way or
-//! another. Otherwise the copies of several leaders could fill the disk.
+//! If the leader changes during a transfer, the new leader starts over and sends mostly the same values. The earlier
+//! copies stay in the WAL, because this member applies nothing in the meantime and so takes no checkpoint that would
+//! free them. Without deduplication, the copies from several leaders could fill the disk. Values are therefore looked
+//! up by the revision that wrote them, until this member has caught up by a snapshot or by entries.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,10 +18,10 @@ use crate::env::{Context, point};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
-/// Shorter values are stored again: to remember them takes as much memory as they take on the disk.
+/// Shorter values are not deduplicated, because tracking them would take as much memory as they take disk space.
 const REMEMBERED_BYTES: u32 = 64;
 
-/// Where values lie that came with transfers, whether these have ended or not.
+/// The WAL locations of values received in current and earlier snapshot transfers.
 pub struct ArrivedValues {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -31,13 +31,13 @@ pub struct ArrivedValues {
 
 #[derive(Default)]
 struct Known {
-    /// With the checksums of the values.
+    /// The location and checksum of each value, by main revision and sub-revision.
     places: BTreeMap<(Revision, u32), (Place, u32)>,
     pins: Vec<Pin>,
 }
 
 impl ArrivedValues {
-    /// None yet; `log` stores them.
+    /// Creates an empty table. New values are written through `log`.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, log: Log) -> ArrivedValues {
         ArrivedValues { context: context.clone(), shared: shared.clone(), log, known: Mutex::default() }
     }
@@ -46,8 +46,8 @@ impl ArrivedValues {
         self.known.lock().expect("not poisoned")
     }
 
-    /// Makes these durable where they are not yet, and says where they lie, in their order. They stay there as long as
-    /// the pins live.
+    /// Durably stores the values that are not stored yet, and returns the locations of all of them, in order. The
+    /// locations stay valid while the pins exist.
     pub async fn store(&self, arrived: &[Arrived]) -> Result<(Vec<Place>, Vec<Pin>), String> {
         let (found, mut pins) = self.find(arrived);
         let missing: Vec<&Arrived> =
@@ -72,7 +72,7 @@ impl ArrivedValues {
             ((place.len, *crc) == (one.value.len, one.value.crc)).then_some(*place)
         };
         let found: Vec<Option<Place>> = arrived.iter().map(find).collect();
-        // Before the lock goes: until then they are pinned for us.
+        // Pin the values before releasing the lock, because `known` keeps them pinned only until then.
         let pin = self.shared.values().pin(found.iter().flatten());
         (found, vec![pin])
     }
@@ -90,12 +90,12 @@ impl ArrivedValues {
         known.places.extend(placed.into_iter().map(|(one, place)| (one.change, (place, one.value.crc))));
     }
 
-    /// Forgets them all. Their segments may go with the next checkpoint, unless a transfer under way has pinned them too.
+    /// Forgets all values. The next checkpoint can free their segments, unless a running transfer has also pinned them.
     pub fn forget(&self) {
         let Known { places, pins } = std::mem::take(&mut *self.known());
         drop(pins);
         if !places.is_empty() {
-            // There may be millions, and who calls has heartbeats to answer.
+            // Drop them in another task: there may be millions, and the caller must keep responding to heartbeats.
             tokio::spawn(async move { drop(places) });
         }
     }

@@ -1,32 +1,31 @@
-//! The pieces of a snapshot that a sender has under way.
+//! The sender's sliding window of snapshot chunks, with selective retransmission.
 //!
-//! A snapshot is one stream of bytes, cut into pieces that keep their borders for as long as the transfer lives. The
-//! receiver says how much of the beginning it has taken in, and which later pieces it holds beyond a gap. So a lost
-//! piece costs that piece: the oldest one is sent again after a while without news, others as soon as later ones are
-//! known to have arrived. What is acknowledged is forgotten here; a receiver that begins anew cannot be served any
-//! more, and the transfer ends.
+//! A snapshot is a byte stream that is split into chunks, whose boundaries are fixed for the whole transfer. The
+//! receiver acknowledges a prefix of the stream and lists the chunks that it has buffered after a gap, so only lost
+//! chunks are retransmitted. The oldest chunk is retransmitted after a timeout, and others as soon as later ones are
+//! known to have arrived. Acknowledged chunks are discarded, so the transfer ends if the receiver starts over.
 //!
-//! Pure: times are given, nothing is sent.
+//! This is pure logic: the caller supplies the time and does the sending.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-/// The first guess of a round trip.
+/// The initial estimate of the round-trip time.
 const ROUND_TRIP_GUESS: Duration = Duration::from_millis(150);
-/// The oldest piece is sent again after three round trips without news, within these bounds; longer each time.
+/// The bounds of the retransmission timeout, which is three round trips and grows with each retry.
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
-/// A stretch of the stream.
+/// A chunk of the snapshot stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Where it begins.
+    /// The chunk's offset in the stream.
     pub offset: u64,
-    /// Its bytes.
+    /// The chunk's bytes.
     pub data: Bytes,
-    /// The stream ends behind it.
+    /// Whether this is the last chunk.
     pub last: bool,
 }
 
@@ -38,46 +37,46 @@ impl Piece {
 
 struct UnderWay {
     piece: Piece,
-    /// It waits to be sent, for the first time or again.
+    /// Whether the chunk is waiting to be sent or retransmitted.
     due: bool,
     sent: u32,
     sent_at: Duration,
-    /// The receiver holds it, behind a gap.
+    /// Whether the receiver has buffered the chunk after a gap.
     held: bool,
 }
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// Send this piece; `again` when it was sent before.
+    /// Send a chunk.
     Send {
-        /// The piece.
+        /// The chunk.
         piece: Piece,
-        /// It was sent before.
+        /// Whether this is a retransmission.
         again: bool,
     },
-    /// Nothing until then, but for news from the receiver.
+    /// Wait until this time or until an acknowledgment arrives.
     Wait(Duration),
-    /// Nothing is under way.
+    /// No chunks are in flight.
     Idle,
 }
 
-/// Pieces that are not acknowledged yet, and when each is sent again.
+/// The unacknowledged chunks and their retransmission state.
 pub struct Window {
-    /// Pieces and bytes under way at most.
+    /// The maximum number of chunks and of bytes in flight.
     max: (usize, usize),
     under_way: VecDeque<UnderWay>,
     bytes: usize,
     acknowledged: u64,
     round_trip: Duration,
-    /// Since when an answer is owed to us.
+    /// When the wait for the next acknowledgment started.
     waiting: Option<Duration>,
-    /// Repetitions of the oldest piece since the last news.
+    /// The number of retransmissions of the oldest chunk since the last progress.
     tries: u32,
 }
 
 impl Window {
-    /// Nothing under way, and room for so many pieces with so many bytes.
+    /// Creates an empty window with these limits.
     pub fn new(pieces_max: usize, bytes_max: usize) -> Window {
         Window {
             max: (pieces_max, bytes_max),
@@ -90,12 +89,12 @@ impl Window {
         }
     }
 
-    /// Whether another piece may be put under way. One always may when there is none.
+    /// Whether another chunk fits into the window. An empty window always accepts one.
     pub fn has_room(&self) -> bool {
         self.under_way.is_empty() || (self.under_way.len() < self.max.0 && self.bytes < self.max.1)
     }
 
-    /// Puts the stream's next piece under way.
+    /// Adds the stream's next chunk to the window.
     pub fn push(&mut self, piece: Piece) {
         let expected = self.under_way.back().map_or(self.acknowledged, |before| before.piece.end());
         assert_eq!(piece.offset, expected, "pieces follow each other");
@@ -103,7 +102,7 @@ impl Window {
         self.under_way.push_back(UnderWay { piece, due: true, sent: 0, sent_at: Duration::ZERO, held: false });
     }
 
-    /// What is due at `now`. A piece that is handed out counts as sent.
+    /// Returns the action that is due at `now`. A returned chunk counts as sent.
     pub fn next(&mut self, now: Duration) -> Next {
         let patience = (3 * self.round_trip).max(PATIENCE_MIN) * (1 << self.tries.min(3));
         let Some(oldest) = self.under_way.front_mut() else { return Next::Idle };
@@ -118,8 +117,8 @@ impl Window {
         Next::Send { piece: open.piece.clone(), again: 1 < open.sent }
     }
 
-    /// The receiver has taken in everything before `received`, and holds the pieces that begin at `held`. What was
-    /// never sent is not believed to have arrived. Whether that is news.
+    /// Processes an acknowledgment: the receiver has all bytes before `received`, and has buffered the chunks at the
+    /// offsets in `held`. Acknowledgments of unsent chunks are ignored. Returns whether there was progress.
     pub fn acknowledged(&mut self, received: u64, held: &[u64], now: Duration) -> bool {
         let (mut news, mut newest) = (false, Duration::ZERO);
         while let Some(taken) = self.under_way.pop_front_if(|oldest| oldest.piece.end() <= received && 0 < oldest.sent)
@@ -142,8 +141,8 @@ impl Window {
                 open.due = true;
             }
         }
-        // What was sent well before something that has arrived is lost: a broken connection costs its whole window, and
-        // must not cost a wait for each piece of it.
+        // A chunk sent well before one that has arrived is considered lost. A broken connection loses the whole window,
+        // and recovery must not take one timeout per chunk.
         let margin = self.round_trip / 4;
         for open in self.under_way.iter_mut().filter(|open| 0 < open.sent && !open.held) {
             open.due |= open.sent_at + margin < newest;
@@ -175,7 +174,7 @@ mod tests {
         window
     }
 
-    /// Offsets of what is due.
+    /// Returns the offsets of the chunks that are due to be sent.
     fn due(window: &mut Window, now: Duration) -> Vec<u64> {
         std::iter::from_fn(|| match window.next(now) {
             Next::Send { piece, .. } => Some(piece.offset),
@@ -242,7 +241,7 @@ mod tests {
         assert_eq!(window.next(at(9)), Next::Idle);
     }
 
-    /// Both halves over a network that loses, repeats and reorders by a fixed pattern.
+    /// Runs the sender and the receiver over a seeded network that drops, duplicates and reorders chunks.
     #[test]
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
