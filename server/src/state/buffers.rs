@@ -1,24 +1,24 @@
-//! Buffers for large answers, which come back when their client has taken them.
+//! A pool of buffers for large responses. A buffer returns to the pool once its response has been sent.
 //!
-//! The allocator would give their pages to the system between one list and the next, and the kernel would have to find and clear
-//! them again: a sixth of what a list costs.
+//! Without the pool, the allocator would return the pages to the kernel between range requests, and the kernel would
+//! have to allocate and zero them again. That takes a sixth of the cost of a large range request.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-/// Smaller buffers are the allocator's business.
+/// Smaller buffers are not pooled.
 const KEPT_BYTES_MIN: usize = 256 << 10;
-/// Of all that are free.
+/// The maximum total capacity of the free buffers.
 const FREE_BYTES_MAX: usize = 24 << 20;
 
-/// Those of one member.
+/// A member's buffer pool.
 #[derive(Clone, Default)]
 pub struct Buffers(Arc<Mutex<Free>>);
 
 #[derive(Default)]
 struct Free {
-    /// The one that came back last is behind the others.
+    /// The free buffers, with the most recently returned one last.
     buffers: Vec<Vec<u8>>,
     was_used: bool,
 }
@@ -30,7 +30,8 @@ impl Free {
 }
 
 impl Buffers {
-    /// An empty one with room for `len` bytes, and for a quarter more at most: limits count what is in it.
+    /// Returns an empty buffer with a capacity of at least `len` bytes. The capacity is at most a quarter larger,
+    /// because memory limits count only the contents.
     pub fn take(&self, len: usize) -> Vec<u8> {
         if len < KEPT_BYTES_MIN {
             return Vec::with_capacity(len);
@@ -38,11 +39,11 @@ impl Buffers {
         let mut free = self.free();
         free.was_used = true;
         let fitting = free.buffers.iter().rposition(|buffer| (len..=len + len / 4).contains(&buffer.capacity()));
-        // The next page of a list is a little longer or shorter.
+        // Allocate a little extra, because the next page of a paginated range differs slightly in size.
         fitting.map_or_else(|| Vec::with_capacity(len + len / 8), |at| free.buffers.remove(at))
     }
 
-    /// Its bytes. It comes back when the last of them is dropped.
+    /// Converts the buffer to `Bytes`. It returns to the pool when the last reference is dropped.
     pub fn lend(&self, buffer: Vec<u8>) -> Bytes {
         match (KEPT_BYTES_MIN..=FREE_BYTES_MAX / 4).contains(&buffer.capacity()) {
             true => Bytes::from_owner(Lent { buffer, home: self.clone() }),
@@ -50,12 +51,12 @@ impl Buffers {
         }
     }
 
-    /// Memory that free ones take.
+    /// The total capacity of the free buffers.
     pub fn bytes(&self) -> usize {
         self.free().bytes()
     }
 
-    /// Gives it back, unless a buffer was taken since the last call.
+    /// Releases the free buffers, unless a buffer was taken since the last call.
     pub fn clear_if_unused(&self) {
         let mut free = self.free();
         if !std::mem::take(&mut free.was_used) {

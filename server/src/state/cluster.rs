@@ -1,4 +1,4 @@
-//! What the cluster knows about itself: members, versions, alarms. Part of the replicated state.
+//! The cluster metadata in the replicated state: members, versions and alarms.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,35 +8,36 @@ use evenkeel_raft::{Configuration, NodeId};
 use super::level;
 use crate::release::{Release, Version};
 
-/// A member as the cluster knows it.
+/// A member's record in the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// Its name; empty until it has started once.
+    /// The member's name, which is empty until its first start.
     pub name: String,
-    /// Where it listens for members.
+    /// The URLs at which peers reach the member.
     pub peer_urls: Vec<String>,
-    /// Where it listens for clients.
+    /// The URLs at which clients reach the member.
     pub client_urls: Vec<String>,
-    /// It does not vote.
+    /// Whether the member is a learner, which does not vote.
     pub is_learner: bool,
-    /// The leader promotes it as soon as it has caught up.
+    /// Whether the leader promotes this learner as soon as it has caught up.
     pub promote_when_ready: bool,
-    /// The voter whose vote it takes when it is promoted. That one is a member until then.
+    /// The voter that this learner replaces when it is promoted. That voter remains a member until then.
     pub replaces: Option<u64>,
 }
 
 impl MemberInfo {
-    /// It has started once.
+    /// Whether the member has ever started.
     pub fn has_started(&self) -> bool {
         !self.name.is_empty()
     }
 
-    /// It votes, or it is a learner that the leader promotes automatically. A replacement keeps this role.
+    /// Whether the member is a voter, or a learner that the leader promotes automatically. A replacement keeps this
+    /// role.
     pub fn is_meant_to_vote(&self) -> bool {
         !self.is_learner || self.promote_when_ready
     }
 
-    /// As stored and sent.
+    /// Converts to the format used on disk and between members.
     pub fn to_proto(&self, id: u64) -> storepb::Member {
         storepb::Member {
             id,
@@ -49,7 +50,7 @@ impl MemberInfo {
         }
     }
 
-    /// Back from [`MemberInfo::to_proto`].
+    /// The inverse of [`MemberInfo::to_proto`].
     pub fn from_proto(member: storepb::Member) -> (u64, MemberInfo) {
         let info = MemberInfo {
             name: member.name,
@@ -62,35 +63,36 @@ impl MemberInfo {
         (member.id, info)
     }
 
-    /// As clients see it.
+    /// Converts to the client API's format.
     pub fn to_client(&self, id: u64) -> pb::Member {
         let MemberInfo { name, peer_urls, client_urls, is_learner, .. } = self.clone();
         pb::Member { id, name, peer_urls, client_urls, is_learner }
     }
 }
 
-/// What the cluster knows about itself.
+/// The cluster metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Cluster {
-    /// By member id.
+    /// The members, by ID.
     pub members: BTreeMap<u64, MemberInfo>,
-    /// Agreed API version; none before the first leader set it. Decides what entries mean and what is stored.
+    /// The cluster version, or `None` until the first leader sets it. It determines how entries are applied and what is
+    /// stored.
     pub version: Option<Version>,
-    /// Where an enabled downgrade goes.
+    /// The target version of the enabled downgrade, if any.
     pub downgrade: Option<Version>,
-    /// Revision and hash of the state right after the newest compaction. Kept, so that members can be compared at a
-    /// point that all of them pass, even after restarts. From cluster version 3.7 on.
+    /// The compact revision and the state hash just after the latest compaction. This gives members a common point of
+    /// comparison, even after restarts. It is stored from cluster version 3.7 on.
     pub compaction: Option<(i64, u128)>,
-    /// Active alarms: member and kind.
+    /// The active alarms, as member ID and alarm type.
     pub alarms: BTreeSet<(u64, i32)>,
-    /// Ids that were removed; they never return.
+    /// The IDs of removed members, which are never reused.
     pub removed: BTreeSet<u64>,
-    /// Who votes and who learns, as of the last applied entry; joint in the middle of a change.
+    /// The Raft configuration as of the last applied entry. It is a joint configuration during a change.
     pub configuration: Configuration,
 }
 
 impl Cluster {
-    /// A new cluster of these members.
+    /// The metadata of a cluster that is bootstrapped with these members.
     pub fn founded(members: BTreeMap<u64, MemberInfo>) -> Cluster {
         let ids = |learner| {
             let chosen = members.iter().filter(move |(_, info)| info.is_learner == learner);
@@ -105,47 +107,47 @@ impl Cluster {
         self.members.iter().filter(|(_, info)| !info.is_learner).map(|(id, info)| (*id, info))
     }
 
-    /// It is a member, and votes.
+    /// Whether `id` is a voting member.
     pub fn is_voter(&self, id: u64) -> bool {
         self.members.get(&id).is_some_and(|info| !info.is_learner)
     }
 
-    /// It is a member, and does not vote.
+    /// Whether `id` is a learner.
     pub fn is_learner(&self, id: u64) -> bool {
         self.members.get(&id).is_some_and(|info| info.is_learner)
     }
 
-    /// The voter whose vote this member is to take.
+    /// The voter that member `id` is going to replace, if any.
     pub fn predecessor(&self, id: u64) -> Option<u64> {
         self.members.get(&id)?.replaces
     }
 
-    /// Another member is to take the vote of this one.
+    /// Whether another member is going to replace member `id`.
     pub fn has_successor(&self, id: u64) -> bool {
         self.members.values().any(|info| info.replaces == Some(id))
     }
 
-    /// The members as they are stored and sent, by id.
+    /// The members in the format used on disk and between members, ordered by ID.
     pub fn records(&self) -> Vec<storepb::Member> {
         self.members.iter().map(|(id, info)| info.to_proto(*id)).collect()
     }
 
-    /// The members as clients see them, by id.
+    /// The members in the client API's format, ordered by ID.
     pub fn for_clients(&self) -> Vec<pb::Member> {
         self.members.iter().map(|(id, info)| info.to_client(*id)).collect()
     }
 
-    /// The level that the cluster version turns on.
+    /// The release whose features the cluster version enables.
     pub fn level(&self) -> Release {
         Release::turned_on_by(self.version)
     }
 
-    /// An alarm of this kind is active somewhere.
+    /// Whether any member has an active alarm of this type.
     pub fn alarmed(&self, kind: pb::AlarmType) -> bool {
         self.alarms.iter().any(|(_, active)| *active == kind as i32)
     }
 
-    /// As stored in checkpoints and snapshots. Nothing here is newer than the cluster version.
+    /// Converts to the format of checkpoints and Raft snapshots. The result has nothing newer than the cluster version.
     pub fn to_proto(&self) -> storepb::CheckpointMeta {
         assert!(self.compaction.is_none() || level::COMPACTION_HASH <= self.level(), "stored at this cluster version");
         storepb::CheckpointMeta {
@@ -165,7 +167,7 @@ impl Cluster {
         }
     }
 
-    /// Back from [`Cluster::to_proto`].
+    /// The inverse of [`Cluster::to_proto`].
     pub fn from_proto(meta: storepb::CheckpointMeta) -> Cluster {
         let ids = |ids: Vec<u64>| ids.into_iter().map(NodeId).collect();
         let version: Option<Version> = meta.cluster_version.parse().ok();

@@ -1,6 +1,7 @@
-//! What a request in the log does to the state: entry and state in, effects out.
+//! Applies the request in a Raft entry to the state, and returns its effect.
 //!
-//! Every member must decide alike here, whatever its build: what is new goes behind a [`level`].
+//! Every member must compute the same result, whichever release it runs. New behavior must therefore be gated on the
+//! cluster version (see [`level`]).
 
 use evenkeel_mvcc::{Command, Outcome};
 use evenkeel_proto::etcdserverpb as pb;
@@ -11,28 +12,29 @@ use super::{State, auth, level, quota};
 use crate::error::RequestError;
 use crate::release::Release;
 
-/// What came of a request.
+/// The effect of applying a request.
 pub enum Effect<'a> {
-    /// An alarm stands against it, or users and roles do.
+    /// The request was rejected by an alarm, by authorization, or by the rules for users and roles.
     Refused(RequestError),
-    /// It was this command about keys or leases.
+    /// The request was this command on keys or leases, with this outcome.
     Store(&'a Command, Outcome),
-    /// It was about users or roles.
+    /// The request changed users or roles.
     Users,
-    /// It was about the cluster itself, or means nothing at the cluster's level.
+    /// The request concerned the cluster metadata, or has no effect at the current cluster version.
     Cluster,
 }
 
-/// What only planted bugs look at: nothing of a member's own decides what an entry does.
+/// Member-local inputs that only mutants use. In the correct program, nothing local affects how an entry is applied.
 #[derive(Clone, Copy)]
 pub struct Planted {
-    /// Which are switched on.
+    /// The enabled mutants.
     pub mutants: Mutants,
-    /// What this member runs.
+    /// The release that this member runs.
     pub release: Release,
 }
 
-/// Applies the request of one entry; `command` is what it means to the store. When a value is absent, nothing has changed.
+/// Applies one entry's request. `command` is the request translated for the store. If a required value is not in
+/// memory, this returns an error and leaves the state unchanged.
 pub fn apply<'a>(
     state: &mut State,
     (index, term): (Index, Term),
@@ -60,7 +62,7 @@ pub fn apply<'a>(
     Ok(Effect::Store(command, outcome))
 }
 
-/// Whether what it touches has no bound but the number of keys.
+/// Whether the request can touch an unbounded number of keys.
 pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
     fn deletes_many(delete: &pb::DeleteRangeRequest) -> bool {
         !delete.range_end.is_empty()
@@ -80,13 +82,14 @@ pub fn may_take_long(request: &pb::InternalRaftRequest) -> bool {
         || request.txn.as_ref().is_some_and(has_long)
 }
 
-/// Whatever the member thought that proposed it, an entry is judged by the users and roles at its place in the log.
+/// Authorizes an entry against the users and roles at its position in the Raft log, regardless of any check by the
+/// proposing member.
 fn forbidden(state: &State, request: &pb::InternalRaftRequest, mutants: Mutants) -> Option<RequestError> {
     state.auth()?;
     state.authorise(&auth::caller(request), request).err().filter(|_| !mutants.on(Mutant::AuthNotAtApply))
 }
 
-/// Requests about users and roles. Below their data format they mean nothing.
+/// Applies requests that change users and roles. They have no effect until the data format supports users.
 fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'static> {
     if state.format() < request.data_format {
         state.set_auth(Default::default());
@@ -105,8 +108,8 @@ fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'s
     }
 }
 
-/// With an alarm raised, some requests are refused, on every member alike: with the space alarm what would make the
-/// store grow, with the corruption alarm everything about keys and leases.
+/// Returns the error if an active alarm rejects the request. NOSPACE rejects requests that would grow the store, and
+/// CORRUPT rejects requests on keys and leases. All members decide this identically.
 fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestError> {
     let grows = quota::cost(request).is_some();
     let touches = grows
@@ -120,7 +123,7 @@ fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestEr
     (grows && state.cluster().alarmed(pb::AlarmType::Nospace)).then_some(RequestError::NoSpace)
 }
 
-/// Requests about the cluster itself.
+/// Applies requests that change the cluster metadata.
 fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
     if let Some(set) = &request.cluster_version_set {
         level::set_cluster_version(state, &set.ver);

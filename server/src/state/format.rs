@@ -1,40 +1,42 @@
-//! The data format: which builds can read a member's files, and follow its cluster's log.
+//! The data format, which determines the builds that can read a member's files and apply its cluster's Raft log.
 //!
-//! | format | has |
+//! | Format | Adds |
 //! |---|---|
 //! | 1 | keys, leases, members |
-//! | 2 | users and roles; entries that name their caller |
+//! | 2 | users and roles; entries that identify their caller |
 //!
-//! It rises by an entry, when something is first asked for that needs it (`cluster/version.rs`), and never falls. So a cluster
-//! without users can go back to a build of format 1.
+//! A Raft entry raises the format when a request first needs it (`cluster/version.rs`), and the format is never
+//! lowered. A cluster that has never had users can therefore be rolled back to a build that supports only format 1.
 //!
-//! Such a build would overlook all that is new, and serve everybody. So wherever it could meet format 2 it finds something that
-//! it refuses: in a checkpoint the number, in a snapshot a kind of record, and in the entry, and in the answer to who wants to
-//! join, a cluster version above its own ([`fence`]).
+//! Such a build would ignore the new fields and serve every client without authentication. Format 2 therefore includes
+//! something that the build rejects wherever it could encounter it. A checkpoint has the format number, and a Raft
+//! snapshot has an unknown record kind. The entry that raises the format, and the response to a joining member, have a
+//! cluster version above the build's own ([`fence`]).
 
 use bytes::Bytes;
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 use prost::Message;
 
-/// That of the first release.
+/// The format of the first release.
 pub const FIRST: u32 = 1;
-/// The first that has users and roles.
+/// The first format with users and roles.
 pub const USERS: u32 = 2;
-/// The newest that this build knows.
+/// The newest format that this build supports.
 pub const NEWEST: u32 = evenkeel_storage::checkpoint::FORMAT_MAX;
 
-/// The cluster version that a build sees which does not know this format.
+/// The cluster version that is shown to a build without support for `format`, so that the build stops.
 pub fn fence(format: u32) -> String {
     format!("99.{format}.0")
 }
 
-/// The entry from which on the format is at least this.
+/// Builds the request that raises the data format to at least `data_format`.
 pub fn entry(data_format: u32) -> pb::InternalRaftRequest {
     let cluster_version_set = Some(membershippb::ClusterVersionSetRequest { ver: fence(data_format) });
     pb::InternalRaftRequest { data_format, cluster_version_set, ..Default::default() }
 }
 
-/// Reads an entry into an empty `request`, as this build means it, if it can follow.
+/// Decodes an entry into an empty `request`. Removes the version fence if this build supports the entry's data format,
+/// and fails otherwise.
 pub fn read(payload: Bytes, request: &mut pb::InternalRaftRequest) -> Result<(), Unreadable> {
     request.merge(payload).map_err(Unreadable::Malformed)?;
     if request.data_format != 0 {
@@ -46,13 +48,13 @@ pub fn read(payload: Bytes, request: &mut pb::InternalRaftRequest) -> Result<(),
 
 /// Why an entry cannot be applied.
 pub enum Unreadable {
-    /// It is no request.
+    /// The payload is not a valid request.
     Malformed(prost::DecodeError),
-    /// It has a format of later builds.
+    /// The entry requires a newer data format than this build supports.
     Later(String),
 }
 
-/// Refuses a format of later builds.
+/// Rejects a data format that is newer than this build supports.
 pub fn known(format: u32) -> Result<(), String> {
     if format <= NEWEST {
         return Ok(());

@@ -1,10 +1,11 @@
-//! Between the wire and the store: requests become commands and queries.
+//! Converts protobuf requests into the store's commands and queries.
 //!
-//! Nothing is decided here. A request that has no meaning (an unknown sort order, an empty operation) is an error;
-//! met in a log entry, which it cannot reach through our services, it becomes a command that the store refuses.
+//! This module only translates. An invalid request, such as one with an unknown sort order or an empty operation, is an
+//! error. The services never propose one, but if a Raft entry contains one, it becomes a command that the store
+//! rejects.
 //!
-//! The values in a decoded log entry are slices of its payload, so a value's place in the log is the payload's
-//! place plus the slice's offset: see [`value_ref`]. The way back is in `to_wire`.
+//! The values in a decoded entry are slices of its payload, so a value's WAL location is the payload's location plus
+//! the slice's offset (see [`value_ref`]). `to_wire` does the reverse conversion.
 
 mod asked;
 
@@ -20,9 +21,9 @@ use pb::request_op::Request as PbOp;
 
 pub use asked::asked_txn;
 
-/// Where a value lies in the log, given the payload it was decoded from and where that lies.
+/// Computes the WAL location of `value`, given the `payload` that it was decoded from and the payload's location.
 ///
-/// Panics when `value` is not a slice of `payload`: then the decoder copied, and the place would be a lie.
+/// Panics if `value` is not a slice of `payload`. That would mean that the decoder copied it and the location is wrong.
 pub fn value_ref(place: Place, payload: &Bytes, value: &Bytes) -> ValueRef {
     if value.is_empty() {
         return ValueRef::EMPTY;
@@ -33,18 +34,18 @@ pub fn value_ref(place: Place, payload: &Bytes, value: &Bytes) -> ValueRef {
     assert!(inside, "a value is a slice of its payload");
     ValueRef {
         segment: place.segment,
-        offset: place.offset + offset as u32, // Fits: the payload does.
+        offset: place.offset + offset as u32, // The offset fits, because the payload's length does.
         len: value.len() as u32,
         crc: evenkeel_storage::value_crc(value),
     }
 }
 
-/// A value that has no place yet: enough to check a request before it is proposed.
+/// A reference to a value that has no WAL location yet. It is sufficient to validate a request before proposing it.
 pub fn unplaced(value: &Bytes) -> ValueRef {
     ValueRef { len: u32::try_from(value.len()).unwrap_or(u32::MAX), ..ValueRef::EMPTY }
 }
 
-/// The command in a log entry; `None` when the entry is about something other than keys and leases.
+/// The store command in a Raft entry, or `None` if the entry does not concern keys or leases.
 pub fn command(request: &pb::InternalRaftRequest, place: impl Fn(&Bytes) -> ValueRef) -> Option<Command> {
     if let Some(request) = &request.put {
         return Some(Command::Put(put(request, &place)));
@@ -76,17 +77,17 @@ pub fn command(request: &pb::InternalRaftRequest, place: impl Fn(&Bytes) -> Valu
     None
 }
 
-/// An index in an entry; 0 is none.
+/// Converts an optional log index from the wire, where 0 means none.
 fn index(index: u64) -> Option<u64> {
     (index != 0).then_some(index)
 }
 
-/// What every store refuses: a put without a key.
+/// A command that the store always rejects: a put without a key.
 fn refused() -> Command {
     Command::Put(put(&pb::PutRequest::default(), &unplaced))
 }
 
-/// A put.
+/// Converts a put request.
 pub fn put(request: &pb::PutRequest, place: &impl Fn(&Bytes) -> ValueRef) -> Put {
     Put {
         key: Key::from(&*request.key),
@@ -98,12 +99,12 @@ pub fn put(request: &pb::PutRequest, place: &impl Fn(&Bytes) -> ValueRef) -> Put
     }
 }
 
-/// A deletion.
+/// Converts a delete request.
 pub fn delete_range(request: &pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange { interval: Interval::from_wire(&request.key, &request.range_end), prev_kv: request.prev_kv }
 }
 
-/// A range. The key is looked at before the order, as etcd does.
+/// Converts a range request. As in etcd, the key is validated before the sort order.
 pub fn range_query(request: &pb::RangeRequest) -> Result<RangeQuery, Error> {
     if request.key.is_empty() {
         return Err(Error::EmptyKey);
@@ -123,7 +124,7 @@ pub fn range_query(request: &pb::RangeRequest) -> Result<RangeQuery, Error> {
     })
 }
 
-/// A transaction.
+/// Converts a transaction.
 pub fn txn(request: &pb::TxnRequest, place: &impl Fn(&Bytes) -> ValueRef) -> Result<Txn, Error> {
     let ops = |ops: &[pb::RequestOp]| ops.iter().map(|request| op(request, place)).collect::<Result<Vec<_>, _>>();
     Ok(Txn {
@@ -139,12 +140,13 @@ fn op(request: &pb::RequestOp, place: &impl Fn(&Bytes) -> ValueRef) -> Result<Op
         Some(PbOp::RequestPut(request)) => Op::Put(put(request, place)),
         Some(PbOp::RequestDeleteRange(request)) => Op::DeleteRange(delete_range(request)),
         Some(PbOp::RequestTxn(request)) => Op::Txn(txn(request, place)?),
-        None => return Err(Error::KeyNotFound), // etcd's answer to an empty operation.
+        None => return Err(Error::KeyNotFound), // etcd's error for an empty operation.
     })
 }
 
-/// A comparison. A missing operand, or one of another kind, is zero, as in etcd. An unknown result means "equal" and
-/// an unknown target the version: only the entries of older builds have them (see [`asked_txn`]).
+/// Converts a comparison. As in etcd, an operand that is missing or of the wrong type counts as zero. An unknown result
+/// means "equal" and an unknown target means the version, but only entries from older builds have those (see
+/// [`asked_txn`]).
 fn compare(request: &pb::Compare) -> Compare {
     let result = match PbResult::try_from(request.result) {
         Ok(PbResult::Equal) | Err(_) => CompareResult::Equal,
@@ -178,7 +180,7 @@ fn compare(request: &pb::Compare) -> Compare {
     Compare { interval: Interval::from_wire(&request.key, &request.range_end), result, target }
 }
 
-/// True when all ranges of a transaction that only reads may be answered by one member alone.
+/// Whether all operations of the transaction are serializable ranges, which a member can serve locally.
 pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(|op| match &op.request {
         Some(PbOp::RequestRange(range)) => range.serializable,
@@ -186,7 +188,7 @@ pub fn is_serializable(request: &pb::TxnRequest) -> bool {
     })
 }
 
-/// True when a branch of the transaction, or of one inside it, puts something.
+/// Whether any branch of the transaction, or of a nested one, contains a put.
 pub fn has_put(request: &pb::TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
         Some(PbOp::RequestPut(_)) => true,

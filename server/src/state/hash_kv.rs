@@ -1,12 +1,13 @@
-//! etcd's `HashKV`: one number for the whole history between the last compaction and a revision.
+//! etcd's `HashKV`: a hash of the key history between the compact revision and a given revision.
 //!
-//! CRC32C over the word `key` (the bucket's name) and then, in revision order, the bytes etcd's bucket would hold:
-//! an 8-byte big-endian main revision, `_`, an 8-byte sub revision (and `t` for a tombstone), followed by the
-//! encoded `mvccpb.KeyValue` (key alone for a tombstone). Equal histories give equal numbers on any etcd.
+//! The hash is the CRC32C of the bucket name `key`, followed by the rows of etcd's bucket in revision order. A row is
+//! an 8-byte big-endian main revision, `_`, an 8-byte sub-revision and, for a tombstone, `t`, followed by the encoded
+//! `mvccpb.KeyValue` (only the key for a tombstone). The same history has the same hash in Evenkeel and in etcd.
 //!
-//! Of what the last compaction left behind, only versions that still live at the revision asked for count, and its
-//! tombstones never do. When nothing lives at that revision, etcd forgets the first rule and counts everything;
-//! so do we. The numbers of the last compactions outlive the history that they cover: see `remembered`.
+//! A version at or below the compact revision is included only if it is still live at the requested revision, and such
+//! tombstones are never included. If no key is live at that revision, etcd skips the liveness rule and includes all
+//! those versions, and so does Evenkeel. The hashes of recent compactions are cached after their history is gone; see
+//! `remembered`.
 
 mod remembered;
 
@@ -19,7 +20,7 @@ use super::to_wire::{self, Fetch, Shown};
 use crate::error::RequestError;
 pub(crate) use remembered::Remembered;
 
-/// Versions hashed between two moments at which other tasks get their turn.
+/// The number of versions to hash before yielding to other tasks.
 const VERSIONS_PER_TURN: usize = 256;
 
 const BUCKET: &[u8] = b"key";
@@ -27,7 +28,7 @@ const BUCKET: &[u8] = b"key";
 const VALUE_FIELD: u32 = 5;
 const LEASE_FIELD: u32 = 6;
 
-/// A hash, and what it covers.
+/// A hash and the range of revisions that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct HashKv {
     pub hash: u32,
@@ -35,7 +36,7 @@ pub(crate) struct HashKv {
     pub revision: Revision,
 }
 
-/// The hash of the history of `store` up to `revision`, the current one when that is 0.
+/// Hashes the history of `store` up to `revision`, or up to the current revision if that is 0.
 pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -> Result<HashKv, RequestError> {
     let compacted = store.compacted();
     if 0 < revision && revision < compacted.0 {
@@ -79,7 +80,7 @@ fn shown(version: &VersionRow) -> Shown<'_> {
     Shown { key: &version.key, modified: version.main, at }
 }
 
-/// The version is the newest of its key at `revision`.
+/// Whether the version is the newest one of its key at `revision`.
 fn lives(store: &Store, version: &VersionRow, revision: Revision) -> bool {
     store.get(&version.key, revision.0).is_some_and(|row| row.modified == version.main)
 }
@@ -105,14 +106,15 @@ impl Hasher {
         Hasher { crc: crc32c::crc32c(BUCKET), buffer: Vec::new() }
     }
 
-    /// Takes a version with its value, which is empty for a tombstone.
+    /// Hashes a version and its value, which is empty for a tombstone.
     fn version(&mut self, version: &VersionRow, value: Bytes) {
         self.buffer.clear();
         to_wire::bucket_row(version, value, &mut self.buffer);
         self.crc = crc32c::crc32c_append(self.crc, &self.buffer);
     }
 
-    /// The same without the value. A CRC is linear: that of the value stands in, after as many zeros as it has bytes.
+    /// Hashes a version without reading its value. A CRC is linear, so this hashes zeros of the same length and then
+    /// combines the result with the value's stored CRC.
     fn unread(&mut self, version: &VersionRow) {
         static ZEROS: [u8; 4096] = [0; 4096];
         let value = shown(version).at;

@@ -29,9 +29,10 @@ pub enum Span {
 pub struct Layout {
     /// All of its bytes, in order.
     pub spans: Vec<Span>,
-    /// For each [`Span::Rows`], the number of its field and its rows. Empty for a list, whose rows come from the index.
+    /// The field number and the rows for each [`Span::Rows`]. Empty for a range whose rows are streamed from the key
+    /// index.
     pub rows: Vec<(u8, Vec<Row>)>,
-    /// Its length.
+    /// The encoded length of the message.
     pub len: usize,
 }
 

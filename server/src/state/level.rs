@@ -1,35 +1,36 @@
-//! What belongs to which level: the entries that need it, and what of the state it stores.
+//! Feature gates by cluster version: which entries require each version, and which parts of the state it stores.
 //!
-//! | from | entries | stored |
+//! | From | Entries | Stored state |
 //! |---|---|---|
 //! | 3.5 | everything else | everything else |
-//! | 3.6 | lease checkpoints | the storage version; the remaining time of leases |
-//! | 3.7 | the proposing member in the header | the state's hash at the newest compaction |
+//! | 3.6 | lease checkpoints | the storage version; the remaining TTL of leases |
+//! | 3.7 | the proposing member in the header | the state hash at the latest compaction |
 //!
-//! The state at a cluster version holds exactly what its level stores, whatever the release of the member. So a checkpoint
-//! at that level loses nothing, and members of different releases have equal hashes and can send each other snapshots.
+//! The state contains exactly what its cluster version stores, whichever release the member runs. A checkpoint at that
+//! version therefore loses nothing, and members of different releases have equal hashes and can exchange Raft
+//! snapshots.
 //!
-//! An enabled downgrade is stored at every level, as etcd 3.5 does: the job must survive the fall to 3.5, or the
-//! cluster version would rise again at once.
+//! An enabled downgrade is stored at every version, as in etcd 3.5. It must survive the downgrade to 3.5, or the
+//! cluster version would immediately increase again.
 //!
-//! Whether an entry has an effect is decided by the cluster version in the state ([`takes_effect`]): a member of a
-//! higher release must not do with it what the others cannot.
+//! The cluster version in the state decides whether an entry has an effect ([`takes_effect`]), so that a member with a
+//! newer release does not apply something that the others cannot.
 
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::State;
 use crate::release::{Release, Version};
 
-/// The first level that stores its own version.
+/// The first version that records the storage version.
 pub const STORAGE_VERSION: Release = Release::V3_6;
-/// The first level that stores the remaining time of leases.
+/// The first version that stores the remaining TTL of leases.
 pub const LEASE_TIME: Release = Release::V3_6;
-/// The first level whose entries say who proposed them.
+/// The first version whose entries identify the proposing member.
 pub const PROPOSER: Release = Release::V3_7;
-/// The first level that stores the state's hash at the newest compaction.
+/// The first version that stores the state hash at the latest compaction.
 pub const COMPACTION_HASH: Release = Release::V3_7;
 
-/// The lowest level whose programs understand all of an entry.
+/// The oldest release that understands every part of the request.
 pub fn needed_by(request: &pb::InternalRaftRequest) -> Release {
     let named = |version: &str| Release::turned_on_by(version.parse().ok());
     let proposer = request.header.as_ref().is_some_and(|header| header.requester_member_id != 0);
@@ -47,8 +48,8 @@ pub fn takes_effect(request: &pb::InternalRaftRequest, cluster: Release) -> bool
     request.lease_checkpoint.is_none() || LEASE_TIME <= cluster
 }
 
-/// A cluster version was decided, and is applied: what it does not store goes from the state. One that would rise
-/// during a downgrade is void, as is one that cannot be read.
+/// Applies a new cluster version, and drops the parts of the state that it does not store. It ignores a version that
+/// cannot be parsed, and an increase while a downgrade is enabled.
 pub fn set_cluster_version(state: &mut State, text: &str) {
     let Ok(version) = text.parse::<Version>() else { return };
     let before = state.cluster().version;
@@ -70,7 +71,7 @@ pub fn set_cluster_version(state: &mut State, text: &str) {
     }
 }
 
-/// A compaction was applied at this level.
+/// Records the state hash after a compaction, if cluster version `level` stores it.
 pub fn compacted(state: &mut State, level: Release) {
     if COMPACTION_HASH <= level {
         let (revision, hash) = (state.store.compacted().0, state.hash());
@@ -118,7 +119,7 @@ mod tests {
         }
     }
 
-    /// No value is read here.
+    /// A value source that panics, because these tests read no values.
     struct Nothing;
 
     impl Values for Nothing {

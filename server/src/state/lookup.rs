@@ -1,8 +1,9 @@
-//! Values for the state machine, which looks at them to compare and to sort, and never waits.
+//! Supplies values to the state machine, which needs them for comparisons and sorting but must never wait for I/O.
 //!
-//! It is given what is in memory. When it asks for more, the operation has changed nothing ([`Absent`]); what it may look at
-//! is read while nobody holds the state, and the operation is tried again. What an entry is compared with can be any number
-//! of values: those comparisons are decided beforehand, a few values at a time, against the state that the entry will meet.
+//! The state machine sees only values that are in memory. If it needs another, the operation fails with [`Absent`] and
+//! changes nothing. The values that it may need are then read without holding the state's lock, and the operation is
+//! retried. A comparison can cover any number of values, so such comparisons are evaluated in advance, in batches,
+//! against the state that the entry will be applied to.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -16,18 +17,18 @@ use evenkeel_storage::{Purpose, ValueError};
 
 use super::values::ValueReader;
 
-/// Keys whose values are compared in one go, and bytes of them, unless one has more.
+/// The limits of one batch of compared values: the number of keys, and their bytes (a single value may exceed this).
 const COMPARED_KEYS: i64 = 1_024;
 pub(crate) const COMPARED_BYTES: usize = 4 << 20;
 
-/// Values in memory: in the cache, and those read for the operation at hand.
+/// The values in memory: those in the cache, and those read for the current operation.
 pub struct Memory<'a> {
     reader: &'a ValueReader,
     purpose: Purpose,
     read: BTreeMap<(u32, u32), Bytes>,
 }
 
-/// This value is not in memory; [`Memory::read`] it and try again.
+/// The error for a value that is not in memory. Load it with [`Memory::read`] and retry.
 #[derive(Clone, Copy, Debug)]
 pub struct Absent(pub ValueRef);
 
@@ -41,12 +42,12 @@ impl Values for Memory<'_> {
 }
 
 impl<'a> Memory<'a> {
-    /// What is in memory anyway.
+    /// Creates a view that has only the cached values.
     pub fn new(reader: &'a ValueReader, purpose: Purpose) -> Memory<'a> {
         Memory { reader, purpose, read: BTreeMap::new() }
     }
 
-    /// Reads a value that is needed, and others that may be: these may as well be unreadable.
+    /// Reads a required value, and `others` that may be needed. Errors in reading `others` are ignored.
     pub async fn read(&mut self, Absent(needed): Absent, others: Vec<ValueRef>) -> Result<(), ValueError> {
         let all = [vec![needed], others].concat();
         let mut found = self.reader.read(&all, self.purpose).await.into_iter();
@@ -57,13 +58,13 @@ impl<'a> Memory<'a> {
         Ok(())
     }
 
-    /// Forgets what was read.
+    /// Drops the values that were read.
     pub fn clear(&mut self) {
         self.read.clear();
     }
 }
 
-/// For what looks at no value.
+/// A value source for operations that read no values.
 pub struct NoValues;
 
 impl Values for NoValues {
@@ -74,26 +75,26 @@ impl Values for NoValues {
     }
 }
 
-/// Rows in key order, whatever is asked about their values.
+/// Returns the query's rows in key order, ignoring its sort options.
 fn rows(store: &Store, query: &RangeQuery) -> Vec<Row> {
     let query = RangeQuery { order: SortOrder::None, target: SortTarget::Key, keys_only: false, ..query.clone() };
     let Ok(result) = store.range(&query, &NoValues);
     result.map_or_else(|_| Vec::new(), |result| result.rows)
 }
 
-/// The values by which the answer to a range is sorted.
+/// The values that are needed to sort the result of a range.
 fn sorted(store: &Store, query: &RangeQuery) -> Vec<ValueRef> {
     if query.target != SortTarget::Value || query.count_only {
         return Vec::new();
     }
-    // Without an order the limit comes before the sort, which sees one row more.
+    // Without a sort order, the limit is applied before sorting, and the sort sees one extra row.
     let filters = [query.min_mod, query.max_mod, query.min_create, query.max_create];
     let limited = query.order == SortOrder::None && 0 < query.limit && filters == [0; 4];
     let limit = if limited { query.limit.saturating_add(1) } else { 0 };
     rows(store, &RangeQuery { limit, ..query.clone() }).into_iter().map(|row| row.value).collect()
 }
 
-/// Answers a range.
+/// Evaluates a range, reading values from disk if it needs them.
 pub async fn range(
     store: &Store,
     query: &RangeQuery,
@@ -108,7 +109,7 @@ pub async fn range(
     }
 }
 
-/// Answers a transaction that writes nothing.
+/// Evaluates a read-only transaction, reading values from disk if it needs them.
 pub async fn read_only_txn(
     store: &Store,
     txn: &Txn,
@@ -129,7 +130,8 @@ pub async fn read_only_txn(
     }
 }
 
-/// Makes a transaction ready that lacked a value. It means the same as before, on this state.
+/// Prepares a transaction for a retry after it needed an absent value. The rewritten transaction is equivalent on
+/// `store`.
 pub async fn prepare(store: &Store, txn: &mut Txn, absent: Absent, memory: &mut Memory<'_>) -> Result<(), ValueError> {
     let mut all = vec![&mut *txn];
     let mut others = Vec::new();
@@ -146,8 +148,8 @@ pub async fn prepare(store: &Store, txn: &mut Txn, absent: Absent, memory: &mut 
     memory.read(absent, others).await
 }
 
-/// Decides the comparisons with values among these, which must all hold. One with a value that cannot be read stays: it
-/// may never be looked at.
+/// Evaluates the value comparisons in `compares`: removes those that are true and replaces those that are false. A
+/// comparison with an unreadable value is left as it is, because it may never be evaluated.
 async fn decide(store: &Store, compares: &mut Vec<Compare>, memory: &Memory<'_>) {
     let mut at = 0;
     while at < compares.len() {
@@ -158,7 +160,7 @@ async fn decide(store: &Store, compares: &mut Vec<Compare>, memory: &Memory<'_>)
         match holds(store, &compares[at], memory).await {
             Ok(true) => drop(compares.remove(at)),
             Ok(false) => {
-                // No version is below 0, nor that of a key that does not exist.
+                // This is always false: no version is below 0, not even that of a missing key.
                 let never = (CompareResult::Less, CompareTarget::Version(0));
                 (compares[at].result, compares[at].target) = never;
                 at += 1;
@@ -168,7 +170,7 @@ async fn decide(store: &Store, compares: &mut Vec<Compare>, memory: &Memory<'_>)
     }
 }
 
-/// Whether a comparison with values holds.
+/// Evaluates one value comparison, in batches.
 async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<bool, ValueError> {
     let mut memory = Memory::new(memory.reader, memory.purpose);
     let mut rest = compare.interval.clone();
@@ -182,7 +184,7 @@ async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<
         });
         found.truncate(fits.unwrap_or(found.len()).max(1));
         let Some(last) = found.last() else {
-            // Of all keys or, without any, of none.
+            // Either all keys have matched, or the range is empty and the state machine decides.
             return if begun { Ok(true) } else { alone(store, compare.clone(), &mut memory, &[]).await };
         };
         begun = true;
@@ -199,7 +201,7 @@ async fn holds(store: &Store, compare: &Compare, memory: &Memory<'_>) -> Result<
     }
 }
 
-/// What the state machine says to one comparison, with the rows it is about.
+/// Has the state machine evaluate one comparison, which covers `rows`.
 async fn alone(store: &Store, compare: Compare, memory: &mut Memory<'_>, rows: &[Row]) -> Result<bool, ValueError> {
     let txn = Txn { compare: vec![compare], ..Txn::default() };
     loop {
@@ -210,15 +212,14 @@ async fn alone(store: &Store, compare: Compare, memory: &mut Memory<'_>, rows: &
     }
 }
 
-/// Whether a comparison of the transaction, or of one inside it, is with a value.
+/// Whether the transaction, or a nested one, has a value comparison.
 pub fn compares_values(txn: &Txn) -> bool {
     let nested = |op: &Op| matches!(op, Op::Txn(txn) if compares_values(txn));
     txn.compare.iter().any(|compare| matches!(compare.target, CompareTarget::Value(_)))
         || txn.success.iter().chain(&txn.failure).any(nested)
 }
 
-/// Values that a transaction may look at on this state, as far as they are few. They are worth reading before its turn
-/// comes.
+/// Returns a bounded number of the values that the transaction may compare, so that they can be prefetched.
 pub fn looks_at(store: &Store, txn: &Txn) -> Vec<ValueRef> {
     let mut values = Vec::new();
     for compare in txn.compare.iter().filter(|compare| matches!(compare.target, CompareTarget::Value(_))) {

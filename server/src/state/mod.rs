@@ -1,9 +1,11 @@
-//! Everything that entries change: the key space with its leases, users and roles, and what the cluster knows about itself.
+//! The replicated state machine: the key space, leases, users and roles, and cluster metadata.
 //!
-//! Applying reads nothing local: equal entries give equal states, and equal hashes, on every member.
+//! Applying an entry is deterministic. It depends on nothing local, so the same entries produce the same state and the
+//! same hash on every member.
 //!
-//! Begin with [`entry`], what a request does, and [`shared`], how everybody else reads. [`from_wire`], [`to_wire`] and [`rows`] translate;
-//! the bytes of values stay in the log ([`values`], [`lookup`]).
+//! Start reading at [`entry`], which applies a request, and [`shared`], through which other tasks read the state.
+//! [`from_wire`], [`to_wire`] and [`rows`] convert to and from protobuf. Values stay in the WAL and are read through
+//! [`values`] and [`lookup`].
 //!
 //! Imports `env`.
 
@@ -46,69 +48,70 @@ pub struct State {
     pub store: Store,
     cluster: Cluster,
     cluster_hash: u128,
-    /// From data format 2 on.
+    /// Present from data format 2 on.
     auth: Option<Arc<Auth>>,
     auth_hash: u128,
 }
 
 impl State {
-    /// A state with these parts.
+    /// Creates a state without users and roles.
     pub fn new(store: Store, cluster: Cluster) -> State {
         let cluster_hash = cluster.hash();
         State { store, cluster, cluster_hash, auth: None, auth_hash: 0 }
     }
 
-    /// What the cluster knows about itself.
+    /// The cluster metadata.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// It, and the entry as of which it is so.
+    /// The applied index and the cluster metadata at that index.
     pub fn members(&self) -> (Index, &Cluster) {
         (Index(self.store.applied().0), &self.cluster)
     }
 
-    /// Changes it.
+    /// Modifies the cluster metadata and updates its hash.
     pub fn change_cluster(&mut self, change: impl FnOnce(&mut Cluster)) {
         change(&mut self.cluster);
         self.cluster_hash = self.cluster.hash();
     }
 
-    /// The data format that it needs.
+    /// The data format that this state requires.
     pub fn format(&self) -> u32 {
         if self.auth.is_some() { format::USERS } else { format::FIRST }
     }
 
-    /// Users and roles, once the format has them.
+    /// The users and roles, if the data format supports them.
     pub fn auth(&self) -> Option<&Arc<Auth>> {
         self.auth.as_ref()
     }
 
-    /// Replaces them.
+    /// Replaces the users and roles.
     pub fn set_auth(&mut self, auth: Auth) {
         self.auth_hash = hash_of(&auth::stored::to_proto(&auth));
         self.auth = Some(Arc::new(auth));
     }
 
-    /// Whether `caller` may ask this state for `request`.
+    /// Checks that `caller` has permission for `request` in this state.
     pub fn authorise(&self, caller: &Caller, request: &impl Needs) -> Result<(), RequestError> {
         let Some(auth) = &self.auth else { return Ok(()) };
         Ok(auth.authorise(caller, &request.needs(), self)?)
     }
 
-    /// What members compare: keys, leases, users and roles. Not the list of members, which each founder spells as its flags do.
+    /// The hash that corruption checks compare. It covers keys, leases, users and roles. It excludes the member list,
+    /// because each initial member takes the spelling of that from its own flags.
     pub fn data_hash(&self) -> u64 {
         let hash = self.store.state_hash() ^ self.auth_hash;
         (hash >> 64) as u64 ^ hash as u64
     }
 
-    /// Equal on all members at an equal applied index.
+    /// The hash of the whole state, which is the same on all members at the same applied index.
     pub fn hash(&self) -> u128 {
         self.store.state_hash() ^ self.cluster_hash ^ self.auth_hash
     }
 }
 
-/// A part's share of the state's hash.
+/// Hashes one component of the state.
 fn hash_of(part: &impl prost::Message) -> u128 {
     u128::from_le_bytes(Sha1::digest(part.encode_to_vec())[..16].try_into().expect("20 bytes"))
 }

@@ -1,9 +1,9 @@
-//! What requests and the driver ask of the state all the time, without waiting for it.
+//! Frequently read properties of the state, available without taking its lock.
 //!
-//! Each put asks how large the store is and what the cluster has agreed on. Through the state's lock a thousand clients
-//! would wait for each entry that is applied, and every one that waits too long takes a thread of its own, with memory that
-//! the allocator keeps for it. So whoever changes the state leaves these figures here, before it lets go of the lock.
-//! The driver, which must not wait while an entry takes seconds to apply, finds the members here.
+//! Every put checks the store's size and the cluster version. If it took the state's lock, a thousand clients could
+//! block on each applied entry. Each one that blocked for long would occupy a thread, along with the memory that the
+//! allocator keeps per thread. The writer therefore publishes these values before it releases the lock. The driver also
+//! reads the membership here, because it must not block while an entry takes seconds to apply.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, RwLock};
@@ -16,7 +16,7 @@ use super::{Cluster, State, quota};
 use crate::env::{Context, address};
 use crate::release::Version;
 
-/// Facts of the state as of its last change, read without its lock.
+/// Properties of the state as of its last change, readable without its lock.
 #[derive(Default)]
 pub struct Published {
     used_bytes: AtomicU64,
@@ -24,17 +24,17 @@ pub struct Published {
     leases: AtomicU64,
     revision: AtomicI64,
     compacted: AtomicI64,
-    /// Major and minor, 32 bits each; 0 is none, for no version is 0.0.
+    /// The cluster version's major and minor numbers, 32 bits each. 0 means none, because there is no version 0.0.
     version: AtomicU64,
     changed: watch::Sender<()>,
     membership_version: AtomicU64,
     is_learner: AtomicBool,
     urls: RwLock<Arc<[String]>>,
-    /// The members as of this entry.
+    /// The cluster metadata, and the applied index at which it was copied.
     known: RwLock<(Index, Arc<Cluster>)>,
     outside_configuration: AtomicBool,
     auth: RwLock<Option<Arc<Auth>>>,
-    /// Twice their revision, and 1 while authentication is on: another number after each change. 0 without them.
+    /// See [`Published::auth_mark`]. It is 0 if the data format has no users.
     auth_mark: AtomicU64,
     auth_index: AtomicU64,
     auth_changes: AtomicU64,
@@ -42,7 +42,7 @@ pub struct Published {
 }
 
 impl Published {
-    /// Of a state to begin with.
+    /// Publishes the initial state.
     pub(super) fn of(state: &State, context: &Context) -> Published {
         let published = Published::default();
         published.update(state);
@@ -50,7 +50,7 @@ impl Published {
         published
     }
 
-    /// The state has changed.
+    /// Publishes a change of the state.
     pub(super) fn update(&self, state: &State) {
         let packed = |version: Version| u64::from(version.major) << 32 | u64::from(version.minor);
         self.used_bytes.store(quota::used_bytes(&state.store), Ordering::Release);
@@ -64,7 +64,7 @@ impl Published {
             self.set_auth(state.auth().cloned());
             self.auth_index.store(state.store.applied().0, Ordering::Release);
             self.auth_mark.store(mark, Ordering::Release);
-            // Once more: until now a reader may have seen no users at all.
+            // Increment again, because until `auth_mark` was stored a reader may have seen no users at all.
             self.auth_changes.fetch_add(1, Ordering::Release);
         }
     }
@@ -79,17 +79,17 @@ impl Published {
         self.auth_mark.load(Ordering::Acquire)
     }
 
-    /// Users and roles have not changed after this entry.
+    /// An index after which the users and roles have not changed.
     pub fn auth_index(&self) -> Index {
         Index(self.auth_index.load(Ordering::Acquire))
     }
 
-    /// Another number whenever [`Published::auth`] may say something else.
+    /// A counter that increases whenever the result of [`Published::auth`] may have changed.
     pub fn auth_changes(&self) -> u64 {
         self.auth_changes.load(Ordering::Acquire)
     }
 
-    /// The members have changed.
+    /// Publishes a change of the membership.
     pub(super) fn update_members(&self, state: &State, context: &Context) {
         let cluster = state.cluster();
         if let Some(info) = cluster.members.get(&context.ids.member) {
@@ -103,37 +103,38 @@ impl Published {
         self.membership_version.fetch_add(1, Ordering::Release);
     }
 
-    /// The data format has users and roles.
+    /// Whether the data format has users and roles.
     pub fn has_users(&self) -> bool {
         self.auth_mark.load(Ordering::Acquire) != 0
     }
 
-    /// This member has agreed to a format with users: the others may have some before it applies that.
+    /// Records that this member has agreed to a data format with users. Other members may have users before this one
+    /// applies that change.
     pub fn expect_users(&self) {
         self.expects_users.store(true, Ordering::Release);
     }
 
-    /// It has users, or expects them.
+    /// Whether this member has users or expects them.
     pub fn may_have_users(&self) -> bool {
         self.has_users() || self.expects_users.load(Ordering::Acquire)
     }
 
-    /// Users and roles, once the format has them.
+    /// The users and roles, if the data format supports them.
     pub fn auth(&self) -> Option<Arc<Auth>> {
         self.has_users().then(|| self.auth.read().expect("not poisoned").clone())?
     }
 
-    /// What the store takes of the quota.
+    /// The number of bytes that count against the quota.
     pub fn used_bytes(&self) -> u64 {
         self.used_bytes.load(Ordering::Acquire)
     }
 
-    /// How many versions of keys there are.
+    /// The number of stored key versions.
     pub fn versions(&self) -> u64 {
         self.versions.load(Ordering::Acquire)
     }
 
-    /// How many leases there are.
+    /// The number of leases.
     pub fn leases(&self) -> u64 {
         self.leases.load(Ordering::Acquire)
     }
@@ -143,54 +144,54 @@ impl Published {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// The revision of its last compaction.
+    /// The compact revision.
     pub fn compacted(&self) -> i64 {
         self.compacted.load(Ordering::Acquire)
     }
 
-    /// The agreed API version.
+    /// The cluster version.
     pub fn cluster_version(&self) -> Option<Version> {
         let packed = self.version.load(Ordering::Acquire);
         (packed != 0).then_some(Version { major: (packed >> 32) as u32, minor: packed as u32 })
     }
 
-    /// The cluster version, or whether a downgrade is enabled, may have changed.
+    /// Signals that the cluster version or the downgrade target may have changed.
     pub fn cluster_changed(&self) {
         self.changed.send_replace(());
     }
 
-    /// Follows [`Published::cluster_changed`].
+    /// Subscribes to [`Published::cluster_changed`].
     pub fn cluster_changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// This member does not vote.
+    /// Whether this member is a learner.
     pub fn is_learner(&self) -> bool {
         self.is_learner.load(Ordering::Relaxed)
     }
 
-    /// Where the others reach it. One whose machine has a new address says both: nobody can tell whether its flags or
-    /// the cluster know better.
+    /// This member's peer URLs. If its flags differ from the URLs in the membership, both are included, because either
+    /// may be outdated.
     pub fn peer_urls(&self) -> Arc<[String]> {
         Arc::clone(&self.urls.read().expect("not poisoned"))
     }
 
-    /// The cluster as it was when the applied members changed the last time, and the entry that changed them.
+    /// The cluster metadata as of the last applied membership change, and the index of that change.
     pub fn known_cluster(&self) -> (Index, Arc<Cluster>) {
         self.known.read().expect("not poisoned").clone()
     }
 
-    /// Another number whenever the applied members have changed.
+    /// A counter that increases with every applied membership change.
     pub fn membership_version(&self) -> u64 {
         self.membership_version.load(Ordering::Acquire)
     }
 
-    /// The newest configuration in the log, committed or not, lacks this member.
+    /// Whether the latest configuration in the Raft log, committed or not, excludes this member.
     pub fn outside_configuration(&self) -> bool {
         self.outside_configuration.load(Ordering::Acquire)
     }
 
-    /// The driver has looked at the newest configuration in the log.
+    /// Called by the driver after it has checked the latest configuration in the Raft log.
     pub fn set_outside_configuration(&self, outside: bool) {
         self.outside_configuration.store(outside, Ordering::Release);
     }

@@ -1,7 +1,7 @@
-//! What counts against the space quota, and against the largest request.
+//! Size accounting for the space quota and for the request size limit.
 //!
-//! Counted is what lives, not what lies on disk: all stored versions and leases. So compaction makes room at once; what was
-//! deleted counts until then.
+//! The quota counts logical data (all stored versions and leases), not disk usage. A compaction therefore frees quota
+//! immediately, and deleted keys count until they are compacted.
 
 use evenkeel_mvcc::Store;
 use evenkeel_proto::etcdserverpb as pb;
@@ -10,14 +10,14 @@ use prost::Message;
 
 use super::published::Published;
 
-/// What a put costs beside its key and value (etcd's figure).
+/// The cost of a put in addition to its key and value, as in etcd.
 const PUT_OVERHEAD_BYTES: u64 = 256;
-/// What a lease costs (etcd's figure).
+/// The cost of a lease, as in etcd.
 const LEASE_BYTES: u64 = 64;
-/// What a stored version costs beside its key and value: the least it takes in memory.
+/// The cost of a stored version in addition to its key and value. This is its minimum size in memory.
 const VERSION_BYTES: u64 = 64;
 
-/// What a request would add to the store; none for those that are always allowed.
+/// The bytes that a request would add to the store, or `None` for requests that the quota never rejects.
 pub fn cost(request: &pb::InternalRaftRequest) -> Option<u64> {
     if let Some(put) = &request.put {
         return Some(put_cost(put));
@@ -32,7 +32,7 @@ fn put_cost(put: &pb::PutRequest) -> u64 {
     put.key.len() as u64 + put.value.len() as u64 + PUT_OVERHEAD_BYTES
 }
 
-/// The dearer branch, nested transactions included.
+/// The cost of the more expensive branch, including nested transactions.
 fn txn_cost(txn: &pb::TxnRequest) -> u64 {
     let branch = |ops: &[pb::RequestOp]| {
         ops.iter()
@@ -46,7 +46,8 @@ fn txn_cost(txn: &pb::TxnRequest) -> u64 {
     branch(&txn.success).max(branch(&txn.failure))
 }
 
-/// How large etcd's entry would be, where ours has `bytes`: the same requests must fit, and our header says more.
+/// The size that the entry would have in etcd, given that it has `bytes` here. Evenkeel's header is larger, but the
+/// same requests must fit the size limit.
 pub fn entry_bytes(request: &pb::InternalRaftRequest, bytes: usize, published: &Published) -> usize {
     let Some(ours) = &request.header else { return bytes };
     let mut etcds = pb::RequestHeader { id: ours.id, ..Default::default() };
@@ -59,7 +60,7 @@ pub fn entry_bytes(request: &pb::InternalRaftRequest, bytes: usize, published: &
     bytes - framed(ours.encoded_len()) + framed(etcds.encoded_len())
 }
 
-/// What a store takes of the quota.
+/// The number of bytes that count against the quota.
 pub fn used_bytes(store: &Store) -> u64 {
     store.live_bytes() + VERSION_BYTES * store.usage().versions + LEASE_BYTES * store.lease_count() as u64
 }

@@ -1,4 +1,4 @@
-//! A state that came from the leader, on its way from the task that received it to the one that applies.
+//! A received Raft snapshot, as it is passed from the receiving task to the apply task.
 
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{NodeId, Term};
@@ -6,16 +6,16 @@ use evenkeel_raft::{NodeId, Term};
 use super::State;
 use super::values::Pin;
 
-/// A snapshot that has arrived completely: its values are durable in the log, its index is in memory.
+/// A fully received Raft snapshot. Its values are durable in the WAL, and its key index is in memory.
 pub struct ReceivedSnapshot {
     /// The leader that sent it.
     pub from: NodeId,
-    /// The leader's term when it did.
+    /// The leader's term when it sent the snapshot.
     pub term: Term,
-    /// Names it.
+    /// The snapshot's index, term and configuration.
     pub meta: SnapshotMeta,
     /// The state.
     pub state: State,
-    /// Keeps its values' segments.
+    /// Keeps the WAL segments that hold the snapshot's values.
     pub pins: Vec<Pin>,
 }

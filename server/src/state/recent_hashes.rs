@@ -1,24 +1,25 @@
-//! The hash of the data after each of the newest entries, so that members can be compared while they move on; and after
-//! *milestones* for much longer, so that one that always lags can be, too.
+//! Keeps the data hash after each recent entry, so that members can be compared while they continue to apply entries.
+//! Hashes at *milestones*, which are indexes at fixed intervals, are kept much longer, so that a member that always
+//! lags can be compared too.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
 use super::State;
 
-/// Entries remembered, 16 bytes each: a second's worth under the highest load.
+/// The number of recent hashes to keep, at 16 bytes each. This covers about a second at peak load.
 const ENTRIES_MAX: usize = 1 << 16;
 /// Entries whose index is a multiple of this are milestones, on every member.
 const MILESTONE_ENTRIES: u64 = 1 << 10;
 const MILESTONES_MAX: usize = 1 << 12;
 
-/// Those of one member.
+/// A member's recent data hashes.
 #[derive(Default)]
 pub struct RecentHashes(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// By index.
+    /// Pairs of index and hash, ordered by index.
     recent: VecDeque<(u64, u64)>,
     milestones: VecDeque<(u64, u64)>,
     states: u64,
@@ -49,12 +50,12 @@ impl RecentHashes {
         self.0.lock().expect("not poisoned")
     }
 
-    /// A state came from elsewhere: what was before it counts no more.
+    /// Starts over with a state that was loaded or installed, and discards the earlier hashes.
     pub(super) fn begin(&self, state: &State) {
         self.inner().begin(state.store.applied().0, state.data_hash());
     }
 
-    /// An entry may have been applied.
+    /// Records the current hash if the applied index has advanced.
     pub(super) fn note(&self, state: &State) {
         let (mut inner, index) = (self.inner(), state.store.applied().0);
         if inner.recent.back().is_some_and(|(newest, _)| *newest < index) {
@@ -62,7 +63,7 @@ impl RecentHashes {
         }
     }
 
-    /// The hash after this entry, if it is remembered.
+    /// The hash after the entry at `index`, if it is still known.
     pub fn after(&self, index: u64) -> Option<u64> {
         let inner = self.inner();
         [&inner.recent, &inner.milestones]
@@ -70,12 +71,12 @@ impl RecentHashes {
             .find_map(|hashes| hashes.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| hashes[at].1))
     }
 
-    /// The newest milestone that this state has passed, and the hash after it.
+    /// The index and hash of the latest milestone.
     pub fn milestone(&self) -> Option<(u64, u64)> {
         self.inner().milestones.back().copied()
     }
 
-    /// Another number whenever the state was replaced.
+    /// A counter that increases whenever the state is replaced.
     pub fn states(&self) -> u64 {
         self.inner().states
     }

@@ -1,4 +1,4 @@
-//! The state that a log reaches, found without waiting for a quorum to commit its entries.
+//! Computes the state at the end of a Raft log, without waiting for a quorum to commit its entries.
 
 use bytes::Bytes;
 use evenkeel_mvcc::Command;
@@ -12,10 +12,10 @@ use super::values::ValueReader;
 use super::{State, from_wire};
 use crate::release::Release;
 
-/// The number of entries between two pauses for other tasks.
+/// The number of entries to apply before yielding to other tasks.
 const ENTRIES_PER_TURN: usize = 256;
 
-/// Applies to a copy of the state the entries that follow it, committed or not. Changes of membership are left out.
+/// Applies the entries after the applied index of `state`, committed or not. Membership changes are skipped.
 pub async fn replay(mut state: State, entries: &[(Entry, Place)], values: &ValueReader) -> Result<State, String> {
     let applied = state.store.applied().0;
     for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {

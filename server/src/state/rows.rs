@@ -1,6 +1,8 @@
-//! The answer to a range, encoded straight from index and log: no message is built, and a value is copied once.
+//! Encodes a range response directly from the key index and the WAL. It builds no protobuf structs and copies each
+//! value once.
 //!
-//! From the first value on that is not in memory, those of some hundred rows are gathered together, from runs of the log.
+//! Starting at the first value that is not in memory, the values of several hundred rows are read together from
+//! contiguous parts of the WAL.
 
 use evenkeel_mvcc::{Key, Row};
 use evenkeel_proto::etcdserverpb as pb;
@@ -14,11 +16,11 @@ use crate::error::RequestError;
 
 /// The field of a `RangeResponse` that holds its rows.
 pub const KVS: u8 = 2;
-/// Its other fields,
+/// The other fields of a `RangeResponse`.
 const HEADER: u32 = 1;
 const MORE: u8 = 3;
 const COUNT: u8 = 4;
-/// and of a `KeyValue`.
+/// The fields of a `KeyValue`.
 const KEY: u8 = 1;
 const CREATE_REVISION: u8 = 2;
 const MOD_REVISION: u8 = 3;
@@ -26,46 +28,46 @@ const VERSION: u8 = 4;
 const VALUE: u8 = 5;
 const LEASE: u8 = 6;
 
-/// Rows encoded between two moments at which other tasks get their turn.
+/// The number of rows to encode before yielding to other tasks.
 pub const ROWS_PER_TURN: usize = 2_048;
-/// Rows whose values are gathered together: with small values, they are still in the processor's cache then.
+/// The number of rows whose values are read together. If the values are small, they all fit into the CPU cache.
 const ROWS_PER_FILL: usize = 512;
-/// Rows and bytes copied while others wait for the cache.
+/// The maximum number of rows and of bytes to copy while holding the value cache's lock.
 const ROWS_PER_LOOK: usize = 32;
 const BYTES_PER_LOOK: usize = 64 << 10;
-/// So many lines of the processor's cache are asked for ahead, of each value. It guesses the further ones itself.
+/// The number of CPU cache lines to prefetch for each value. The hardware prefetcher loads the rest.
 const LINES_AHEAD: usize = 8;
 const LINE_BYTES: usize = 64;
 
-/// What stands before the rows of an answer, and what behind them.
+/// The fields of a range response that precede and follow its rows.
 pub struct Frame {
-    /// Its header.
+    /// The response header.
     pub header: pb::ResponseHeader,
-    /// Keys in the range.
+    /// The number of keys in the range.
     pub count: i64,
-    /// The limit has cut rows off.
+    /// Whether the limit truncated the result.
     pub more: bool,
 }
 
 impl Frame {
-    /// Bytes of both parts.
+    /// The encoded length of the fields before and after the rows.
     pub fn encoded_len(&self) -> usize {
         message::encoded_len(HEADER, &self.header) + number_len(self.more.into()) + number_len(self.count)
     }
 
-    /// Appends the first part.
+    /// Appends the fields that precede the rows.
     pub fn begin(&self, out: &mut Vec<u8>) {
         message::encode(HEADER, &self.header, out);
     }
 
-    /// Appends the last.
+    /// Appends the fields that follow the rows.
     pub fn end(&self, out: &mut Vec<u8>) {
         number(MORE, self.more.into(), out);
         number(COUNT, self.count, out);
     }
 }
 
-/// Bytes that a row takes in an answer.
+/// The encoded length of a row in a response.
 pub fn encoded_len(row: &Row<&Key>) -> usize {
     bytes_len(fields_len(row))
 }
@@ -75,7 +77,7 @@ fn fields_len(row: &Row<&Key>) -> usize {
     bytes_len(row.key.len()) + bytes_len(row.value.len as usize) + numbers.iter().sum::<usize>()
 }
 
-/// Of a field: one with its default value is left out.
+/// The encoded length of an integer field. A field with its default value is omitted.
 fn number_len(number: i64) -> usize {
     if number == 0 { 0 } else { 1 + encoded_len_varint(number.cast_unsigned()) }
 }
@@ -92,7 +94,8 @@ fn begin_bytes(field: u8, len: usize, out: &mut Vec<u8>) {
     scalar(field << 3 | WireType::LengthDelimited as u8, len as u64, out);
 }
 
-/// Not prost's, which asks a general buffer for room at every byte: that was a tenth of a list. Here it is once for most numbers.
+/// Encodes a tag and a varint. prost's encoder checks the buffer's capacity for every byte, which takes a tenth of the
+/// time of a large range request. This one checks once for most numbers.
 #[inline(always)]
 fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
     let group = |nth: u32| (number >> (7 * nth)) as u8;
@@ -126,7 +129,7 @@ fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
     number(LEASE, row.lease.0, out);
 }
 
-/// Appends rows as the repeated `field`, however many, without keeping other tasks waiting.
+/// Appends any number of rows as the repeated `field`, yielding to other tasks periodically.
 pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> Result<(), RequestError> {
     for (fill_number, mut rest) in rows.chunks(ROWS_PER_FILL).enumerate() {
         if 0 < fill_number && fill_number.is_multiple_of(ROWS_PER_TURN / ROWS_PER_FILL) {
@@ -136,20 +139,21 @@ pub async fn encode_as(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared:
             rest = &rest[taken..];
         }
         if !rest.is_empty() {
-            // On the heap: every call would carry room for it.
+            // Boxed so that this rarely needed future does not increase the size of every call's future.
             Box::pin(append_from_log(field, rest, out, shared)).await?;
         }
     }
     Ok(())
 }
 
-/// Keys and values lie all over the memory. In a loop that does nothing else, the processor waits for many of them at once.
+/// Prefetches keys and values, which are scattered in memory. A tight loop lets the CPU overlap the cache misses.
 fn fetch<'a>(all: impl Iterator<Item = &'a [u8]>) {
     let lines = all.flat_map(|bytes| bytes.iter().step_by(LINE_BYTES).take(LINES_AHEAD));
     std::hint::black_box(lines.fold(0, |all, byte| all ^ byte));
 }
 
-/// Appends the first rows, as far as their values are in memory. Says how many.
+/// Appends rows up to the first one whose value is not in memory, within the batch limits. Returns how many it
+/// appended.
 fn append_from_memory(field: u8, rows: &[Row<&Key>], out: &mut Vec<u8>, shared: &Shared) -> usize {
     if rows.is_empty() {
         return 0;

@@ -1,7 +1,7 @@
-//! The state a member holds: who reads it, and the two who change it.
+//! The member's state behind a read-write lock. Its writers are the apply task and the relocation of values.
 //!
-//! Readers share a lock with those two, and may have to wait for an entry that touches a million keys. A copy for them,
-//! renewed after each entry, would spare them that. But then each entry would have to copy its path through the tree.
+//! Readers may have to wait for an entry that touches a million keys. Publishing a copy of the state after each entry
+//! would avoid that, but then every entry would have to copy its path through the tree.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -28,36 +28,36 @@ use crate::env::{Clock, Context};
 use crate::error::RequestError;
 use crate::release::Version;
 
-/// A cache that was not used for so long, or twice that, is emptied.
+/// A cache is cleared after it has been unused for between one and two of these intervals.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// With more versions, what only an old copy still holds may take over a millisecond to free.
+/// With more versions than this, freeing an old copy of the store may take over a millisecond.
 const QUICKLY_FREED_VERSIONS: u64 = 16_384;
 
-/// The state, for whoever reads it.
+/// The handle through which tasks read the state.
 pub struct Shared {
     context: Arc<Context>,
     state: RwLock<State>,
     applied: watch::Sender<Index>,
-    /// The floor below which no dead version is left.
+    /// The compact revision up to which all dead versions have been swept.
     swept: watch::Sender<Revision>,
     values: ValueReader,
     buffers: Buffers,
     published: Published,
     sessions: Sessions,
-    /// What `HashKV` says of the last compactions.
+    /// The cached `HashKV` results of recent compactions.
     pub(crate) hashes: Remembered,
     recent: RecentHashes,
 }
 
-/// The right to change the state. There is one, and the apply task has it.
+/// The handle for changing the state. There is only one, and the apply task owns it.
 pub struct Writer(Arc<Shared>);
 
-/// A value that was written to the log once more.
+/// A value that is being relocated in the WAL.
 pub struct Move {
-    /// The first version that has it.
+    /// The first version that refers to the value.
     pub row: VersionRow,
-    /// Where it was.
+    /// The value's old location.
     pub from: ValueRef,
 }
 
@@ -81,12 +81,12 @@ impl Shared {
         Ok((shared.clone(), Writer(shared)))
     }
 
-    /// What is known of the state without waiting for it.
+    /// The properties of the state that can be read without its lock.
     pub fn published(&self) -> &Published {
         &self.published
     }
 
-    /// The hashes of its data after the newest entries.
+    /// The data hashes after recent entries.
     pub fn recent_hashes(&self) -> &RecentHashes {
         &self.recent
     }
@@ -96,22 +96,22 @@ impl Shared {
         &self.sessions
     }
 
-    /// The values in its log.
+    /// The reader for values in the WAL.
     pub fn values(&self) -> &ValueReader {
         &self.values
     }
 
-    /// For large answers.
+    /// The buffer pool for large responses.
     pub fn buffers(&self) -> &Buffers {
         &self.buffers
     }
 
-    /// Follows the applied index.
+    /// Subscribes to the applied index.
     pub fn applied(&self) -> watch::Receiver<Index> {
         self.applied.subscribe()
     }
 
-    /// The newest entry that is applied.
+    /// The applied index.
     pub fn applied_index(&self) -> Index {
         *self.applied.borrow()
     }
@@ -128,23 +128,23 @@ impl Shared {
                 reached.map(|_| ()).map_err(|_| RequestError::Stopped)
             }
             () = self.context.life.stopped() => Err(RequestError::Stopped),
-            // Somebody else can answer: clients ask again elsewhere.
+            // This member's disk is full. Fail now, so that the client retries on another member.
             () = self.context.space.ended() => Err(RequestError::TimeoutWaitAppliedIndex),
             () = self.context.timer(deadline.saturating_sub(self.context.now())) => Err(RequestError::Timeout),
         }
     }
 
-    /// No dead version is left.
+    /// Whether all compacted versions have been swept.
     pub fn is_swept(&self) -> bool {
         self.published.compacted() <= self.swept.borrow().0
     }
 
-    /// Resolves once what the compactions so far have left is swept.
+    /// Resolves once the dead versions of all compactions so far have been swept.
     pub(crate) async fn swept(&self) -> Result<(), RequestError> {
         let (mut swept, floor) = (self.swept.subscribe(), self.published.compacted());
         tokio::select! {
             biased;
-            // A repair may lower the floor.
+            // A repair may lower the compact revision.
             _ = swept.wait_for(|swept| floor.min(self.published.compacted()) <= swept.0) => Ok(()),
             () = self.context.life.stopped() => Err(RequestError::Stopped),
         }
@@ -160,26 +160,27 @@ impl Shared {
         self.read().store.fetch(keys);
     }
 
-    /// For a pinned copy that is kept while many entries may be applied.
+    /// Wraps a pinned copy that may outlive many entries, so that dropping it does not block other tasks.
     pub fn for_long<T>(&self, copy: T) -> Bulky<T> {
-        // Dead versions are not counted, however many are left to sweep.
+        // The count excludes dead versions, and any number of them may be waiting for the sweep.
         let is_large = QUICKLY_FREED_VERSIONS < self.published.versions() || !self.is_swept();
         Bulky::new(&self.context.env.clock, is_large, copy)
     }
 
-    /// As [`Shared::view`], with the values in it: they can be read for as long as the hold lives.
+    /// Like [`Shared::view`], but the copy's values stay readable while the hold exists.
     pub fn held_view(&self) -> (Store, evenkeel_storage::Hold) {
-        // Under the lock no value of the state can go out of use before the hold is there.
+        // Take the hold under the lock, so that no value can be freed before it exists.
         let state = self.read();
         (state.store.clone(), self.values.hold())
     }
 
-    /// As [`Shared::view`], if `caller` may ask that very state for `request`.
+    /// Like [`Shared::view`], but first authorizes `caller` for `request` against the same state.
     pub fn view_for(&self, caller: &Caller, request: &impl Needs) -> Result<Store, RequestError> {
         self.look_for(caller, request, Store::clone)
     }
 
-    /// A short look at the key space, likewise. Entries wait for it, but have to copy nothing for its sake.
+    /// Authorizes `caller` and runs `look` under the read lock. It must be brief: it blocks the apply task, but unlike
+    /// a pinned copy it causes no copy-on-write.
     pub fn look_for<R>(
         &self,
         caller: &Caller,
@@ -190,7 +191,7 @@ impl Shared {
         state.authorise(caller, request).map(|()| look(&state.store))
     }
 
-    /// As [`Shared::held_view`], likewise.
+    /// Like [`Shared::held_view`], but first authorizes `caller` for `request` against the same state.
     pub fn held_view_for(
         &self,
         caller: &Caller,
@@ -200,36 +201,36 @@ impl Shared {
         state.authorise(caller, request).map(|()| (state.store.clone(), self.values.hold()))
     }
 
-    /// A pinned copy of everything.
+    /// A pinned copy of the whole state.
     pub fn state(&self) -> State {
         self.read().clone()
     }
 
-    /// A pinned copy of everything, with the values in it: they can be read for as long as the hold lives.
+    /// A pinned copy of the whole state, whose values stay readable while the hold exists.
     pub fn held_state(&self) -> (State, evenkeel_storage::Hold) {
-        // Under the lock no value of the state can go out of use before the hold is there.
+        // Take the hold under the lock, so that no value can be freed before it exists.
         let state = self.read();
         (state.clone(), self.values.hold())
     }
 
-    /// A pinned copy of everything, and the segments in which none of its values lies.
+    /// A pinned copy of the whole state, and the WAL segments that hold none of its values.
     pub(crate) fn checkpoint_state(&self) -> (Bulky<State>, BTreeSet<u32>) {
-        // Under the lock, so that the copy and the counts are of one moment.
+        // Read both under the lock, so that the copy and the live-byte counts are consistent.
         let state = self.read();
         (self.for_long(state.clone()), self.values.log().unused_segments())
     }
 
-    /// The state, to be looked at.
+    /// Takes the read lock.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
         taken(self.clock(), || self.state.try_read(), || self.state.read())
     }
 
-    /// The state, to be changed.
+    /// Takes the write lock.
     fn write(&self) -> RwLockWriteGuard<'_, State> {
         taken(self.clock(), || self.state.try_write(), || self.state.write())
     }
 
-    /// Gives the cache of values and the buffers back when nobody has used them for a while, for as long as the member lives.
+    /// Releases the value cache and the buffer pool whenever they have been idle, until the member stops.
     pub async fn give_back_when_idle(self: Arc<Self>) {
         while self.context.sleep(IDLE).await.is_ok() {
             self.values.log().clear_cache_if_unused();
@@ -237,12 +238,13 @@ impl Shared {
         }
     }
 
-    /// The members, by id.
+    /// The members, ordered by ID.
     pub fn members(&self) -> Vec<pb::Member> {
         self.read().cluster().for_clients()
     }
 
-    /// Active alarms. While this member withholds its data it shows one of its own, which is in no log and stops nobody else.
+    /// The active alarms. While this member withholds its data, the list includes a local CORRUPT alarm, which is not
+    /// replicated and does not affect other members.
     pub fn alarms(&self) -> Vec<pb::AlarmMember> {
         let mut alarms = self.read().cluster().alarms.clone();
         alarms.extend(
@@ -256,19 +258,19 @@ impl Shared {
         self.read().cluster().alarms.contains(&(self.context.ids.member, kind as i32))
     }
 
-    /// Where an enabled downgrade goes.
+    /// The target version of the enabled downgrade, if any.
     pub fn downgrade(&self) -> Option<Version> {
         self.read().cluster().downgrade
     }
 
-    /// Points the index to where values lie now. Says how many of them were still in use.
+    /// Points the key index to the values' new locations. Returns how many of the values were still live.
     pub fn relocate(&self, moves: &[Move], places: &[Place]) -> u64 {
         let mut state = self.write();
         let mut moved = 0;
         for (Move { row, from }, place) in moves.iter().zip(places) {
             let to = ValueRef { segment: place.segment, offset: place.offset, ..*from };
             if state.store.relocate(&row.key, row.main, row.sub, *from, to) {
-                // Under the state's lock: whoever pins the state sees counts that fit.
+                // Update the live-byte counts under the state's lock, so that they match any pinned copy.
                 self.values.written(&to);
                 self.values.freed([from]);
                 moved += 1;
@@ -299,20 +301,20 @@ impl Writer {
         outcome
     }
 
-    /// Drops at most so many dead versions, and frees their values.
+    /// Removes up to `versions` dead versions and frees their values.
     pub fn sweep(&self, versions: usize) {
         let store = &mut self.0.write().store;
-        // Under the state's lock: whoever pins the state sees counts that fit.
+        // Update the live-byte counts under the state's lock, so that they match any pinned copy.
         self.0.values.freed(&store.sweep(versions));
         if store.is_swept() {
             self.0.swept.send_replace(store.compacted());
         }
     }
 
-    /// Replaces the state by a snapshot's; `follow` sees the new one before anybody else does. Says in which segments none of
-    /// its values lies.
+    /// Replaces the state with that of a Raft snapshot. `follow` sees the new store before any reader does. Returns the
+    /// WAL segments that hold none of its values.
     pub fn replace(&self, state: State, follow: impl FnOnce(&Store)) -> BTreeSet<u32> {
-        let _old; // Freed when the lock is.
+        let _old; // Declared first, so that it is dropped after the lock is released.
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
         _old = self.0.for_long(std::mem::replace(&mut *current, state));
@@ -320,7 +322,7 @@ impl Writer {
         let before = self.0.published.auth();
         self.0.published.update(&current);
         self.0.swept.send_replace(current.store.compacted());
-        // Those of a damaged state may have had the same revision.
+        // Always republish the users, because those of a corrupt state may have had the same auth revision.
         self.0.published.set_auth(current.auth().cloned());
         self.0.recent.begin(&current);
         if self.0.context.config.mutants.bites(Mutant::AuthCacheStale, || before.as_ref() != current.auth()) {
@@ -330,12 +332,12 @@ impl Writer {
         self.0.values.log().unused_segments()
     }
 
-    /// Publishes the members, which have changed.
+    /// Publishes a change of the membership.
     pub fn publish_members(&self) {
         self.0.published.update_members(&self.0.state(), &self.0.context);
     }
 
-    /// Tells all who wait that the entries up to `index` are applied.
+    /// Publishes the applied index and wakes the tasks that are waiting for it.
     pub fn publish_applied(&self, index: Index) {
         self.0.applied.send_replace(index);
     }

@@ -1,7 +1,7 @@
-//! Between the store and the wire: rows, events and answers become messages, with their values read from the log.
+//! Converts rows, events and results from the store into protobuf messages, reading their values from the WAL.
 //!
-//! First the values of an answer are fetched, all that lie on the disk together, and then it is composed from them. So
-//! composing never waits, and reading keeps no thread.
+//! A response's values are fetched first, with the disk reads batched, and the message is then built from them.
+//! Building therefore never waits, and reading blocks no thread.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Event, EventKind, Key, Response, Revision, Row, ValueRef, VersionKind, VersionRow};
@@ -14,25 +14,25 @@ use super::shared::Shared;
 use crate::env;
 use crate::error::RequestError;
 
-/// Ends the key of a deletion in etcd's bucket.
+/// The suffix of a tombstone's key in etcd's bucket.
 pub const TOMBSTONE: u8 = b't';
 
-/// Rows fetched or composed between two moments at which other tasks get their turn.
+/// The number of rows to fetch or convert before yielding to other tasks.
 const ROWS_PER_TURN: usize = 256;
 
-/// Work on so many rows, which other tasks on this thread do not have to wait for.
+/// Runs `work` on `rows` rows. If there are many, it does so without blocking other tasks on this thread.
 pub fn block_in_place<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A) -> A {
     env::block_in_place(shared.clock(), ROWS_PER_TURN < rows, work)
 }
 
-/// A value that an answer shows: the one that `key` got at revision `modified`, last seen at `at`.
+/// Identifies a value that a response includes: the one that `key` was given at revision `modified`.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown<'a> {
     /// The key.
     pub key: &'a Key,
-    /// When it got the value.
+    /// The revision that wrote the value.
     pub modified: Revision,
-    /// Where the value was.
+    /// The value's last known location.
     pub at: &'a ValueRef,
 }
 
@@ -42,12 +42,12 @@ impl<'a> From<&'a Row> for Shown<'a> {
     }
 }
 
-/// Reads values. What cannot be read is not served.
+/// A source of values. A value that cannot be read fails the request.
 pub trait Fetch: Sync {
-    /// The values, in their order.
+    /// Fetches the values, in order.
     fn fetch(&self, shown: &[Shown<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
 
-    /// Work on so many rows, before their values are known.
+    /// Runs `work`, which processes this many rows without needing their values.
     fn work<A>(&self, _rows: usize, work: impl FnOnce() -> A) -> A {
         work()
     }
@@ -62,7 +62,7 @@ impl Fetch for Shared {
         if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
             return Ok(values);
         }
-        // On the heap: every call would carry room for it.
+        // Boxed so that this rarely needed future does not increase the size of every call's future.
         Box::pin(from_disk(self, shown)).await
     }
 }
@@ -79,8 +79,8 @@ async fn from_disk(shared: &Shared, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, R
     Ok(values)
 }
 
-/// A pinned state does not pin the log: while it was looked at, the value may have been moved, or dropped by a compaction.
-/// The newest state knows which.
+/// Retries a failed read using the latest state. A pinned state does not pin the WAL, so the value may have been
+/// relocated or compacted in the meantime.
 pub(super) async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
     let (store, _hold) = shared.held_view();
     match store.get(shown.key, shown.modified.max(store.compacted()).0) {
@@ -94,14 +94,14 @@ pub(super) async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &Value
     }
 }
 
-/// A value that cannot be read, told to the operator once and to the client as data loss.
+/// Logs an unreadable value, and returns the error that reports data loss to the client.
 pub fn unreadable(error: &ValueError) -> RequestError {
     tracing::error!(%error, "a value cannot be read");
     RequestError::Corrupt
 }
 
-/// As [`unreadable`], for a pinned state that is older than the newest: a segment goes only when no stored version
-/// needs it, so a compaction has passed that state.
+/// Like [`unreadable`], but for an older pinned state. A segment is freed only when no stored version needs it, so a
+/// missing segment means that the pinned revision has been compacted.
 pub fn unreadable_pinned(error: &ValueError) -> RequestError {
     match error {
         ValueError::Gone { .. } => RequestError::Compacted,
@@ -109,7 +109,7 @@ pub fn unreadable_pinned(error: &ValueError) -> RequestError {
     }
 }
 
-/// The values of an answer, in the order in which it shows them.
+/// The values of a response, in the order in which they appear in it.
 struct Values(std::vec::IntoIter<Bytes>);
 
 impl Values {
@@ -134,7 +134,7 @@ impl Values {
     }
 }
 
-/// A key on its way out.
+/// Copies a key for a response.
 pub fn key(key: &Key) -> Bytes {
     Bytes::copy_from_slice(key)
 }
@@ -151,7 +151,7 @@ fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
     }
 }
 
-/// Changes of keys.
+/// Converts watch events.
 pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Result<Vec<mvccpb::Event>, RequestError> {
     let mut shown: Vec<Shown<'_>> = Vec::with_capacity(events.len());
     for event in events {
@@ -163,7 +163,7 @@ pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Resu
     Ok(block_in_place(shared, shown.len(), || events.iter().map(compose).collect()))
 }
 
-/// One change, if its values are in memory.
+/// Converts one watch event, or returns `None` if its values are not in memory.
 pub fn event_at_hand(event: &Event, with_prev: bool, shared: &Shared) -> Option<mvccpb::Event> {
     let rows = [Some(&event.row), event.prev.as_ref().filter(|_| with_prev)];
     let values = shared.values().recall_all(rows.into_iter().flatten().map(|row| &row.value))?;
@@ -184,7 +184,7 @@ fn event(event: &Event, with_prev: bool, values: &mut Values) -> mvccpb::Event {
 
 type Header = Option<pb::ResponseHeader>;
 
-/// The answer to a transaction.
+/// Builds the response to a transaction.
 pub async fn txn(
     succeeded: bool,
     responses: &[(Response, Revision)],
@@ -197,7 +197,7 @@ pub async fn txn(
     Ok(block_in_place(shared, shown.len(), || txn_response(succeeded, responses, header, &mut values)))
 }
 
-/// What the answers to operations show, in the order in which [`response_op`] composes them.
+/// Collects the values that the responses include, in the order in which [`response_op`] uses them.
 fn show<'a>(responses: &'a [(Response, Revision)], shown: &mut Vec<Shown<'a>>) {
     for (response, _) in responses {
         match response {
@@ -220,7 +220,8 @@ fn txn_response(
     pb::TxnResponse { header, succeeded, responses }
 }
 
-/// The answer to one operation of a transaction. Its header carries a revision only, a nested transaction's nothing.
+/// Builds the response to one operation of a transaction. Its header has only a revision, and that of a nested
+/// transaction is empty.
 fn response_op(response: &Response, revision: Revision, values: &mut Values) -> pb::ResponseOp {
     let header = Some(pb::ResponseHeader { revision: revision.0, ..Default::default() });
     let mut kvs = |rows: &[Row]| rows.iter().map(|row| key_value(row, values)).collect();
@@ -245,7 +246,8 @@ fn response_op(response: &Response, revision: Revision, values: &mut Values) -> 
     pb::ResponseOp { response: Some(response) }
 }
 
-/// Appends a version as etcd's bucket holds it: its revision as the key, then the encoded `KeyValue`. Says where that begins.
+/// Appends a version as a row of etcd's bucket: the revision as the key, then the encoded `KeyValue`. Returns the
+/// offset of the `KeyValue` in `out`.
 pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> usize {
     let mut kv = mvccpb::KeyValue { key: key(&version.key), ..Default::default() };
     bucket_revision(version.main, version.sub, out);
@@ -264,7 +266,7 @@ pub fn bucket_row(version: &VersionRow, value: Bytes, out: &mut Vec<u8>) -> usiz
     begins
 }
 
-/// Appends a revision, and a place in it, as etcd's buckets hold them.
+/// Appends a main revision and sub-revision in the encoding of etcd's buckets.
 pub fn bucket_revision(main: Revision, sub: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&main.0.to_be_bytes());
     out.push(b'_');

@@ -1,4 +1,4 @@
-//! Values, read from where the log put them.
+//! Reads values from the WAL, and accounts for the live bytes in each segment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use evenkeel_mvcc::{Response, Store, ValueRef, VersionKind, VersionRow};
 use evenkeel_storage::{Gathered, Hold, Place, Purpose, ValueError, ValueLog, Wanted};
 use tokio::sync::watch;
 
-/// Reads values and keeps count of how many bytes of each segment still live.
+/// Reads values and counts the live bytes in each WAL segment.
 #[derive(Clone)]
 pub struct ValueReader {
     log: Arc<ValueLog>,
@@ -17,7 +17,7 @@ pub struct ValueReader {
 }
 
 impl ValueReader {
-    /// A reader of `log`, whose counts become those of `store`.
+    /// Creates a reader of `log`, and initializes the live-byte counts from `store`.
     pub fn new(log: Arc<ValueLog>, store: &Store) -> Result<ValueReader, ValueError> {
         let reader = ValueReader { log, suspects: Default::default() };
         for (segment, bytes) in bytes_by_segment(store) {
@@ -37,18 +37,18 @@ impl ValueReader {
         all.map(|at| memory.get(place(at)).cloned()).collect()
     }
 
-    /// The values in memory, to be copied. Nobody else reads any meanwhile.
+    /// Locks the value cache so that values can be copied from it. Other readers wait until the guard is dropped.
     pub fn in_memory(&self) -> InMemory<'_> {
         InMemory(self.log.in_memory())
     }
 
-    /// The values, in their order; those that are not in memory are read together. An error means that this member's disk
-    /// cannot be trusted, or that the value is used no more.
+    /// Reads the values, in order, batching those that are not in memory. An error means either that this member's disk
+    /// is faulty or that the value has been freed.
     pub async fn read(&self, all: &[ValueRef], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
         self.gather(&Vec::from_iter(all.iter().map(wanted)), purpose).await.into_values()
     }
 
-    /// The same for who only copies them.
+    /// Like [`ValueReader::read`], for callers that only copy the values.
     pub async fn gather(&self, all: &[Wanted], purpose: Purpose) -> Gathered {
         let gathered = self.log.gather(all, purpose).await;
         for (_, value) in all.iter().enumerate().filter(|(at, _)| gathered.get(*at).is_err_and(blames_the_disk)) {
@@ -67,33 +67,33 @@ impl ValueReader {
         self.suspects.send_replace(BTreeSet::new())
     }
 
-    /// Keeps all values that are in the log now.
+    /// Keeps all values that are now in the WAL readable while the hold exists.
     pub fn hold(&self) -> Hold {
         self.log.hold()
     }
 
-    /// A value just written, likely to be read soon.
+    /// Caches a value that was just written, because it is likely to be read soon.
     pub fn remember(&self, at: &ValueRef, value: &[u8]) {
         if at.len > 0 {
             self.log.remember(at.segment, at.offset, value);
         }
     }
 
-    /// A version that refers to `at` came to be.
+    /// Counts the value at `at` as live, because a new version refers to it.
     pub fn written(&self, at: &ValueRef) {
         if at.len > 0 {
             self.log.add_live(at.segment, u64::from(at.len)).expect("a value just written is in a segment");
         }
     }
 
-    /// Versions that referred to these are gone.
+    /// Stops counting these values as live, because the versions that referred to them are gone.
     pub fn freed<'a>(&self, gone: impl IntoIterator<Item = &'a ValueRef>) {
         for at in gone.into_iter().filter(|at| at.len > 0) {
             self.log.sub_live(at.segment, u64::from(at.len));
         }
     }
 
-    /// Counts values that belong to no version yet, so that their segments stay.
+    /// Counts values that no version refers to yet as live, so that their segments are kept.
     pub fn pin<'a>(&self, places: impl IntoIterator<Item = &'a Place>) -> Pin {
         let mut bytes = BTreeMap::new();
         for place in places {
@@ -105,9 +105,9 @@ impl ValueReader {
         Pin { log: Arc::clone(&self.log), bytes }
     }
 
-    /// Keeps the segments with the values that an answer shows, which may be read long after the state has moved on.
-    /// Not the whole log, as [`ValueReader::hold`] does: with steady transactions some answer is always under way, and nothing
-    /// would ever be freed.
+    /// Pins the segments that hold a response's values, which may be read long after the state has changed. Unlike
+    /// [`ValueReader::hold`], this does not pin the whole WAL: under a steady load of transactions some response is
+    /// always in flight, so nothing would ever be freed.
     pub fn pin_shown(&self, answer: &Response) -> Option<Pin> {
         let mut places: Vec<Place> = Vec::new();
         answer.each_row(&mut |row| {
@@ -119,17 +119,17 @@ impl ValueReader {
         (!places.is_empty()).then(|| self.pin(&places))
     }
 
-    /// The state `old` was replaced by one whose values were pinned.
+    /// Stops counting the values of `old`, which was replaced by a state whose values are already pinned.
     pub fn replaced(&self, old: &Store) {
         bytes_by_segment(old).into_iter().for_each(|(segment, bytes)| self.log.sub_live(segment, bytes));
     }
 
-    /// The log underneath.
+    /// The underlying value log.
     pub fn log(&self) -> &Arc<ValueLog> {
         &self.log
     }
 
-    /// Bytes of all segments.
+    /// The total size of all WAL segments.
     pub fn disk_bytes(&self) -> u64 {
         self.log.segments().iter().map(|segment| u64::from(segment.file_bytes)).sum()
     }
@@ -139,13 +139,13 @@ impl ValueReader {
 pub struct InMemory<'a>(evenkeel_storage::InMemory<'a>);
 
 impl InMemory<'_> {
-    /// One of them.
+    /// Returns a value, if it is in memory.
     pub fn get(&self, at: &ValueRef) -> Option<&[u8]> {
         self.0.get(place(at)).map(|value| &value[..])
     }
 }
 
-/// What the index points to, dead versions that are not swept yet included.
+/// The bytes that the key index refers to in each segment, including dead versions that are not swept yet.
 fn bytes_by_segment(store: &Store) -> BTreeMap<u32, u64> {
     let mut bytes = BTreeMap::new();
     store.each_value(|at| *bytes.entry(at.segment).or_default() += u64::from(at.len));
@@ -158,7 +158,7 @@ impl std::fmt::Debug for ValueReader {
     }
 }
 
-/// The disk is to blame, and no compaction.
+/// Whether a read failed because of a disk fault, and not because the value was freed.
 pub fn is_damage(found: &Result<Bytes, ValueError>) -> bool {
     found.as_ref().is_err_and(blames_the_disk)
 }
@@ -167,7 +167,7 @@ fn blames_the_disk(error: &ValueError) -> bool {
     matches!(error, ValueError::Damaged { .. } | ValueError::Io { .. })
 }
 
-/// What the log is asked for.
+/// Converts a value reference into a read request for the WAL.
 pub fn wanted(at: &ValueRef) -> Wanted {
     Wanted { place: place(at), crc: at.crc }
 }
@@ -176,7 +176,8 @@ fn place(at: &ValueRef) -> Place {
     Place { segment: at.segment, offset: at.offset, len: at.len }
 }
 
-/// Every value once, with the first version that has it: those that keep a value follow each other.
+/// Yields each non-empty value once, with the first version that refers to it. Versions that share a value are
+/// adjacent.
 pub(crate) fn values_of(store: &Store) -> impl Iterator<Item = (VersionRow, ValueRef)> {
     let mut before: Option<ValueRef> = None;
     store.versions().filter_map(move |row| {
@@ -189,15 +190,15 @@ pub(crate) fn values_of(store: &Store) -> impl Iterator<Item = (VersionRow, Valu
     })
 }
 
-/// Values counted as in use until this is dropped, or for good once [`Pin::keep`] was called.
+/// Counts values as live until it is dropped, or permanently after [`Pin::keep`].
 pub struct Pin {
     log: Arc<ValueLog>,
-    /// By segment.
+    /// The pinned bytes in each segment.
     bytes: BTreeMap<u32, u64>,
 }
 
 impl Pin {
-    /// A version refers to the values now.
+    /// Hands the counts over to the versions that now refer to the values.
     pub fn keep(mut self) {
         self.bytes.clear();
     }

@@ -1,7 +1,8 @@
-//! Users and roles in the state: who asked for an entry, and what an entry about them does.
+//! Connects authentication to the replicated state: identifies an entry's caller, and applies entries that change users
+//! and roles.
 //!
-//! Nothing is decided here; `evenkeel-auth` does that. [`needs`] says what each request asks for, [`stored`] how users and roles
-//! are written, and [`sessions`] which tokens a member knows.
+//! The rules themselves are in `evenkeel-auth`. [`needs`] maps each request to the permissions that it requires,
+//! [`stored`] serializes users and roles, and [`sessions`] holds the tokens that this member knows.
 
 pub mod needs;
 pub mod sessions;
@@ -21,10 +22,10 @@ use crate::env::Context;
 use crate::error::RequestError;
 use needs::Needs;
 
-/// In the place of a login's revision: there was no login.
+/// The `auth_revision` of a caller that authenticated with a client certificate instead of a login.
 const BY_CERTIFICATE: u64 = u64::MAX;
 
-/// The header of an entry that `caller` asks for.
+/// Builds the entry header that identifies `caller`.
 pub fn header(caller: &Caller) -> pb::RequestHeader {
     let (name, auth_revision) = match caller {
         Caller::Nobody | Caller::BadToken | Caller::Member => ("", 0),
@@ -39,12 +40,12 @@ pub fn header(caller: &Caller) -> pb::RequestHeader {
     }
 }
 
-/// Who asked for an entry.
+/// The caller that made the request.
 pub fn caller(request: &pb::InternalRaftRequest) -> Caller {
     request.header.as_ref().map_or(Caller::Nobody, named_in)
 }
 
-/// The caller that a [`header`] names.
+/// The caller that a [`header`] identifies.
 pub fn named_in(header: &pb::RequestHeader) -> Caller {
     match (header.username.as_str(), header.auth_revision) {
         _ if header.by_member => Caller::Member,
@@ -54,8 +55,8 @@ pub fn named_in(header: &pb::RequestHeader) -> Caller {
     }
 }
 
-/// The leader's own check of a request that is not authorized when an entry is applied: a lease renewal, a lease's time to
-/// live, or a membership change. The member that received it may have had outdated users.
+/// Authorizes, on the leader, a request that is not authorized at apply time: a lease renewal, a lease time-to-live
+/// query, or a membership change. The member that received the request may have had outdated users.
 pub fn authorise_as_leader(
     context: &Context,
     shared: &Shared,
@@ -67,7 +68,7 @@ pub fn authorise_as_leader(
     if context.config.mutants.on(Mutant::StaleAuthServes) { Ok(()) } else { Ok(verdict?) }
 }
 
-/// The users and roles after an entry; none when it is not about them.
+/// Returns the users and roles after applying `request`, or `None` if it is not an auth request.
 pub fn after(auth: &Auth, request: &pb::InternalRaftRequest) -> Option<Result<Auth, RequestError>> {
     let apply = |change| auth.apply(&change).map_err(RequestError::from);
     let hash = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| RequestError::BadPasswordHash);
@@ -103,7 +104,7 @@ pub fn after(auth: &Auth, request: &pb::InternalRaftRequest) -> Option<Result<Au
     })
 }
 
-/// Says in the log what an entry has changed, in etcd's words, and who asked for it.
+/// Logs an applied auth change with etcd's message, together with the user that requested it.
 pub fn tell(request: &pb::InternalRaftRequest) {
     let told = [
         request.auth_enable.map(|_| ("enabled authentication", None, None)),
@@ -137,7 +138,7 @@ impl Leases for State {
     }
 }
 
-/// Waits for the state only when a lease is asked about.
+/// Takes the state's lock only if the authorization involves a lease.
 impl Leases for Shared {
     fn key_from(&self, lease: i64, from: &[u8]) -> Option<Arc<[u8]>> {
         self.read().key_from(lease, from)

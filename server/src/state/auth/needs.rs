@@ -1,16 +1,16 @@
-//! What each request asks for, as far as permissions go.
+//! Maps each request type to the permissions that it requires.
 //!
-//! No call is served whose request does not say so here: the services' way in (`service/rpc.rs`) does not compile without it.
-//! Ranges are taken from the wire as they are.
+//! Every RPC must have an implementation here, or the services' entry point (`service/rpc.rs`) does not compile. Key
+//! ranges are used exactly as they appear in the request.
 
 use evenkeel_auth::{Keys, Operation};
 use evenkeel_proto::store::membership_change::Change;
 use evenkeel_proto::{etcdserverpb as pb, health};
 use pb::request_op::Request as Op;
 
-/// A request of a client.
+/// A client request that can be authorized.
 pub trait Needs {
-    /// What its caller must be allowed.
+    /// The operation for which the caller needs permission.
     fn needs(&self) -> Operation<'_>;
 }
 
@@ -46,7 +46,7 @@ impl Needs for pb::RangeRequest {
 
 impl Needs for pb::WatchCreateRequest {
     fn needs(&self) -> Operation<'_> {
-        // No key means the smallest one.
+        // An empty key means the smallest key.
         Operation::Read(Keys { key: if self.key.is_empty() { &[0] } else { &self.key }, range_end: &self.range_end })
     }
 }
@@ -121,13 +121,13 @@ impl Needs for pb::AuthRoleGetRequest {
     }
 }
 
-// To open them takes nothing. Each watcher and each renewal is asked about.
+// Opening a stream needs no permission. Each watch and each keep-alive on it is authorized separately.
 always!(Open: StreamOfRequests);
 
-/// What opens a stream whose requests are judged one by one.
+/// Stands for the opening of a stream whose requests are authorized individually.
 pub struct StreamOfRequests;
 
-/// An entry: what is not named here is for root and the members alone.
+/// Authorizes a Raft entry. Request types that are not listed here are allowed only for root and for members.
 impl Needs for pb::InternalRaftRequest {
     fn needs(&self) -> Operation<'_> {
         (self.put.as_ref().map(Needs::needs))

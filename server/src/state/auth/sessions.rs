@@ -1,7 +1,8 @@
-//! The tokens that a member knows, by their SHA-256: simple ones from the log, signed ones once they were verified.
+//! The auth tokens that a member knows, by SHA-256: simple tokens from the Raft log, and JWTs that it has verified.
 //!
-//! No part of the replicated state, for they end by this member's clock. Who is forgotten, as by a restart or in a snapshot, logs
-//! in again. Nothing is taken out when a password changes: a session names the revision of its login, and is judged by that.
+//! Tokens are not part of the replicated state, because they expire by this member's clock. If a token is lost, for
+//! example in a restart or a snapshot installation, its client logs in again. A password change removes no token.
+//! Instead, each session records the auth revision of its login, and authorization checks that revision.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -14,37 +15,38 @@ use sha2::{Digest, Sha256};
 use crate::config::auth::Tokens;
 use crate::env::Context;
 
-/// With more, the tenth that has been idle longest is forgotten.
+/// At this many sessions, the least recently used tenth is evicted.
 const SESSIONS_MAX: usize = 100_000;
 
-/// What is kept of a token.
+/// The SHA-256 of a token. The token itself is not stored.
 pub type Fingerprint = [u8; 32];
 
-/// Of this token.
+/// Computes the fingerprint of `token`.
 pub fn fingerprint(token: &[u8]) -> Fingerprint {
     Sha256::digest(token).into()
 }
 
-/// Whom tokens stand for.
+/// The sessions, by token fingerprint.
 #[derive(Default)]
 pub struct Sessions(Mutex<BTreeMap<Fingerprint, Session>>);
 
-/// What a token stands for.
+/// The session that a token identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Whom.
+    /// The authenticated user.
     pub caller: Caller,
-    /// By the monotonic clock.
+    /// The time of the last use, on the monotonic clock.
     pub used_at: Duration,
-    /// By the wall clock, however much it is used.
+    /// The absolute expiry time on the wall clock, which use does not extend.
     pub expires_at: Option<Duration>,
 }
 
 impl Sessions {
-    /// Takes the login of an entry that was applied.
+    /// Registers the token of an applied login entry.
     pub fn logged_in(&self, context: &Context, request: &pb::InternalRaftRequest) {
         let (Some(login), Tokens::Simple) = (&request.login, &context.config.auth.tokens) else { return };
-        // A start reads the log again, which must not bring back what has ended. Later the clocks need not agree.
+        // Replaying the WAL at startup must not revive expired tokens. After startup the age is not checked, so the
+        // members' clocks need not agree.
         let age = context.env.clock.wall().saturating_sub(Duration::from_secs(login.given_at_seconds));
         let is_over = context.life.is_starting() && context.config.auth.token_ttl <= age;
         if let (Ok(token), false) = (login.token_sha256[..].try_into(), is_over) {
@@ -64,7 +66,7 @@ impl Sessions {
         all.insert(token, session);
     }
 
-    /// The session of a token that has been idle for less than `ttl`, and is in use `now`.
+    /// Returns the token's session if it has been idle for less than `ttl`, and marks it as used at `now`.
     pub fn resume(&self, token: &Fingerprint, now: Duration, ttl: Duration) -> Option<Session> {
         let mut all = self.0.lock().expect("not poisoned");
         let session = all.get_mut(token).filter(|session| now.saturating_sub(session.used_at) < ttl)?;

@@ -1,4 +1,5 @@
-//! Users and roles as they are written: etcd's messages, which a backup holds as they are, and what we know beyond them.
+//! Serializes users and roles. The format is etcd's messages, which backups contain unchanged, plus Evenkeel's
+//! additional fields.
 
 use bytes::Bytes;
 use evenkeel_auth::{Access, Auth, Permission, Role, User};
@@ -7,7 +8,7 @@ use evenkeel_proto::{authpb, store as storepb};
 
 use crate::error::RequestError;
 
-/// All of them.
+/// Serializes all users and roles.
 pub fn to_proto(auth: &Auth) -> storepb::Auth {
     let name = |name: &str| Bytes::copy_from_slice(name.as_bytes());
     let users = auth.users().map(|(called, user)| storepb::User {
@@ -30,7 +31,7 @@ pub fn to_proto(auth: &Auth) -> storepb::Auth {
     }
 }
 
-/// Back from [`to_proto`].
+/// The inverse of [`to_proto`].
 pub fn from_proto(stored: storepb::Auth) -> Result<Auth, String> {
     let name = |name: &Bytes| String::from_utf8(name.to_vec()).map_err(|_| format!("the name {name:?} is not UTF-8"));
     let (mut users, mut roles) = (Vec::new(), Vec::new());
@@ -45,7 +46,7 @@ pub fn from_proto(stored: storepb::Auth) -> Result<Auth, String> {
     Auth::restore(stored.enabled, stored.revision, users, roles).map_err(|error| RequestError::from(error).to_string())
 }
 
-/// Those of a role.
+/// Converts a role's permissions to etcd's messages.
 pub fn permissions(role: &Role) -> Vec<authpb::Permission> {
     let one = |Permission { access, key, range_end }| {
         let kind = match access {
@@ -58,7 +59,7 @@ pub fn permissions(role: &Role) -> Vec<authpb::Permission> {
     role.permissions().iter().cloned().map(one).collect()
 }
 
-/// None for one of an unknown type, which allows nothing.
+/// Converts a permission from etcd's message. Returns `None` for an unknown type, which grants nothing.
 pub fn permission_from(permission: &authpb::Permission) -> Option<Permission> {
     let access = match Type::try_from(permission.perm_type).ok()? {
         Type::Read => Access::Read,

@@ -1,14 +1,16 @@
-//! A transaction as a client asks for it, before it is answered or proposed.
+//! Validates and normalizes a client's transaction before it is served or proposed.
 //!
-//! What an entry means cannot change: older builds apply the same log. So where etcd gives a meaning to numbers that the
-//! protocol lacks, the member that takes the request says the same in terms that every build knows.
+//! The meaning of a Raft entry cannot change, because older builds apply the same log. etcd gives a meaning to enum
+//! values that the protocol does not define, so the member that receives the request rewrites those into an equivalent
+//! form that every build understands.
 
 use evenkeel_mvcc::{Error, Store, Txn};
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::{PbOp, PbResult, PbTarget, TargetUnion, delete_range, put, range_query, txn, unplaced};
 
-/// What `request` means, or the fault that etcd would name. Afterwards it means that to every build.
+/// Converts `request`, or returns the error that etcd would return. It also normalizes `request` in place, so that
+/// every build interprets it the same way.
 pub fn asked_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn, Error> {
     room_inside(request, max_ops)?;
     spell_out(request);
@@ -17,13 +19,14 @@ pub fn asked_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn, Er
     Ok(txn)
 }
 
-/// How many operations are left for a nested transaction.
+/// How many operations remain for a nested transaction.
 fn room_inside(request: &pb::TxnRequest, max_ops: usize) -> Result<usize, Error> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
     max_ops.checked_sub(ops).ok_or(Error::TooManyOps)
 }
 
-/// Of a request that the store cannot be asked about, for a part of it has no meaning: another fault may stand before that.
+/// Finds the first error, in etcd's order, in a request that cannot be converted for the store. Another error may
+/// precede the part that failed to convert.
 fn first_fault(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     let left = room_inside(request, max_ops)?;
     if request.compare.iter().any(|compare| compare.key.is_empty()) {
@@ -38,8 +41,8 @@ fn first_fault(request: &pb::TxnRequest, max_ops: usize) -> Result<(), Error> {
     })
 }
 
-/// To etcd an unknown target is equal to anything, and an unknown result holds, but not for the value of a missing key.
-/// The keys stay, and with them the permissions that it takes.
+/// Rewrites comparisons with unknown enum values. In etcd, an unknown target compares as equal, and an unknown result
+/// is true except for the value of a missing key. The keys are kept, so the required permissions do not change.
 fn spell_out(request: &mut pb::TxnRequest) {
     const ALWAYS: (PbResult, i64) = (PbResult::Greater, -1);
     const NEVER: (PbResult, i64) = (PbResult::Less, 0);

@@ -1,7 +1,8 @@
-//! The hashes of the last compactions: `HashKV` answers for these revisions as it did before them, until the member restarts.
+//! Caches the hashes of recent compactions. For those revisions, `HashKV` returns the same result as before the
+//! compaction, until the member restarts.
 //!
-//! Each is worked out beside the member's other work, from a pinned copy of the index. That has the checksum of every value,
-//! so nothing is read, and the log may shrink meanwhile. No part of the replicated state.
+//! Each hash is computed in the background from a pinned copy of the key index. The index has every value's checksum,
+//! so no values are read and the WAL can shrink in the meantime. The cache is not part of the replicated state.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,26 +13,27 @@ use tokio::sync::watch;
 use super::{HashKv, Hasher, VERSIONS_PER_TURN, counts};
 use crate::env::{Context, block_in_place};
 
-/// Compactions that are remembered (etcd's figure).
+/// The number of compactions to cache, as in etcd.
 const COMPACTIONS_MAX: usize = 10;
-/// Copies of the index that are pinned. As in etcd, a compaction that follows others too closely is not remembered.
+/// The maximum number of hashes in progress, each of which pins a copy of the key index. As in etcd, a compaction that
+/// follows others too closely is not cached.
 const UNFINISHED_MAX: usize = 2;
-/// The index is walked about so many times at most,
+/// The approximate maximum number of scans of the key index for one hash.
 const SLICES_MAX: usize = 16;
-/// and once if it has no more versions than this.
+/// An index with at most this many versions is scanned only once.
 const SLICE_VERSIONS_MIN: usize = 1 << 16;
 
 type Compactions = VecDeque<(Revision, watch::Receiver<Option<HashKv>>)>;
 
-/// Those of one member, oldest first.
+/// A member's cached compaction hashes, oldest first.
 #[derive(Default)]
 pub(crate) struct Remembered(Mutex<Compactions>);
 
 impl Remembered {
-    /// The store that was `before` has been compacted at `revision`.
+    /// Starts hashing a compaction at `revision`. `before` is the store as it was before the compaction.
     pub fn compacted(&self, context: &Arc<Context>, before: Store, revision: Revision) {
         let mut all = self.lock();
-        // In a question 0 means the newest revision.
+        // In a `HashKV` request, revision 0 means the current revision, so it could never be looked up.
         if revision.0 == 0 || UNFINISHED_MAX <= all.iter().filter(|(_, hash)| hash.borrow().is_none()).count() {
             return;
         }
@@ -50,13 +52,13 @@ impl Remembered {
         });
     }
 
-    /// That of the compaction at `revision`, as soon as it is known.
+    /// Returns the hash of the compaction at `revision`, waiting for it if it is still being computed.
     pub async fn at(&self, revision: Revision) -> Option<HashKv> {
         let mut hash = self.lock().iter().find(|(at, _)| *at == revision)?.1.clone();
         *hash.wait_for(Option::is_some).await.ok()?
     }
 
-    /// The state was replaced, perhaps because it was damaged.
+    /// Clears the cache after the state was replaced, because the old state may have been corrupt.
     pub fn forget(&self) {
         self.lock().clear();
     }
@@ -72,7 +74,8 @@ async fn of_compaction(before: &Store, revision: Revision) -> HashKv {
     while !versions.is_done() {
         versions.look(before, VERSIONS_PER_TURN);
         let some = std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN);
-        // To etcd's compaction something always lives, if only the tombstones of its revision.
+        // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
+        // revision.
         some.filter(|version| counts(before, version, revision, false)).for_each(|version| hasher.unread(&version));
         if !versions.is_done() {
             tokio::task::yield_now().await;

@@ -1,4 +1,4 @@
-//! What is on the disk gives the same answers as what is in memory.
+//! Tests that values on disk give the same results as values in memory.
 
 use std::sync::Arc;
 
