@@ -1,9 +1,10 @@
-//! The apply task: committed entries become state, answers and watch events, in log order.
+//! The apply task: applies committed entries in log order, and produces responses and watch events.
 //!
-//! Where Raft meets MVCC. An entry's effect depends on the entry and the state alone; whether a client of this
-//! member waits for it decides only who gets the answer.
+//! This task connects Raft to the MVCC store. An entry's effect depends only on the entry and the state. Whether a
+//! client of this member is waiting for it determines only whether a response is delivered.
 //!
-//! Nobody waits for a disk while the state is locked: an entry that lacks a value is tried again when it has been read.
+//! The task never waits for the disk while it holds the state's lock. If an entry needs a value that is not in memory,
+//! the task reads the value and retries the entry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,26 +41,26 @@ mod ahead;
 mod replace;
 mod sweep;
 
-/// To give more leases than this their deadlines takes long enough to keep heartbeats waiting.
+/// Setting the deadlines of more leases than this takes long enough to delay heartbeats.
 const MANY_LEASES: usize = 16_384;
 
-/// What the apply task can be given.
+/// A unit of work for the apply task.
 pub enum ApplyWork {
-    /// Committed entries, durable here, in order.
+    /// Committed entries that are durable on this member, in log order.
     Entries(Vec<Entry>),
-    /// A snapshot replaces the state.
+    /// Replace the state with a Raft snapshot.
     Install {
-        /// The state, of which a checkpoint is durable.
+        /// The snapshot, whose checkpoint is already durable.
         received: Box<ReceivedSnapshot>,
-        /// Where a restart from that checkpoint reads the log from; none when an earlier one serves as well.
+        /// The WAL position at which replay starts after that checkpoint, or `None` if no new checkpoint was needed.
         start: Option<LogStart>,
     },
-    /// A snapshot replaces a damaged state of the same entry.
+    /// Replace a corrupt state with a Raft snapshot at the same index.
     Repair(Box<ReceivedSnapshot>),
 }
 
 impl ApplyWork {
-    /// The payloads in it.
+    /// The total size of the entries' payloads.
     pub fn size_bytes(&self) -> usize {
         if let ApplyWork::Entries(entries) = self { size_bytes(entries) } else { 0 }
     }
@@ -78,20 +79,20 @@ pub struct Applier {
     writer: Writer,
     works: mpsc::Receiver<ApplyWork>,
     checkpointer: Checkpointer,
-    /// Versions that this batch has made.
+    /// The number of versions that the current batch has created.
     written: AtomicUsize,
 }
 
-/// An entry about to be applied. It has a kilobyte, and is filled where it lies.
+/// A decoded entry that is about to be applied. It is about a kilobyte in size, so it is filled in place.
 #[derive(Default)]
 struct Arrived {
     index: Index,
     term: Term,
-    /// Who waits for it asked under this number.
+    /// The request ID, which identifies the waiting caller.
     id: u64,
     is_awaited: bool,
     request: pb::InternalRaftRequest,
-    /// What it means, if it is about keys or leases.
+    /// The store command, if the request concerns keys or leases.
     command: Option<Command>,
     began: Duration,
 }
@@ -173,7 +174,8 @@ impl Applier {
                             Ok(answer) => break answer,
                             Err(absent) => absent,
                         };
-                        // Nobody is to wait for a disk on account of somebody else's entry.
+                        // Respond to earlier entries first, so that their clients do not wait for this entry's disk
+                        // read.
                         self.tell(&mut answers, entry.index.prev());
                         let rest = (!std::mem::replace(&mut lacked, true)).then_some(entries.as_slice());
                         let read = self.read_for(&mut arrived, absent, rest, &mut memory).await;
@@ -200,13 +202,13 @@ impl Applier {
         Ok(())
     }
 
-    /// Tells everybody that the entries up to this one are applied.
+    /// Delivers the pending responses and publishes `upto` as the applied index.
     fn tell(&self, answers: &mut Vec<(u64, Answer)>, upto: Index) {
         self.consensus.waiters().answer_all(answers.drain(..));
         self.writer.publish_applied(upto);
     }
 
-    /// Applies a configuration, and what it says about the members.
+    /// Applies a configuration entry and its membership change.
     fn configure(&self, index: Index, term: Term, config: &ConfigEntry) -> Result<Option<(u64, Answer)>, String> {
         let mut outcome = Err(String::new());
         self.apply_unseen(index, term, |state| {
@@ -224,7 +226,7 @@ impl Applier {
         removal::stop_if_removed(&self.context, &self.shared);
     }
 
-    /// Where the entry's payload lies; none when the member stops first.
+    /// Returns the WAL location of the entry's payload, or `None` if the member stops first.
     async fn place(&self, index: Index) -> Option<Place> {
         loop {
             if let Some(place) = self.places.take(index) {
@@ -243,7 +245,7 @@ impl Applier {
         let (revision, state_hash) = self.writer.change(|state| {
             change(state);
             state.store.note_applied(index.0, term.0);
-            // Each term's first entry is of this kind.
+            // The first entry of every term is applied here.
             let use_remaining = level::LEASE_TIME <= state.cluster().level();
             block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
                 self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
@@ -255,7 +257,7 @@ impl Applier {
         self.context.observe(event);
     }
 
-    /// Reads an entry. An error means that this member's copy of the data cannot be trusted.
+    /// Decodes an entry. An error means that this member cannot apply it and must stop.
     fn read(&self, arrived: &mut Arrived, payload: &Bytes, place: Place) -> Result<(), String> {
         let (index, request) = (arrived.index, &mut arrived.request);
         format::read(payload.clone(), request).map_err(|unreadable| match unreadable {
@@ -280,7 +282,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies one request. When it lacks a value, nothing has changed.
+    /// Applies one request. If a required value is not in memory, this fails and leaves the state unchanged.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
         let &Arrived { index, term, id, is_awaited, ref request, ref command, began } = arrived;
         let planted = entry::Planted { mutants: self.context.config.mutants, release: self.context.config.release };
@@ -309,7 +311,7 @@ impl Applier {
             };
             Ok((answer, state.store.revision().0, state.hash()))
         };
-        // Among those who wait for this thread may be who sends heartbeats.
+        // The task that sends heartbeats may be waiting for this thread.
         let clock = &*self.context.env.clock;
         let (answer, revision, state_hash) =
             block_in_place(clock, may_take_long(request), || self.writer.change(change))?;
@@ -328,8 +330,9 @@ impl Applier {
         Ok(answer)
     }
 
-    /// Reads a value that a request lacks, with what it and the entries in `rest` may look at: their turn comes next.
-    /// Without `rest` that was not enough, and the request is made ready for good.
+    /// Reads a value that a request needs, and prefetches the values that it and the following entries in `rest` may
+    /// compare. `rest` is `None` on later attempts, when prefetching was not enough. A transaction's comparisons are
+    /// then evaluated in advance.
     async fn read_for(
         &self,
         arrived: &mut Arrived,
@@ -337,7 +340,7 @@ impl Applier {
         rest: Option<&[Entry]>,
         memory: &mut Memory<'_>,
     ) -> Result<(), ValueError> {
-        // Only this task changes keys: when the request is tried again, the state says the same.
+        // Only this task changes keys, so the retry sees the same state as this view.
         let (store, _hold) = self.shared.held_view();
         match (rest, &mut arrived.command) {
             (None, Some(Command::Txn(txn))) => lookup::prepare(&store, txn, absent, memory).await,
@@ -349,15 +352,15 @@ impl Applier {
         }
     }
 
-    /// What follows from an applied command, under the state's lock: pins before anything is freed, then watch events, then
-    /// the deadlines of leases.
+    /// Carries out the side effects of an applied command under the state's lock. In order, it pins the response's
+    /// values, publishes watch events, and updates lease deadlines.
     fn effects(&self, command: &Command, outcome: evenkeel_mvcc::Outcome, store: &Store, awaited: bool) -> Reply {
-        // Before anything is freed: who asked reads the values later, and the log may shrink until then.
+        // Pin before anything is freed: the caller reads the values later, and the WAL may shrink until then.
         let shown = outcome.result.as_ref().ok().filter(|_| awaited);
         let pin = shown.and_then(|response| self.shared.values().pin_shown(response));
         if let Some(events) = &outcome.events {
             for event in &events.events {
-                // A put that keeps the value refers to the bytes that were there before.
+                // A put with `ignore_value` refers to the previous value's bytes, which are already counted.
                 let before = event.prev.as_ref().map(|prev| &prev.value);
                 if before != Some(&event.row.value) {
                     self.shared.values().written(&event.row.value);

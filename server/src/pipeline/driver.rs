@@ -1,10 +1,9 @@
-//! The driver: one task, one loop, owner of the Raft core.
+//! The Raft driver: the event loop that owns the Raft core.
 //!
-//! Everything that can happen to the core is one [`Input`] of this loop; everything the core owes is carried out
-//! here or handed on: messages to the network, writes to the log task, committed entries to the apply task. The
-//! loop never waits for the disk or for the state machine: what they have finished is a value that it looks at, and
-//! what the state machine has not taken yet waits here. So neither delays heartbeats, and no two tasks can wait for
-//! each other.
+//! The loop feeds ticks, peer messages and [`Input`]s to the core, and dispatches the core's output: messages to the
+//! network, writes to the WAL task, and committed entries to the apply task. It never waits for the disk or the state
+//! machine. It reads their progress from watch channels, and buffers the entries that the apply task cannot take yet.
+//! Neither can therefore delay heartbeats, and the tasks cannot deadlock.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -50,20 +49,21 @@ mod repair;
 mod report;
 mod space;
 
-/// A read index not confirmed within this is asked for again, under a new context.
+/// A read index request is retried with a new context if it is not confirmed within this time, or within an election
+/// timeout if that is longer.
 const READ_RETRY: Duration = Duration::from_millis(500);
 
 /// The driver's ends of the queues.
 pub struct Queues {
-    /// From the rest of this member.
+    /// Inputs from the rest of this member.
     pub inputs: Receiver<Input>,
-    /// From the network.
+    /// Messages and connection events from the network.
     pub inbox: Receiver<Inbound>,
-    /// To the log task.
+    /// The queue of the WAL task.
     pub log: Log,
-    /// To the apply task.
+    /// The queue of the apply task.
     pub apply: mpsc::Sender<ApplyWork>,
-    /// What the log task has made durable.
+    /// The newest write that the WAL task has made durable.
     pub persisted: watch::Receiver<WriteSeq>,
 }
 
@@ -84,7 +84,7 @@ pub struct Driver {
     apply: mpsc::Sender<ApplyWork>,
     reads: Reads,
     parking: Parking,
-    #[expect(clippy::vec_box, reason = "they came boxed, and go on boxed to the log task")]
+    #[expect(clippy::vec_box, reason = "the snapshots arrive boxed and are passed boxed to the WAL task")]
     received: Vec<Box<ReceivedSnapshot>>,
     receiver: receive::Receiver,
     retention: Retention,
@@ -92,18 +92,19 @@ pub struct Driver {
     ticked: Duration,
     roster: Roster,
     introduction: Introduction,
-    /// The newest entry handed to the log task.
+    /// The index of the last entry passed to the WAL task.
     handed: Index,
-    /// What the log task has made durable, and how much of it the core knows.
+    /// The newest durable write. `told` is the newest one that was reported to the core.
     persisted: watch::Receiver<WriteSeq>,
     told: WriteSeq,
-    /// The newest hand-over to the log task, and since when nothing was heard of any that is under way.
+    /// The newest write passed to the WAL task. `silent_since` is the time since which pending writes have made no
+    /// progress.
     writing: WriteSeq,
     silent_since: Option<Duration>,
-    /// Committed entries that the apply task has no room for yet; they are in the core's log as well.
+    /// Committed entries that do not fit into the apply queue yet. They are also in the core's log.
     unapplied: VecDeque<ApplyWork>,
     unapplied_bytes: usize,
-    /// The newest entry on its way to the apply task, or there.
+    /// The index of the last entry released to the apply task, including those in `unapplied`.
     released: Index,
     repair: repair::Repair,
     /// The term of the newest applied entry.
@@ -112,7 +113,7 @@ pub struct Driver {
     following: following::Following,
     loss: loss::Loss,
     places: Arc<Places>,
-    /// The end of the log as it was last reported for lack of a quorum.
+    /// The last log position that was logged because there was no quorum.
     reported: Option<Position>,
 }
 
@@ -198,7 +199,8 @@ impl Driver {
                     }
                 }
                 changed = self.persisted.changed() => if changed.is_err() { return },
-                // In steady reign nobody is kept waiting by what was applied: the next tick is soon enough to see it.
+                // Once an entry of this term is applied, nothing urgent depends on the applied index, and the next tick
+                // reads it.
                 changed = applied.changed(), if self.applied_term < self.raft.standing().term => {
                     if changed.is_err() { return }
                 }
@@ -227,7 +229,7 @@ impl Driver {
         }
     }
 
-    /// Lets go of entries in memory that no follower is waited for with.
+    /// Drops in-memory entries that no longer need to be retained for followers.
     fn forget(&mut self, applied: Index) {
         let config = &self.context.config;
         let limits = retention::Limits {
@@ -243,10 +245,10 @@ impl Driver {
         self.context.observe(Event::LogHeld { entries, bytes: self.raft.log_bytes() as u64 });
     }
 
-    /// Takes what else waits, so that one message and one write serve the whole burst.
+    /// Drains more inputs, so that a burst is batched into one message and one write.
     fn take_more(&mut self) {
         for _ in 0..self.context.config.limits.burst {
-            // One of each: clients must not keep the members' messages waiting.
+            // Alternate between the queues, so that client requests cannot starve peer messages.
             let inbound = self.inbox.try_recv();
             let input = self.inputs.try_recv();
             if inbound.is_err() && input.is_err() {
@@ -257,7 +259,7 @@ impl Driver {
         }
     }
 
-    /// Tells the core what the log task has finished.
+    /// Reports the WAL task's completed writes to the core.
     fn completed(&mut self) {
         let write = *self.persisted.borrow_and_update();
         if self.told < write {
@@ -281,7 +283,7 @@ impl Driver {
         self.roster.tick(&self.raft, &self.context);
         let now = self.context.now();
         let metrics = &self.context.metrics;
-        // As etcd: a leader was late with its heartbeats by more than their interval.
+        // As in etcd, count a failure if the leader's heartbeats are late by more than one interval.
         let pause = now.saturating_sub(std::mem::replace(&mut self.ticked, now));
         if self.raft.standing().role == Role::Leader && 2 * self.context.config.heartbeat_interval < pause {
             metrics.heartbeat_send_failures.inc_by(self.raft.progress().count() as u64);
@@ -293,7 +295,7 @@ impl Driver {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
         if self.raft.standing().leader.is_some() && self.raft.transferring().is_none() {
-            self.unpark(); // What was parked while a leader was lost and found again within one turn.
+            self.unpark(); // Covers a leader that was lost and found again within one loop iteration.
         }
         let patience = READ_RETRY.max(self.context.config.election_timeout);
         if let Some(context) = self.reads.retry(now, patience) {
@@ -332,7 +334,7 @@ impl Driver {
                     received.from,
                     Message { term: received.term, body: Body::Snapshot { meta: received.meta.clone() } },
                 );
-                // The core may want an earlier one still, whose write is not handed out yet.
+                // Keep earlier snapshots too: the core may have accepted one whose write it has not issued yet.
                 self.received.push(received);
                 self.raft.step(RaftInput::Message { from, message });
                 self.offer_for_repair();
@@ -361,8 +363,8 @@ impl Driver {
         let _ = proposal.reply.send(outcome);
     }
 
-    /// Without a leader for long, a member asks whether it still belongs to the cluster: who was removed is sent
-    /// nothing, not even the entry that says so.
+    /// After a long time without a leader, asks a peer whether this member was removed. A removed member is sent
+    /// nothing, not even the entry that removes it.
     fn ask_if_removed(&mut self) {
         let (silent, timeout) = (self.raft.elapsed_since_leader_ticks(), self.context.config.election_ticks());
         let members = self.raft.configuration().members();
@@ -393,7 +395,7 @@ impl Driver {
                 self.consensus.waiters().proposed(id, standing.term, again);
             }
             Err(ProposeError::NoLeader | ProposeError::Transferring) => {
-                // An election is under way: the request waits for its outcome, as a client would.
+                // An election or a leadership transfer is in progress. Park the request until it ends.
                 let now = self.context.now();
                 if !self.parking.park(data, Parked::Own { id, only_in_term }, now) {
                     self.consensus.answer(id, Err(RequestError::TooManyRequests));

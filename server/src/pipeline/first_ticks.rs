@@ -1,13 +1,13 @@
-//! The first ticks of a process life: when they come, and how many of them at once.
+//! Schedules the first Raft ticks after startup, and fast-forwards the election timer.
 //!
-//! A member that starts need not wait out a whole election timeout (etcd's `initial-election-tick-advance`). Alone it
-//! never had a leader: ticks pass at once until it campaigns. Among others it looks every 50 ms, for at most 5 s,
-//! how many members it is connected to; with more than one it would soon hear from a leader, and all ticks but two pass
-//! at once. With a single other member that never happens: a leader that is merely slow must not be deposed by the only
-//! one whose vote it needs.
+//! A starting member need not wait for a full election timeout (etcd's `initial-election-tick-advance`). The only
+//! member of a cluster has no leader to wait for, so it ticks immediately until it campaigns. Any other member checks
+//! its connections every 50 ms for up to 5 s. Once it is connected to two or more peers it would soon hear from a
+//! leader, so it skips all but two ticks of the election timeout. This never happens in a two-member cluster, where the
+//! follower must not depose a leader that is merely slow and that depends on its vote.
 //!
-//! The first tick comes after an interval and a random part of one, so that members started together do not tick, time
-//! out and campaign together. No time-out is ever shorter than the one configured.
+//! The first tick comes after one interval plus a random fraction of another, so that members that start together do
+//! not time out and campaign together. This jitter never makes a timeout shorter than configured.
 
 use std::future::{Future, pending};
 use std::pin::Pin;
@@ -18,20 +18,20 @@ use crate::config::Config;
 use crate::env::Clock;
 use crate::env::random::Drawn;
 
-/// How often it looks for members.
+/// How often the connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often at most: for five seconds.
+/// The maximum number of checks, which amounts to five seconds.
 const POLLS_MAX: u32 = 100;
-/// With so many other members connected the clock is moved.
+/// The number of connected peers at which the election timer is fast-forwarded.
 const PEERS_MIN: usize = 2;
 
-/// When the first tick comes: between one interval and two.
+/// The delay of the first tick, which is between one and two intervals.
 pub fn first(seed: u64, tick: Duration) -> Duration {
     let drawn = Drawn::FirstTick.number(seed);
     tick + Duration::from_nanos(((u128::from(drawn) * tick.as_nanos()) >> 64) as u64)
 }
 
-/// The ticks by which a member that starts is ahead of its clock.
+/// Decides when a starting member fast-forwards its election timer, and by how many ticks.
 pub struct FirstTicks {
     state: State,
     election_ticks: u32,
@@ -39,7 +39,7 @@ pub struct FirstTicks {
 }
 
 enum State {
-    /// The only member.
+    /// This is the only member of the cluster.
     Alone,
     Looks {
         left: u32,
@@ -49,7 +49,7 @@ enum State {
 }
 
 impl FirstTicks {
-    /// For a member of a cluster of `members`, learners included, that starts now.
+    /// Creates the schedule for a member that is starting now. `members` is the cluster's size, including learners.
     pub fn new(config: &Config, clock: Arc<dyn Clock>, members: usize) -> FirstTicks {
         let state = match members {
             0 | 1 => State::Alone,
@@ -59,13 +59,12 @@ impl FirstTicks {
         FirstTicks { state, election_ticks: config.election_ticks(), clock }
     }
 
-    /// No ticks will come from here any more.
+    /// Whether the fast-forward has happened or can no longer happen.
     pub fn are_over(&self) -> bool {
         matches!(self.state, State::Over)
     }
 
-    /// Resolves with the most ticks that pass at once, when that is to happen; never again after that. May be dropped and
-    /// asked again.
+    /// Resolves, at most once, with the maximum number of ticks to fast-forward. It is cancel-safe.
     pub async fn due(&mut self, connected: impl Fn() -> usize) -> u32 {
         loop {
             match &mut self.state {

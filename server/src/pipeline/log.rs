@@ -1,7 +1,7 @@
-//! The log task: owner of the write-ahead log, one group commit at a time.
+//! The WAL task: owns the write-ahead log and performs one group commit at a time.
 //!
-//! Whatever was handed over while the last sync ran becomes the next batch: one write and one sync for all of it.
-//! Only when that sync is done do the batch's messages (votes, acknowledgements) leave, and is the core told.
+//! All writes that were queued during the previous fsync form the next batch, which takes one write and one fsync. Only
+//! after that fsync are the batch's messages (votes and acknowledgments) sent and the Raft core notified.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,11 +30,11 @@ mod room;
 
 use room::{Held, Turn};
 
-/// The WAL's end file is updated this long after a commit. Until then, the only member of a cluster cannot tell corruption of its
-/// last batch from a torn write. Under load it costs one sync per interval.
+/// The delay between a commit and the update of the WAL's end file. Until the update, the only member of a cluster
+/// cannot distinguish corruption of its last batch from a torn write. Under load, this costs one fsync per interval.
 const END_FILE_DELAY: Duration = Duration::from_millis(200);
 
-/// The log task's state.
+/// The WAL task's state.
 pub struct LogTask {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -42,20 +42,20 @@ pub struct LogTask {
     places: Arc<Places>,
     wal: Wal,
     works: mpsc::Receiver<LogWork>,
-    /// What is durable, for the driver.
+    /// Tells the driver the newest durable write.
     persisted: watch::Sender<WriteSeq>,
     apply: mpsc::Sender<ApplyWork>,
-    /// What waits for room on the disk.
+    /// Work that is waiting for disk space.
     held: Held,
-    /// A snapshot was installed, and the log does not say so yet.
+    /// The index and term of an installed snapshot that is not recorded in the WAL yet.
     marker: Option<(Index, Term)>,
-    /// Runs while the end file lags behind the log.
+    /// Runs while the end file lags behind the WAL.
     end_file_timer: Option<Seldom<()>>,
 }
 
-/// Why a piece of work was not done.
+/// The reason why a work item was not completed.
 enum Halt {
-    /// For lack of room: this is to be done once there is some.
+    /// The disk is full. `left` must be retried when there is space.
     NoRoom { left: Vec<LogWork>, reason: String },
     /// The member must stop.
     Failed(String),
@@ -68,7 +68,7 @@ impl From<WalError> for Halt {
 }
 
 impl LogTask {
-    /// A log task that takes its work from `works`.
+    /// Creates a WAL task that takes its work from `works`.
     pub fn new(
         parts: &Parts<'_>,
         wal: Wal,
@@ -92,8 +92,8 @@ impl LogTask {
         }
     }
 
-    /// Runs until the member stops or the disk fails. A failed write or sync is final: nothing is retried, for
-    /// after it nobody knows what the disk holds. A full disk is no such failure: see `log/room.rs`.
+    /// Runs until the member stops or the disk fails. A failed write or fsync is fatal and is not retried, because the
+    /// disk's contents are unknown afterwards. A full disk is not such a failure; see `log/room.rs`.
     pub async fn run(mut self) {
         loop {
             let outcome = match self.turn().await {
@@ -133,7 +133,7 @@ impl LogTask {
             LogWork::Write { write, received: None } => {
                 let mut writes = vec![write];
                 let mut bytes = size_bytes(&writes[0].entries);
-                // Only while one waits behind it: with more, a slow disk would fall behind for ever.
+                // The mutant acts only if exactly one write is queued. With more, a slow disk would never catch up.
                 let one_waits = || self.works.len() == 1;
                 let small = self.context.config.mutants.bites(Mutant::BenignSmallBatches, one_waits);
                 while !small && writes.len() < group_commit && bytes < group_commit_bytes {
@@ -201,7 +201,7 @@ impl LogTask {
         Ok(())
     }
 
-    /// Makes a batch durable, and everybody who asks for its places or counts its bytes know.
+    /// Makes a batch durable, and reports its locations and size to the apply task, the observer and the metrics.
     async fn store(&mut self, batch: Batch<'_>) -> Result<(), WalError> {
         let env = &self.context.env;
         point!(env, "wal.before_write");
@@ -238,11 +238,11 @@ impl LogTask {
         self.persisted.send_replace(newest);
     }
 
-    /// Replaces log and state by a snapshot. The rename of its checkpoint is the one moment at which it happens;
-    /// the marker in the log only repeats it.
+    /// Installs a Raft snapshot, which replaces the Raft log and the state. The installation takes effect atomically
+    /// when its checkpoint is renamed. The marker in the WAL only repeats that fact.
     async fn install(&mut self, write: Write, received: Box<ReceivedSnapshot>) -> Result<(), Halt> {
         let marker = (received.meta.index, received.meta.term);
-        // First the term: a checkpoint must never name a newer one than the log.
+        // Persist the term first, because a checkpoint must never have a newer term than the WAL.
         if write.hard_state.is_some() {
             let batch = Batch { hard_state: write.hard_state, ..Batch::default() };
             if let Err(error) = self.wal.commit(batch).await {
@@ -281,7 +281,7 @@ impl LogTask {
     ) -> Result<(), Halt> {
         point!(self.context, "wal.before_carry");
         if reply.is_closed() {
-            return Ok(()); // It has waited for room, and nobody wants it any more.
+            return Ok(()); // The caller gave up while this was waiting for space.
         }
         let committed = match self.wal.commit(Batch { carries: &values, ..Batch::default() }).await {
             Ok(committed) => committed,
@@ -289,14 +289,15 @@ impl LogTask {
             Err(error) => return Err(room::held(error, LogWork::Carry { values, patient, reply })),
         };
         point!(self.context, "wal.carried");
-        // Here, for the next work may free segments that nobody uses.
+        // Pin the values now, because the next work item may free unused segments.
         let pin = self.shared.values().pin(&committed.carry_places);
         let _ = reply.send((committed.carry_places, pin));
         Ok(())
     }
 }
 
-/// Planted: whoever votes alone applies entries as soon as their places are known.
+/// Implements the `SingleNodeAck` mutant: publishes the locations before the fsync, so that a sole voter applies
+/// entries that are not durable.
 async fn write_planted(wal: &mut Wal, places: &Places, batch: Batch<'_>) -> Result<Committed, WalError> {
     let committed = wal.write_planted(batch).await?;
     places.put(batch.entries.iter().map(|e| e.index), &committed.places);

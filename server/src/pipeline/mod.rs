@@ -1,8 +1,9 @@
-//! The tasks that an entry passes. Each is the only owner of one thing, and bounded queues join them.
+//! The three tasks that process a Raft entry. Each has exclusive ownership of one resource, and bounded queues connect
+//! them.
 //!
-//! `driver` owns the Raft core, `log` the write-ahead log, `apply` the right to change the state: read them in this order. The
-//! other files are what the driver remembers (`reads`, `parking`, `retention`, `first_ticks`), and what the log task leaves for
-//! the apply task (`places`).
+//! Read them in this order: `driver` owns the Raft core, `log` owns the WAL, and `apply` owns write access to the
+//! state. `reads`, `parking`, `retention` and `first_ticks` are parts of the driver's state. `places` passes WAL
+//! locations from the WAL task to the apply task.
 //!
 //! Imports `leader` and everything below it, but not `service`.
 
@@ -42,61 +43,61 @@ use driver::{Driver, Queues};
 use log::LogTask;
 use places::Places;
 
-/// What the tasks are joined to. Each keeps the handles that it needs.
+/// The shared components that the tasks use. Each task clones the handles that it needs.
 pub struct Parts<'a> {
-    /// Who the member is, and its world.
+    /// The member's identity, configuration and environment.
     pub context: &'a Arc<Context>,
     /// The state.
     pub shared: &'a Arc<Shared>,
-    /// The way into the log.
+    /// The interface to Raft.
     pub consensus: &'a Arc<Consensus>,
     /// The checkpoints.
     pub stored: &'a Arc<Stored>,
-    /// The watchers.
+    /// The watch hub.
     pub hub: &'a Arc<Hub>,
-    /// Questions to other members.
+    /// Peer RPCs.
     pub asks: &'a Arc<Asks>,
-    /// Changes of members.
+    /// Membership changes.
     pub membership: &'a Arc<Membership>,
-    /// The quota.
+    /// Enforcement of the space quota.
     pub space_alarm: &'a Arc<SpaceAlarm>,
-    /// The clock of leases.
+    /// Lease timekeeping.
     pub leases: &'a Arc<Leases>,
-    /// What begins with a reign.
+    /// The tasks that run while this member is the leader.
     pub duties: &'a Arc<Duties>,
 }
 
-/// What the tasks share with nobody.
+/// The resources that the tasks own exclusively.
 pub struct Owned {
-    /// The core.
+    /// The Raft core.
     pub raft: Raft,
-    /// The log,
+    /// The WAL.
     pub wal: Wal,
-    /// and where the payloads of its entries lie.
+    /// The WAL locations of the recovered entries' payloads.
     pub places: Vec<(Index, Place)>,
-    /// The right to change the state.
+    /// Write access to the state.
     pub writer: Writer,
-    /// What is said to the driver.
+    /// The driver's input queue.
     pub inputs: Receiver<Input>,
-    /// Takes the questions of other members.
+    /// The handler for incoming peer RPCs.
     pub answer: AnswerPeer,
 }
 
-/// Answers a question of another member, in the background. What it means is no business of the driver.
+/// Handles a peer RPC in the background. The driver does not interpret the request.
 pub type AnswerPeer = Box<dyn Fn(NodeId, Ask) + Send + Sync>;
 
-/// The three tasks, joined and not yet running.
+/// The three tasks, connected but not yet running.
 pub struct Pipeline {
-    /// With their names.
+    /// The tasks and their names.
     pub tasks: [(&'static str, BoxFuture<'static, ()>); 3],
-    /// Their signs of life.
+    /// The tasks' liveness signals.
     pub pulses: [Arc<Pulse>; 3],
-    /// The way to the log task.
+    /// The handle to the WAL task.
     pub log: WeakLog,
 }
 
 impl Pipeline {
-    /// Joins the tasks, and has the network hand messages to the driver from now on.
+    /// Connects the tasks, and starts the delivery of peer messages to the driver.
     pub fn new(parts: &Parts<'_>, Owned { raft, wal, places: found, writer, inputs, answer }: Owned) -> Pipeline {
         let Context { ids, config, env, .. } = &**parts.context;
         let limits = config.limits;

@@ -1,8 +1,8 @@
-//! Requests that arrived while nobody takes them, in an election or a transfer: they wait instead of failing.
+//! Parks proposals that arrive during an election or a leadership transfer, instead of failing them.
 //!
-//! If every request failed at once for as long as an election takes, clients would hammer the cluster with new tries. What
-//! waits here was taken by no leader, or is known to be lost (see [`crate::consensus::waiters`]): it can be handed on later, and is
-//! not done twice.
+//! If every request failed immediately during an election, clients would flood the cluster with retries. A parked
+//! request was never accepted by a leader or is known to be lost (see [`crate::consensus::waiters`]), so proposing it
+//! later cannot apply it twice.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,17 +11,17 @@ use evenkeel_raft::{Data, Term};
 
 use crate::env::queue::Limits;
 
-/// Whose request waits.
+/// The origin of a parked request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parked {
-    /// One of this member's own.
+    /// A request from this member.
     Own {
-        /// Who waits for it.
+        /// The request ID.
         id: u64,
-        /// It may only be taken while this member leads in this term.
+        /// If set, the request may be proposed only while this member is the leader in this term.
         only_in_term: Option<u64>,
     },
-    /// One that another member forwarded to the leader of this term. Only that leader may take it (see
+    /// A request that another member forwarded to the leader of this term. Only that leader may accept it (see
     /// [`crate::consensus::waiters`]).
     Forwarded(Term),
 }
@@ -32,7 +32,7 @@ struct Waiting {
     since: Duration,
 }
 
-/// The waiting requests, oldest first.
+/// The parked requests, oldest first.
 pub struct Parking {
     parked: VecDeque<Waiting>,
     bytes: usize,
@@ -40,12 +40,12 @@ pub struct Parking {
 }
 
 impl Parking {
-    /// Nothing waits yet.
+    /// Creates an empty queue.
     pub fn new(limits: Limits) -> Parking {
         Parking { parked: VecDeque::new(), bytes: 0, limits }
     }
 
-    /// Lets a request wait from `now` on; false when too many wait.
+    /// Parks a request. Returns false if the queue is full.
     pub fn park(&mut self, data: Data, whose: Parked, now: Duration) -> bool {
         if !self.limits.has_room(self.parked.len(), self.bytes, data.len()) {
             return false;
@@ -55,13 +55,13 @@ impl Parking {
         true
     }
 
-    /// Everything that waits, oldest first.
+    /// Removes and returns all parked requests, oldest first.
     pub fn take(&mut self) -> Vec<(Data, Parked)> {
         self.bytes = 0;
         self.parked.drain(..).map(|p| (p.data, p.whose)).collect()
     }
 
-    /// Drops requests older than `limit` and names those of own clients.
+    /// Drops requests older than `limit`, and returns the IDs of those that came from this member.
     pub fn expire(&mut self, now: Duration, limit: Duration) -> Vec<u64> {
         let old = self.parked.iter().take_while(|p| p.since + limit <= now).count();
         let mut own = Vec::with_capacity(old);

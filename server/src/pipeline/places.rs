@@ -1,4 +1,4 @@
-//! Where the payloads of entries lie that are durable but not yet applied.
+//! The WAL locations of the payloads of entries that are durable but not yet applied.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -7,41 +7,41 @@ use evenkeel_raft::Index;
 use evenkeel_storage::Place;
 use tokio::sync::Notify;
 
-/// Room for so many places stays when all are taken.
+/// The queue is not shrunk below this capacity.
 const IDLE_ROOM: usize = 4_096;
 
-/// Filled by the log task, emptied by the apply task.
+/// A queue that the WAL task fills and the apply task drains.
 #[derive(Default)]
 pub struct Places {
-    /// In the order of the log.
+    /// In log order.
     known: Mutex<VecDeque<(Index, Place)>>,
     filled: Notify,
 }
 
 impl Places {
-    /// Notes the places of entries; those of an overwritten entry are replaced.
+    /// Records the locations of entries, replacing those of overwritten entries.
     pub fn put(&self, indexes: impl Iterator<Item = Index>, places: &[Place]) {
         self.restore(indexes.zip(places.iter().copied()));
         self.filled.notify_one();
     }
 
-    /// The places of the log's entries as a restart found them.
+    /// Records the locations of the entries that were recovered at startup.
     pub fn restore(&self, found: impl Iterator<Item = (Index, Place)>) {
         let mut known = self.known();
         for (index, place) in found {
-            // It replaces the entry that had its index, and all behind that.
+            // A new entry replaces the entry at its index and all later ones.
             while known.pop_back_if(|(last, _)| index <= *last).is_some() {}
             known.push_back((index, place));
         }
     }
 
-    /// Forgets the entries that a snapshot stands for.
+    /// Drops the entries that a snapshot at `index` covers.
     pub fn forget_upto(&self, index: Index) {
         self.known().retain(|(known, _)| index < *known);
     }
 
-    /// The place of an entry. Entries are applied only when durable, so it is there, unless a planted bug hands
-    /// entries out early: then it has to be waited for ([`Places::filled`]).
+    /// Removes and returns an entry's location. It is always present, because entries are applied only when durable.
+    /// The exception is a mutant that releases entries early, in which case the caller waits for [`Places::filled`].
     pub fn take(&self, index: Index) -> Option<Place> {
         let mut known = self.known();
         while known.pop_front_if(|(first, _)| *first < index).is_some() {}
@@ -52,13 +52,13 @@ impl Places {
         known.pop_front_if(|(first, _)| *first == index).map(|(_, place)| place)
     }
 
-    /// The place of an entry that has not been applied yet.
+    /// The location of an entry that has not been applied yet.
     pub fn get(&self, index: Index) -> Option<Place> {
         let known = self.known();
         known.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| known[at].1)
     }
 
-    /// Resolves when places may have come.
+    /// Resolves when new locations may have been recorded.
     pub async fn filled(&self) {
         self.filled.notified().await;
     }

@@ -1,7 +1,7 @@
-//! Waiting linearizable reads, answered in batches: one confirmation of leadership serves all that waited for it.
+//! Batches pending linearizable reads, so that one read index request serves all of them.
 //!
-//! At most one context is in flight. A context is never used twice, so that late answers to an earlier round can
-//! never confirm a newer read.
+//! At most one read context is in flight. Contexts are never reused, so a late response to an earlier request cannot
+//! confirm a newer read.
 
 use std::time::Duration;
 
@@ -25,21 +25,21 @@ pub struct Reads {
     asked: Vec<Waiting>,
     waiting: Vec<Waiting>,
     dropped: bool,
-    /// Reads that may wait.
+    /// The maximum number of pending reads.
     max: usize,
-    /// Reads that do.
+    /// The current number of pending reads.
     len: usize,
 }
 
 impl Reads {
-    /// Contexts begin somewhere behind `base`: a late answer to an earlier life of this process must not meet them. At most
-    /// `max` reads wait.
+    /// Creates a queue for up to `max` reads. Contexts are derived from `base`, so that a late response to an earlier
+    /// process incarnation matches none of them.
     pub fn starting_at(base: u64, max: usize) -> Reads {
         Reads { last_context: base >> 1, max, ..Reads::default() }
     }
 
-    /// Adds reads. They are asked for with the next batch. False when they were refused; leases have as much room again, which reads
-    /// cannot take.
+    /// Adds a group of reads to the next batch. Returns false if it was rejected because too many are pending. Lease
+    /// operations have twice the limit, so client reads cannot starve them.
     pub fn add(&mut self, readers: Readers, for_leases: bool, now: Duration) -> bool {
         let count = readers.close();
         if self.max.saturating_mul(1 + usize::from(for_leases)) < self.len + count {
@@ -51,7 +51,7 @@ impl Reads {
         true
     }
 
-    /// Reads that wait.
+    /// The number of pending reads.
     pub fn len(&self) -> usize {
         self.len
     }
@@ -68,11 +68,11 @@ impl Reads {
         Some(context)
     }
 
-    /// Takes the core's answer.
+    /// Handles the core's response to a read index request.
     pub fn resolve(&mut self, state: ReadState) {
         let (ReadState::Confirmed { context, .. } | ReadState::Dropped { context }) = state;
         if self.in_flight.is_none_or(|(current, _)| current != context) {
-            return; // an answer to a batch already asked for again
+            return; // This responds to a batch that has since been retried.
         }
         self.in_flight = None;
         match state {
@@ -83,24 +83,25 @@ impl Reads {
                 }
             }
             ReadState::Dropped { .. } => {
-                // Asked again with the next tick: at once would spin while there is no leader.
+                // Retry on the next tick. Retrying immediately would spin while there is no leader.
                 self.waiting.append(&mut self.asked);
                 self.dropped = true;
             }
         }
     }
 
-    /// The next batch, if any reads wait and none is in flight.
+    /// Starts the next batch, if reads are waiting and no batch is in flight.
     pub fn next_batch(&mut self, now: Duration) -> Option<ReadContext> {
         if self.in_flight.is_some() || self.dropped { None } else { self.begin(now) }
     }
 
-    /// There is somebody to ask: what was dropped need not wait for the next tick.
+    /// Called when a leader is known, so that dropped reads are retried without waiting for the next tick.
     pub fn leader_known(&mut self) {
         self.dropped = false;
     }
 
-    /// With each tick: a batch that was dropped, or not answered for `patience`, under a new context.
+    /// Runs with every tick. If the batch was dropped or has had no response for `patience`, returns a new context for
+    /// it.
     pub fn retry(&mut self, now: Duration, patience: Duration) -> Option<ReadContext> {
         match self.in_flight {
             Some((_, since)) if now < since + patience => return None,
@@ -115,7 +116,7 @@ impl Reads {
         self.begin(now)
     }
 
-    /// Gives up on reads older than `limit`, and says on how many.
+    /// Fails reads older than `limit` with a timeout, and returns their number.
     pub fn expire(&mut self, now: Duration, limit: Duration) -> u64 {
         let mut expired = 0;
         self.len = 0;

@@ -1,6 +1,6 @@
-//! A look at the entries whose turn comes soon, so that they wait for memory and for the disk together, not one after the other.
+//! Prefetches keys and values for upcoming entries, so that their cache misses and disk reads overlap.
 //!
-//! Nothing found here decides what an entry does.
+//! Prefetching never affects the result of an entry.
 
 use evenkeel_mvcc::{FETCHED_KEYS_MAX, Store, ValueRef};
 use evenkeel_proto::etcdserverpb as pb;
@@ -11,15 +11,15 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use crate::state::shared::Shared;
 use crate::state::{from_wire, lookup};
 
-/// Values read before their entries are applied; a single entry may look at more.
+/// The number of values at which prefetching stops. A single entry may exceed it.
 const READ_AHEAD_MAX: usize = 1_024;
-/// Fewer keys would gain nothing by each other.
+/// Prefetching fewer keys than this has no benefit.
 const FETCHED_KEYS_MIN: usize = 3;
 
-/// Fields of an `InternalRaftRequest`, each with those that lead from it to a key.
+/// The fields of `InternalRaftRequest` that contain a key, each with the path of field numbers to that key.
 const KEY_PATHS: [(u32, &[u32]); 3] = [(4, &[1]), (5, &[1]), (6, &[1, 3])];
 
-/// Adds the values that entries will look at.
+/// Appends to `values` the values that `entries` are going to compare.
 pub(super) fn values(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]) -> Vec<ValueRef> {
     for data in entries.iter().filter_map(data) {
         if READ_AHEAD_MAX <= values.len() {
@@ -34,7 +34,8 @@ pub(super) fn values(store: &Store, mut values: Vec<ValueRef>, entries: &[Entry]
     values
 }
 
-/// Brings the places of the first entries' keys into the processor's cache. Says how many entries it has seen to.
+/// Prefetches the key index nodes of the first entries' keys into the CPU cache. Returns the number of entries after
+/// which it should be called again.
 pub(super) fn fetch_keys(shared: &Shared, entries: &[Entry]) -> usize {
     if FETCHED_KEYS_MIN <= entries.len() {
         let payloads = || entries.iter().take(FETCHED_KEYS_MAX).filter_map(data);
@@ -52,7 +53,7 @@ fn data(entry: &Entry) -> Option<&[u8]> {
     if let Payload::Data(data) = &entry.payload { Some(data) } else { None }
 }
 
-/// The key of a put or a deletion, or the first that a transaction compares.
+/// The key of a put or a delete, or the first key that a transaction compares.
 fn first_key(request: &[u8]) -> Option<&[u8]> {
     let (tag, _) = decode_key(&mut &*request).ok()?;
     let (_, path) = KEY_PATHS.iter().find(|(first, _)| *first == tag)?;

@@ -1,4 +1,4 @@
-//! What reaches the state by another way than an entry: a snapshot, or a repair.
+//! Replaces the state with a Raft snapshot, either to catch up or to repair corruption.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,11 +30,13 @@ impl Applier {
         );
     }
 
-    /// Until who asked for it has written a checkpoint, a restart finds the damaged state, whose segments stay for so long.
+    /// Replaces a corrupt state in memory. Until the integrity task has written a checkpoint, a restart loads the
+    /// corrupt state, so its segments are kept until then.
     pub(super) fn repair(&self, received: ReceivedSnapshot) {
         let (index, revision, state_hash) =
             (received.meta.index, received.state.store.revision().0, received.state.hash());
-        // Otherwise the core has installed a snapshot of that very entry, which is still with the log task.
+        // If the indexes differ, the core has installed a snapshot at this index, and the WAL task is still processing
+        // it.
         if index == self.shared.applied_index() {
             self.replace(received);
             self.context.observe(Event::StateRepaired { index, revision, state_hash });
@@ -42,7 +44,7 @@ impl Applier {
         }
     }
 
-    /// Says in which segments none of the new state's values lies.
+    /// Replaces the state, and returns the WAL segments that hold none of the new state's values.
     fn replace(&self, ReceivedSnapshot { meta, state, pins, .. }: ReceivedSnapshot) -> BTreeSet<u32> {
         pins.into_iter().for_each(Pin::keep);
         self.places.forget_upto(meta.index);
@@ -55,7 +57,8 @@ impl Applier {
         unused
     }
 
-    /// An entry whose turn `began` then needs a value that cannot be read. Waits a little, if another member may still give it.
+    /// Called when an entry whose processing started at `began` needs an unreadable value. Waits briefly and returns
+    /// true if another member may still supply the value.
     pub(super) async fn waited_for_repair(&self, began: Duration) -> bool {
         let has_others = 1 < self.shared.published().known_cluster().1.members.len();
         self.context.config.checks.repair

@@ -1,4 +1,4 @@
-//! What a compaction has left dead goes in small steps: one behind each batch of entries, and more while there are none.
+//! Removes compacted versions incrementally: one step after each batch of entries, and further steps while idle.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::{Applier, ApplyWork};
 use crate::env::{block_in_place, point};
 
-/// Between two steps without an entry. A reader that has gone to sleep on the state's lock needs a moment to take it.
+/// The delay between steps while idle. It gives a reader that is blocked on the state's lock time to take it.
 const PAUSE: Duration = Duration::from_millis(1);
-/// A larger step takes long enough to keep heartbeats waiting.
+/// A larger step takes long enough to delay heartbeats.
 const MANY_VERSIONS: usize = 16_384;
 
 impl Applier {
-    /// Until there is other work, sweeps, and takes a checkpoint that was put off. None when the member stops.
+    /// Waits for the next work item. While idle, it sweeps and starts a deferred checkpoint. Returns `None` when the
+    /// member stops.
     pub(super) async fn next_work(&mut self) -> Option<ApplyWork> {
         while !self.shared.is_swept() {
             point!(self.context, "compaction.sweeping");
@@ -34,7 +35,8 @@ impl Applier {
         self.works.recv().await
     }
 
-    /// One step, if anything is left. It is larger by twice what the last batch has written, so no load outruns it.
+    /// Runs one sweep step if needed. The step grows by twice the number of versions that the last batch created, so
+    /// the sweep keeps up with any write load.
     pub(super) fn sweep(&self) {
         let versions =
             self.context.config.limits.swept_versions.saturating_add(2 * self.written.swap(0, Ordering::Relaxed));

@@ -1,12 +1,13 @@
-//! A leader whose entries nobody gets lets another member lead.
+//! Makes a leader step down if its followers receive heartbeats but no entries.
 //!
-//! Heartbeats may arrive where entries do not: a network card drops certain packets, or one of two connections hangs. Such a
-//! leader hears a majority and is never deposed, and nobody can write for as long as that lasts.
+//! This can happen if a network card drops certain packets, or if one of the two connections to a peer hangs. Such a
+//! leader stays in contact with a quorum and is never deposed, so all writes stall.
 //!
-//! It looks the same when the disks of a majority are full or hang, and then another leader would fare no better. So the
-//! others are asked how far their logs reach in memory: who has more than it has confirmed only lacks a disk, and while anybody
-//! gets entries this leader stays. (Who runs an older build does not say it, and is taken for one that gets them.) And it looks
-//! the same while a large entry is on a slow link: the patience grows with what is under way.
+//! Full or stalled disks on a quorum cause the same symptom, but a new leader would not help then. The leader therefore
+//! asks the other voters for the last index in their in-memory logs. A voter that has more than it has acknowledged is
+//! only waiting for its disk, and the leader stays as long as any voter receives entries. A voter that runs an older
+//! build does not report the index, and is assumed to receive them. A large entry on a slow link also causes the
+//! symptom, so the timeout grows with the amount of data in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,19 +21,19 @@ use crate::consensus::input::{Come, Input, Resignation};
 use crate::env::Context;
 use crate::peers::ask::Asks;
 
-/// Links to the others that carry less than this, all together, are as good as none.
+/// If the links to all followers together carry less than this, they are treated as broken.
 const SLOWEST_BYTES_PER_SECOND: usize = 128 << 10;
 
-/// What the driver remembers about who follows it.
+/// The driver's state for detecting stalled replication.
 #[derive(Default)]
 pub(super) struct Following {
     come: Come,
-    /// Since how many ticks that is so although entries wait.
+    /// Consecutive ticks with uncommitted entries and no progress.
     ticks: u32,
 }
 
 impl Driver {
-    /// With every tick.
+    /// Runs with every tick.
     pub(super) fn watch_followers(&mut self) {
         let leads = self.raft.standing().role == Role::Leader && self.raft.transferring().is_none();
         let come = self.come();
@@ -41,7 +42,7 @@ impl Driver {
             return;
         }
         self.following.ticks += 1;
-        // An outage that ends lets heartbeats through before the entries.
+        // Allow one extra tick, because after an outage heartbeats get through before entries do.
         let waited = self.context.config.heartbeat_interval * self.following.ticks.saturating_sub(1);
         if self.patience() <= waited {
             self.following.ticks = 0;
@@ -64,8 +65,8 @@ impl Driver {
         least + sending_time(message, self.raft.progress().count())
     }
 
-    /// What each of the others has to get next, as far as it has confirmed anything. Who misses nothing is not there, nor who
-    /// needs a snapshot: that is another way.
+    /// The next index that each follower needs. Followers that are up to date, or that need a Raft snapshot instead of
+    /// entries, are omitted.
     fn wanted(&self) -> BTreeMap<NodeId, Index> {
         let wanted = self.raft.progress().filter_map(|(id, progress)| match progress.state {
             ReplicationState::Probe => Some((id, progress.next)),
@@ -82,7 +83,7 @@ impl Driver {
         (self.raft.committed(), stored.sum::<u64>().wrapping_add(self.transfers.news()))
     }
 
-    /// Steps down, unless somebody has got on since this was found.
+    /// Steps down, unless replication has advanced since the stall was detected.
     pub(super) fn resign(&mut self, Resignation { to, term, come }: Resignation) {
         let standing = self.raft.standing();
         if standing.role == Role::Leader && standing.term.0 == term && self.come() == come {
@@ -92,13 +93,14 @@ impl Driver {
     }
 }
 
-/// How long a message to each of the others may take on the slowest links.
+/// The time needed to send one message to each of the other members at the slowest supported rate.
 fn sending_time(message_bytes: usize, others: usize) -> Duration {
     Duration::from_secs((message_bytes * others).div_ceil(SLOWEST_BYTES_PER_SECOND) as u64)
 }
 
-/// Asks the others how far their logs reach. Returns the one with the longest when none has got what it wants, and they can
-/// elect it without this leader: it would refuse, for its own log is longer.
+/// Asks the other voters for their last index. If none has received the entry that it needs, returns the one with the
+/// longest log. The responders must form a quorum without this leader, whose log is longer and which would therefore
+/// not grant its vote.
 async fn without_entries(
     context: &Context,
     asks: &Asks,

@@ -1,4 +1,4 @@
-//! What the network hands in: who is heard, what is dropped, and who gets the rest.
+//! Handles input from the network: records contact with peers, filters their messages, and dispatches them.
 
 use std::sync::Arc;
 
@@ -46,9 +46,9 @@ impl Driver {
         match content {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
             message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.introduction.is_done() => {}
-            // Applying has fallen too far behind. The others go on without this member, or at its pace.
+            // Apply backpressure. The others continue without this member or, if they need it, at its pace.
             message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
-            // Its proposer sees by itself that nothing is committed.
+            // The proposing member detects on its own that nothing is being committed.
             message::Content::Raft(Message { body: Body::Propose { .. }, .. }) if self.refuses_writes() => {}
             message::Content::Raft(Message { body: Body::Propose { data }, .. })
                 if !version::may_be_forwarded(Arc::clone(&data)) =>
@@ -58,7 +58,7 @@ impl Driver {
                 }
             }
             message::Content::Raft(Message { term, body: Body::Propose { data } }) if self.must_wait(term) => {
-                // Its proposer learns nothing when there is no room, and times out.
+                // If too many requests are parked, the proposal is dropped and its proposer times out.
                 let _ = self.parking.park(data, Parked::Forwarded(term), now);
             }
             message::Content::Raft(message) => {
@@ -72,7 +72,7 @@ impl Driver {
         }
     }
 
-    /// Committed entries that are not applied yet, or entries that wait for room on the disk, take enough memory.
+    /// Whether unapplied entries, or entries that are waiting for disk space, have reached their memory limit.
     fn has_enough_to_do(&self) -> bool {
         let waits = self.context.space.room() == Room::None;
         let most = self.context.config.limits.unapplied_bytes;

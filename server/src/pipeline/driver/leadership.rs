@@ -1,4 +1,4 @@
-//! Leadership that changes hands, and what becomes of requests meanwhile.
+//! The driver's handling of leadership transfers and leader changes, and of the requests that they affect.
 
 use std::time::Duration;
 
@@ -13,13 +13,16 @@ use crate::leader::transfer;
 use crate::pipeline::parking::Parked;
 
 impl Driver {
-    /// Followers commit without a leader's disk, so one that hangs would go unnoticed for ever: nothing is applied here,
-    /// nobody renews a lease. Who has given its leadership away cannot win it back before its own vote is durable.
+    /// Transfers leadership if the leader's disk has stalled.
+    ///
+    /// Followers can commit without the leader's disk, so Raft would never detect the stall, but the leader would apply
+    /// nothing and renew no leases. It cannot be elected again while the stall lasts, because its own vote must be
+    /// durable first.
     pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
-        self.completed(); // This process may have been the one that hung.
+        self.completed(); // The process itself may have been paused, and not the disk.
         let patience = self.context.config.limits.disk_patience;
         let hangs = self.silent_since.is_some_and(|since| since + patience <= now);
-        // (On a full disk it is known why: see `space.rs`.)
+        // A full disk is handled in `space.rs`.
         let full = self.context.space.room() == Room::None;
         if !hangs || full || self.raft.standing().role != Role::Leader || self.raft.transferring().is_some() {
             return;
@@ -27,7 +30,7 @@ impl Driver {
         if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
             let seconds = patience.as_secs();
             tracing::error!(%to, "the disk has confirmed nothing for {seconds} s: another member is asked to lead");
-            self.silent_since = Some(now); // If that comes to nothing, requests are served until the next try.
+            self.silent_since = Some(now); // If the transfer fails, serve requests until the next attempt.
             self.transfer(Some(to), oneshot::channel().0);
         }
     }
@@ -43,7 +46,7 @@ impl Driver {
         let _ = began.send(to.filter(|_| transferring == to));
     }
 
-    /// A transfer that ended without a new standing was given up: requests are taken again.
+    /// Publishes the state of the leadership transfer. When a transfer ends, retries the parked requests.
     pub(super) fn watch_transfer(&mut self) {
         let transferring = self.raft.transferring();
         let changed = |before: &mut Option<NodeId>| std::mem::replace(before, transferring) != transferring;
@@ -52,12 +55,12 @@ impl Driver {
         }
     }
 
-    /// Whether a proposal that was forwarded to the leader of `term` may still be taken here, but not now.
+    /// Whether a proposal that was forwarded to the leader of `term` must be parked until a leadership transfer ends.
     pub(super) fn must_wait(&self, term: Term) -> bool {
         self.raft.transferring().is_some() && self.raft.standing().term == term
     }
 
-    /// Hands on what waited. What cannot be handed on yet waits again.
+    /// Proposes the parked requests. Those that still cannot be proposed are parked again.
     pub(super) fn unpark(&mut self) {
         for (data, whose) in self.parking.take() {
             match whose {
@@ -67,25 +70,25 @@ impl Driver {
                 }
                 Parked::Own { .. } => {}
                 Parked::Forwarded(term) if self.raft.standing().term == term => {
-                    // As if it had arrived now.
+                    // Treat it as if it had just arrived.
                     let _ = self.raft.propose(data, false);
                 }
-                Parked::Forwarded(_) => {} // Its proposer sees a later term, and proposes it again.
+                Parked::Forwarded(_) => {} // The proposer sees the later term and retries.
             }
         }
     }
 
-    /// Entries up to `index` were applied.
+    /// Reports that the entries up to `index` are applied, and retries proposals that this shows to be lost.
     pub(super) fn applied(&mut self, index: Index) {
         if self.raft.applied() < index {
-            self.raft.step(RaftInput::Applied { index }); // The loop turns for many other reasons.
+            self.raft.step(RaftInput::Applied { index }); // Most loop iterations find nothing newly applied.
         }
         let Some(term) = self.raft.term_at(index).filter(|term| self.applied_term < *term) else { return };
         self.applied_term = term;
         self.propose_again(term);
     }
 
-    /// What leaders of terms before `term` were given, and lost, is proposed again.
+    /// Retries the proposals that were lost with the leaders of terms before `term`.
     pub(super) fn propose_again(&mut self, term: Term) {
         for lost in self.consensus.waiters().lost_before(term) {
             match lost.again {
@@ -95,7 +98,7 @@ impl Driver {
         }
     }
 
-    /// The process of `peer` is gone.
+    /// Handles the exit of the process of `peer`.
     pub(super) fn gone(&mut self, peer: NodeId) {
         self.raft.step(RaftInput::Unreachable { peer });
         self.roster.lost(peer);

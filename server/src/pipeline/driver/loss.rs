@@ -1,13 +1,14 @@
-//! What the driver does about lost entries: it logs and records a loss, and finds out when a loss was harmless.
+//! Handles the loss of acknowledged entries: logs and records the loss, and detects when it was harmless.
 //!
-//! A member that may have lost entries does not campaign, and votes only for candidates that have them. A leader sends it the
-//! entries again. But a power loss may tear the last write of every member, so that no member has them and no leader can be
-//! elected. A member without a leader therefore asks *all* other voters how far their logs reach, and gives up the entries
-//! that none of them has. If such an entry had been committed, another voter would hold it, unless two disks have failed.
+//! A member that may have lost entries does not campaign, and votes only for candidates that have them. A leader then
+//! sends it the entries again. However, a power failure can tear the last write of every member, so that no member has
+//! the entries and no leader can be elected. A member without a leader therefore asks *all* other voters for their last
+//! log position, and gives up the entries that none of them has. If such an entry had been committed, another voter
+//! would have it, unless two disks have failed.
 //!
-//! It asks twice. The leader that had counted this member's acknowledgement may still have been running during the first round,
-//! and may have committed the entry with a voter that had already responded. Its own response shows that it no longer can, so
-//! the second round finds the entry wherever it is.
+//! The member asks twice. The leader that counted its acknowledgment may still have been running during the first
+//! round, and may have committed the entry with a voter that had already responded. That leader's own response shows
+//! that it can no longer do so, so the second round finds the entry wherever it is.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ use crate::env::{Context, address};
 
 /// A voter that does not respond within this many election timeouts is asked again.
 const QUERY_ELECTIONS: u32 = 2;
-/// After this many inquiries without a leader, at least half an election timeout apart, an election is unlikely to succeed.
+/// After this many inquiries without a leader, at least half an election timeout apart, an election is unlikely to
+/// succeed.
 const FUTILE_INQUIRIES: u32 = 10;
 /// The interval between two warnings about an election that cannot succeed.
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
@@ -35,7 +37,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 /// The newest position in the logs of all other voters, or the voters that did not respond.
 type Inquiry = Result<Position, Vec<NodeId>>;
 
-/// What the driver remembers about this member's own loss.
+/// The driver's state for this member's own lost entries.
 #[derive(Default)]
 pub(super) struct Loss {
     /// The highest position that the WAL has been told is missing.
@@ -186,7 +188,7 @@ async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>
     Ok(reached)
 }
 
-/// How far the log of one voter reaches, or that of the member which has replaced it at its URLs.
+/// The last log position of a voter, or of the member that has replaced it at its URLs.
 async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<Position> {
     let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     for url in &voters[&voter] {

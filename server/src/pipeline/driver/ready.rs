@@ -1,4 +1,4 @@
-//! What the core owes, carried out: a function for each field of its `Ready`, in the core's order.
+//! Processes the Raft core's `Ready` output, with one function per field, in the order that the core defines.
 
 use evenkeel_raft::ready::{Input as RaftInput, Ready, Role, Write, WriteSeq};
 use evenkeel_raft::types::SnapshotMeta;
@@ -13,11 +13,11 @@ use crate::peers::message;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
 
-/// Snapshots that have arrived and wait for the core's decision.
+/// The maximum number of received snapshots that wait for the core's decision.
 const RECEIVED_MAX: usize = 2;
 
 impl Driver {
-    /// Carries out everything the core owes, and what that leads to.
+    /// Processes all of the core's pending output, including any that this processing causes.
     pub(super) async fn discharge(&mut self) -> Result<(), Stopped> {
         loop {
             while let Some(ready) = self.raft.take_ready() {
@@ -48,7 +48,7 @@ impl Driver {
         }
         reads.into_iter().for_each(|state| self.reads.resolve(state));
         snapshots_wanted.into_iter().for_each(|peer| self.send_snapshot(peer));
-        // An entry the log task has not been given yet is not known outside the core.
+        // Do not publish a commit index beyond the entries that were passed to the WAL task.
         self.consensus.publish_progress(self.raft.committed().min(self.handed), self.raft.last_index());
         Ok(())
     }
@@ -87,7 +87,7 @@ impl Driver {
 
     async fn hand_to_log(&mut self, write: Write) -> Result<(), Stopped> {
         let received = write.snapshot.as_ref().map(|meta| self.take_snapshot(meta)).transpose()?;
-        // Behind the snapshot, when one write holds both.
+        // If a write has both a snapshot and entries, the entries follow the snapshot.
         if let Some(last) = write.entries.last() {
             self.handed = last.index;
             self.context.observe(Event::Appended { entries: &write.entries });
@@ -103,10 +103,10 @@ impl Driver {
         Ok(())
     }
 
-    /// The core replaces its log by this snapshot: gives the state that came with it.
+    /// Called when the core replaces its log with this snapshot. Returns the received state.
     fn take_snapshot(&mut self, meta: &SnapshotMeta) -> Result<Box<ReceivedSnapshot>, Stopped> {
         self.handed = meta.index;
-        // The snapshot stands for them; after it they would come too late.
+        // The snapshot supersedes the buffered entries, which must not be applied after it.
         (self.repair, self.released) = (Repair::None, meta.index);
         self.context.damage.set_awaits_state(false);
         self.unapplied.clear();
@@ -123,18 +123,18 @@ impl Driver {
         Ok(received)
     }
 
-    /// The planted bug of a driver that syncs by itself: nothing else happens meanwhile.
+    /// Implements the `SyncInDriver` mutant: blocks the driver until the write is durable.
     async fn wait_for_disk(&mut self, seq: WriteSeq) {
         let _ = self.persisted.wait_for(|upto| seq <= *upto).await.is_ok();
         self.completed();
     }
 
-    /// In order, and without waiting.
+    /// Passes work to the apply task in order and without blocking, buffering it if the queue is full.
     pub(super) fn hand_to_apply(&mut self, work: ApplyWork) {
         let left = if self.unapplied.is_empty() {
             match self.apply.try_send(work) {
                 Err(TrySendError::Full(work)) => work,
-                _ => return, // A closed queue means that the member goes down.
+                _ => return, // Sent, or the queue is closed because the member is stopping.
             }
         } else {
             work
@@ -149,7 +149,7 @@ impl Driver {
             return;
         }
         if self.context.damage.differs() {
-            // It would spread. The next leader sends its own.
+            // Do not spread a corrupt state. The next leader sends its own snapshot.
             return self.raft.step(RaftInput::SnapshotDone { peer });
         }
         let index = self.transfers.begin(peer, self.raft.first_index());
@@ -158,7 +158,7 @@ impl Driver {
         }
     }
 
-    /// What the core has moved past it will never take.
+    /// Drops received snapshots that the core has moved past and will never install.
     fn drop_passed_snapshots(&mut self) {
         let (committed, writing) = (self.raft.committed(), self.raft.pending_snapshot());
         self.received.retain(|received| writing == Some(&received.meta) || committed < received.meta.index);

@@ -1,8 +1,10 @@
-//! A damaged state is replaced by the leader's, while log, term and vote stay: the member keeps every promise.
+//! Replaces a corrupt state with a Raft snapshot from the leader. The Raft log, term and vote are kept, so the member
+//! forgets nothing that it has acknowledged.
 //!
-//! The two states must be of the same entry. So committed entries are held back from the moment a snapshot is asked for. When it has
-//! come, those up to its entry go on, then the snapshot, then the rest. What is held counts as unapplied, which has a limit.
-//! If the log has fallen behind the snapshot meanwhile, the core installs it like any other.
+//! Both states must be at the same index. Committed entries are therefore held back from the moment the snapshot is
+//! requested. When it arrives, the apply task gets the entries up to its index, then the snapshot, and then the
+//! remaining entries. Held entries count against the limit of unapplied bytes. If the Raft log has fallen behind the
+//! snapshot in the meantime, the core installs the snapshot in the usual way.
 
 use evenkeel_raft::{Entry, Index};
 
@@ -11,18 +13,18 @@ use crate::disk::log::size_bytes;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
 
-/// How far a repair has come.
+/// The phase of a repair.
 pub(super) enum Repair {
-    /// There is none.
+    /// No repair is in progress.
     None,
-    /// The snapshot is on its way, and these wait.
+    /// The snapshot has been requested, and these entries are held back.
     Awaited(Vec<Vec<Entry>>),
-    /// It is here, and its entry is not committed here yet.
+    /// The snapshot has arrived, but its index is not committed on this member yet.
     Arrived(Box<ReceivedSnapshot>),
 }
 
 impl Driver {
-    /// Holds entries back from now on. Names the last one that is not.
+    /// Starts holding entries back. Returns the index of the last entry that was released.
     pub(super) fn begin_repair(&mut self) -> Index {
         if matches!(self.repair, Repair::None) {
             self.set_repair(Repair::Awaited(Vec::new()));
@@ -30,7 +32,7 @@ impl Driver {
         self.released
     }
 
-    /// Goes to another step. What was held is looked at again.
+    /// Moves to another phase, and reprocesses the entries that were held back.
     pub(super) fn set_repair(&mut self, next: Repair) {
         self.context.damage.set_awaits_state(matches!(next, Repair::Awaited(_)));
         if let Repair::Awaited(held) = std::mem::replace(&mut self.repair, next) {
@@ -42,7 +44,8 @@ impl Driver {
         }
     }
 
-    /// The core was told of the newest snapshot. One that it does not install may be the one that is awaited.
+    /// Called after the newest snapshot was offered to the core. If the core does not install it, the repair may use
+    /// it.
     pub(super) fn offer_for_repair(&mut self) {
         let (awaited, installs) = (matches!(self.repair, Repair::Awaited(_)), self.raft.pending_snapshot());
         let serves = |new: &ReceivedSnapshot| awaited && installs != Some(&new.meta) && self.released <= new.meta.index;
@@ -52,7 +55,7 @@ impl Driver {
         }
     }
 
-    /// Hands committed entries to the apply task, as far as a repair lets them.
+    /// Passes committed entries to the apply task, except those that a repair holds back.
     pub(super) fn release(&mut self, mut entries: Vec<Entry>) {
         match &mut self.repair {
             Repair::None => {}

@@ -1,4 +1,5 @@
-//! How far this member's log reaches, for an operator who must choose the newest member after a loss of quorum.
+//! Reports this member's last log position, so that an operator can choose the most up-to-date member after quorum
+//! loss.
 
 use evenkeel_raft::{Entry, Index, Payload, Position};
 use evenkeel_storage::Place;
@@ -29,7 +30,7 @@ impl Driver {
         }
     }
 
-    /// `None` while entries are on their way to the disk or to the state.
+    /// Starts the report. Returns `None` if some entries are still being written or applied.
     fn report_without_quorum(&self, last: Position) -> Option<()> {
         let (state, hold) = self.shared.held_state();
         let entry = |index| {

@@ -1,16 +1,17 @@
-//! What the driver does about full disks: its own, and those of a majority.
+//! Handles a full disk on this member, and full disks on a quorum.
 //!
-//! **Its own.** A leader whose disk is full hands leadership over while its log still has room, and does not seek it again
-//! (`evenkeel_raft::Candidacy`). It cannot ask who has room. But who led lately, lives, and does not lead any more may have
-//! had the same reason: it comes last. When all have given it away, the last one keeps it for a while.
-//! A leader whose data are damaged goes the same way.
+//! **This member's disk.** A leader whose disk is full transfers leadership while its WAL still has space, and avoids
+//! campaigning (`evenkeel_raft::Candidacy`). It cannot ask which members have space. However, a member that recently
+//! gave up leadership while staying in contact may have had the same reason, so that member is the last choice. If all
+//! members have given up leadership, the last one keeps it for a while. A leader with corrupt data is handled in the
+//! same way.
 //!
-//! **A majority's.** Nobody says that its disk is full; it shows. Entries wait, the members answer, and nothing is
-//! committed, for none of those whose copies are missing stores anything. When that has lasted longer than any request
-//! waits, or some seconds while this member's own disk is full, new requests are refused, which were never proposed, and
-//! those that wait are told that their outcome is unknown. The first commit ends it. Followers see the same, for they hold
-//! the entries that wait. A disk that hangs on a majority looks the same, and the requests fare no worse: nobody could have
-//! done them in time.
+//! **A quorum's disks.** Members do not report full disks, so the condition is inferred: entries are pending and the
+//! members respond, but nothing is committed and no lagging member stores anything. If this lasts for a request
+//! timeout, or for a few seconds while this member's own disk is full, new requests are rejected without being
+//! proposed. Pending requests fail with an unknown outcome. The next commit ends the condition. Followers detect it
+//! too, because they hold the pending entries. Stalled disks on a quorum have the same symptoms, and rejecting requests
+//! does no harm then, because they would have timed out anyway.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,46 +25,46 @@ use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::leader::transfer;
 
-/// This member's disk is full, and nothing was committed for so long although entries wait: the disks of others are likely to
-/// be full, too.
+/// How long commits may stall before writes are rejected, if this member's disk is full. The other members' disks are
+/// then likely to be full too.
 const PATIENCE_WHEN_SHORT: Duration = Duration::from_secs(2);
-/// The same when this member cannot store anything itself.
+/// The same timeout, if this member cannot store any more entries.
 const PATIENCE_WITHOUT_ROOM: Duration = Duration::from_secs(1);
-/// Who stopped leading within this time is not asked again on account of a full disk.
+/// For this long after a member has stopped leading, it is not chosen as the transferee because of a full disk.
 const LED_LATELY: Duration = Duration::from_secs(300);
-/// And who was asked, but does not lead, for so long.
+/// The same period for a member that was chosen as the transferee but did not become the leader.
 const ASKED_LATELY: Duration = Duration::from_secs(20);
-/// Between two tries to hand leadership over.
+/// The interval between attempts to transfer leadership.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// What the driver remembers about it.
+/// The driver's state for handling full disks.
 #[derive(Default)]
 pub(super) struct Scarcity {
     leader: Option<NodeId>,
-    /// Who is not asked.
+    /// The members to avoid as transferees.
     passed_over: BTreeMap<NodeId, PassedOver>,
     transfer_at: Duration,
-    /// The newest entry that is decided as far as this member can tell, and how far those have come whose copies are
-    /// missing.
+    /// The progress at the last tick: the highest committed index that this member can apply, and a counter for the
+    /// progress of lagging members.
     come: (Index, u64),
-    /// Since how many ticks that is so and entries wait. (Not since when: this process may have been the one that stood
-    /// still.)
+    /// Consecutive ticks with pending entries and no progress. This counts ticks instead of time, because the process
+    /// itself may have been paused.
     ticks: u32,
 }
 
-/// Somebody stopped leading, or was asked to begin.
+/// Records that a member stopped leading or was chosen as a transferee.
 struct PassedOver {
     at: Duration,
     until: Duration,
 }
 
 impl Driver {
-    /// New requests are refused: a majority stores nothing, or this member could not apply them.
+    /// Whether new writes are rejected, because a quorum cannot store them or this member could not apply them.
     pub(super) fn refuses_writes(&self) -> bool {
         self.context.space.refuses_writes()
     }
 
-    /// Remembers who gives leadership away.
+    /// Records the current leader, and marks the previous one as a member to avoid.
     pub(super) fn led_by(&mut self, leader: Option<NodeId>) {
         let Some(leader) = leader else { return };
         if let Some(before) = self.scarcity.leader.replace(leader).filter(|before| *before != leader) {
@@ -96,12 +97,12 @@ impl Driver {
         let contacts = self.roster.contacts();
         let Scarcity { passed_over, .. } = &mut self.scarcity;
         passed_over.retain(|_, one| now < one.until);
-        // Who was away since then did not give it away.
+        // A member that has been out of contact since then did not give up leadership voluntarily.
         let gave_it_away =
             |peer: NodeId| passed_over.get(&peer).is_some_and(|one| contacts.since(peer, now) < Some(one.at));
         let anybody = transfer::successor(&self.raft, contacts, now, |_| false);
         let fresh = transfer::successor(&self.raft, contacts, now, gave_it_away);
-        // The others go on without this one: whoever it is leads better.
+        // If this leader holds the cluster back, any other voter is a better leader.
         let damaged = self.context.damage.withholds();
         let hinders = damaged || room == Room::None && self.raft.persisted() < self.raft.committed();
         if let Some(to) = if hinders { fresh.or(anybody) } else { fresh } {
@@ -113,9 +114,9 @@ impl Driver {
         }
     }
 
-    /// Looks whether what the cluster is given is ever decided.
+    /// Detects whether pending entries have stopped being committed, and rejects writes if so.
     fn watch_commits(&mut self, room: Room, now: Duration) {
-        // What this member cannot store it cannot apply either, whatever the others do.
+        // This member cannot apply what it cannot store, even if the others commit it.
         let stored = if room == Room::None { self.raft.persisted() } else { Index(u64::MAX) };
         let decided = self.raft.committed().min(stored);
         let waits = decided < self.raft.last_index() && self.raft.transferring().is_none() && self.majority_lives(now);
@@ -141,20 +142,20 @@ impl Driver {
                      refused until that is over; the log and /health of each member say whether its disk is full"
                 );
             }
-            // They may be done yet.
+            // Their outcome is unknown: they may still be committed.
             self.consensus.waiters().give_up(RequestError::Timeout);
         }
     }
 
-    /// Another number whenever somebody has stored something who has not stored all that is decided: then it is late, or
-    /// takes a snapshot, and its disk is not full.
+    /// A counter that changes whenever a lagging member stores something. Such a member is slow or is receiving a
+    /// snapshot, but its disk is not full.
     fn missing_copies(&self, decided: Index) -> u64 {
         let others = self.raft.progress().map(|(_, progress)| progress.matched);
         let behind = others.chain([self.raft.persisted()]).filter(|matched| *matched <= decided);
         behind.map(|matched| matched.0).sum::<u64>().wrapping_add(self.transfers.news())
     }
 
-    /// There is a leader, who hears enough others to decide something.
+    /// Whether there is a leader and, if it is this member, whether it is in contact with a quorum.
     fn majority_lives(&self, now: Duration) -> bool {
         let standing = self.raft.standing();
         let lives =

@@ -1,9 +1,11 @@
-//! The log task on a full disk: what needs room waits, in order, and is done when there is some.
+//! The WAL task's handling of a full disk: work that needs space is held, in order, until there is some.
 //!
-//! The present segment takes what it is given until its end. Then entries wait here, and with them everything that
-//! rests on them; terms and votes do not, for they have room kept, so that the others can elect a leader.
-//! What waits is bounded by what the core hands over at once (its entries are shared with it), by the few who store
-//! values outside the log, and by the driver, which takes no more entries when too many wait.
+//! The current segment accepts writes until it is full. After that, entries are held here, together with everything
+//! that depends on them. Terms and votes are still written, to reserved space, so that the other members can elect a
+//! leader.
+//!
+//! The held work is bounded. The core limits its pending writes (and shares their entries), only a few tasks store
+//! value records, and the driver stops accepting entries when too many are waiting.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,57 +19,57 @@ use crate::disk::log::LogWork;
 use crate::env::space::Room;
 use crate::peers::message;
 
-/// Between two looks for room.
+/// The interval between checks for free space.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// When the last look found some.
+/// The delay before the next check if the last one found space.
 const NEXT_LOOK: Duration = Duration::from_millis(10);
-/// Room that was given to a checkpoint is left to it for so long.
+/// How long the WAL leaves space unclaimed after giving it up for a checkpoint.
 pub(super) const GIVEN_FOR: Duration = Duration::from_secs(5);
 
-/// What the log task does next.
+/// The WAL task's next action.
 pub(super) enum Turn {
     Work(LogWork),
     Look,
-    /// Files of segments that are not needed any more are gone.
+    /// The files of released segments have been removed.
     Freed(Result<(), WalError>),
     /// The WAL's end file is due.
     UpdateEndFile,
     End,
 }
 
-/// Work that waits, oldest first.
+/// Work that is waiting, oldest first.
 #[derive(Default)]
 pub struct Held {
     works: VecDeque<LogWork>,
-    /// The oldest of them did not fit.
+    /// Whether the oldest item did not fit on the disk.
     stuck: bool,
     look_at: Duration,
     reason: String,
 }
 
 impl Held {
-    /// Whether this cannot be done before what waits.
+    /// Whether `work` must wait behind the held work.
     pub(super) fn waits(&self, work: &LogWork) -> bool {
         self.stuck && !matches!(work, LogWork::Release { .. } | LogWork::GiveRoom | LogWork::NoteMissing(_))
     }
 
-    /// What comes next, unless it does not fit.
+    /// Removes the next item, unless it does not fit on the disk.
     pub(super) fn next(&mut self) -> Option<LogWork> {
         if self.stuck { None } else { self.works.pop_front() }
     }
 
-    /// It was taken too early.
+    /// Returns an item to the front of the queue.
     pub(super) fn put_back(&mut self, work: LogWork) {
         self.works.push_front(work);
     }
 
-    /// When to look for room again.
+    /// Sets the time of the next check for free space.
     pub(super) fn look_at(&mut self, at: Duration) {
         self.look_at = at;
     }
 }
 
-/// What becomes of work that the log did not take.
+/// Converts the WAL's error for `work`: the work is held if the disk is full, and any other error is fatal.
 pub(super) fn held(error: WalError, work: LogWork) -> Halt {
     match error {
         WalError::NoRoom { .. } => Halt::NoRoom { left: vec![work], reason: error.to_string() },
@@ -76,7 +78,7 @@ pub(super) fn held(error: WalError, work: LogWork) -> Halt {
 }
 
 impl LogTask {
-    /// Waits for something to do.
+    /// Waits for the next action.
     pub(super) async fn turn(&mut self) -> Turn {
         if let Some(work) = self.held.next() {
             return Turn::Work(work);
@@ -93,7 +95,8 @@ impl LogTask {
         let clock = &self.context.env.clock;
         tokio::select! {
             biased;
-            // What waits is lost with the process, as it would be with its power. Who waits for it may keep our queue open.
+            // Held work is lost at shutdown, as in a power failure. Its callers may keep the queue open, so do not wait
+            // for the queue to close.
             () = self.context.life.stopped(), if self.held.stuck => Turn::End,
             Some(()) = end_file_is_due => Turn::UpdateEndFile,
             () = clock.sleep(self.held.look_at.saturating_sub(clock.monotonic())) => Turn::Look,
@@ -101,7 +104,8 @@ impl LogTask {
         }
     }
 
-    /// Has `work` wait. Its vote does not: whoever asked for it may be the next leader.
+    /// Holds `work`. Its hard state is still written and its votes are still sent, because the candidate may become the
+    /// next leader.
     pub(super) async fn hold(&mut self, work: LogWork) -> Result<(), Halt> {
         let LogWork::Write { mut write, received } = work else {
             if !matches!(work, LogWork::Carry { patient: false, .. }) {
@@ -112,7 +116,7 @@ impl LogTask {
         if write.hard_state.is_some() {
             match self.store(Batch { hard_state: write.hard_state, ..Batch::default() }).await {
                 Ok(()) => {
-                    // What was to be written before it would take it back.
+                    // Clear the hard state of held writes, which would otherwise overwrite this one with an older one.
                     write.hard_state = None;
                     self.held.works.iter_mut().for_each(|held| {
                         if let LogWork::Write { write, .. } = held {
@@ -136,7 +140,7 @@ impl LogTask {
         Ok(())
     }
 
-    /// This did not fit; it is the first to be done.
+    /// Holds work that did not fit on the disk, at the front of the queue.
     pub(super) fn out_of_room(&mut self, left: Vec<LogWork>, reason: String) {
         left.into_iter().rev().for_each(|work| self.held.works.push_front(work));
         self.held.stuck = true;
@@ -144,7 +148,7 @@ impl LogTask {
         self.held.look_at = self.context.now() + LOOK_INTERVAL;
     }
 
-    /// Tries to get room for the next segment. What waits is tried again when there is some.
+    /// Tries to allocate space for the next segment. If that succeeds, the held work is retried.
     pub(super) async fn look_for_room(&mut self) -> Result<(), Halt> {
         let found = self.wal.seek_room().await?;
         self.held.look_at = self.context.now() + if found { NEXT_LOOK } else { LOOK_INTERVAL };
@@ -159,7 +163,7 @@ impl LogTask {
             (true, _) => Room::None,
             (false, true) if self.wal.is_low() => Room::Low,
             (false, true) => Room::Short,
-            // What did not fit may not fit yet.
+            // The held work may still not fit, so do not report recovery yet.
             (false, false) if !self.held.works.is_empty() => return,
             (false, false) => Room::Enough,
         };
@@ -171,7 +175,7 @@ impl LogTask {
             reason => reason.to_owned(),
         };
         if self.context.space.log_has(room, reason) && room != Room::Enough {
-            self.stored.want_checkpoint(); // It may free some segments.
+            self.stored.want_checkpoint(); // A checkpoint may free some segments.
         }
     }
 }
