@@ -1,4 +1,4 @@
-//! The state machine's half of a change. Reads nothing but the state and the entry.
+//! Applies a membership change to the state. The result depends only on the state and the entry.
 
 use std::iter;
 
@@ -10,16 +10,17 @@ use super::{Change, MembershipChange, rules};
 use crate::error::RequestError;
 use crate::state::{Cluster, MemberInfo};
 
-/// What applying a configuration did.
+/// The result of applying a configuration entry.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Who waits for it; 0 is nobody.
+    /// The ID of the waiting request, or 0 if there is none.
     pub request_id: u64,
     /// Whether the change was made.
     pub result: Result<(), RequestError>,
 }
 
-/// The cluster as it was applied, and then as each entry of the log behind that makes it, committed or not.
+/// Yields the applied cluster metadata, and then the metadata after each later configuration entry in `log`, committed
+/// or not.
 pub fn logged<'a>(
     (applied, known): (Index, &Cluster),
     log: impl Iterator<Item = &'a Entry>,
@@ -30,13 +31,13 @@ pub fn logged<'a>(
     });
     let known = known.clone();
     iter::once(known.clone()).chain(changes.scan(known, |cluster, change| {
-        // What is refused changes nothing; applying it for good says why.
+        // A rejected change alters nothing. Its error is reported when the entry is really applied.
         let _ = apply(cluster, change);
         Some(cluster.clone())
     }))
 }
 
-/// Applies an entry that puts a configuration in force. An error means that this member's copy cannot be trusted.
+/// Applies a configuration entry. An error means that the entry cannot be decoded, so this member's copy is corrupt.
 pub fn apply(cluster: &mut Cluster, entry: &ConfigEntry) -> Result<Outcome, String> {
     let told = MembershipChange::decode(&entry.data[..]).map_err(|error| error.to_string())?;
     let result = match &told.change {
@@ -48,7 +49,7 @@ pub fn apply(cluster: &mut Cluster, entry: &ConfigEntry) -> Result<Outcome, Stri
         let after = entry.configuration.members();
         before.members().difference(&after).for_each(|left| remove(cluster, left.0));
     }
-    // Who votes is Raft's to say.
+    // The Raft configuration determines which members are learners.
     let Cluster { configuration, members, .. } = cluster;
     for (id, info) in members {
         info.is_learner = configuration.learners.contains(&evenkeel_raft::NodeId(*id));
@@ -65,7 +66,7 @@ fn make(cluster: &mut Cluster, change: &Change) {
             let info = cluster.members.get_mut(&member.id).expect("validated");
             info.peer_urls = super::sorted(&member.peer_urls);
         }
-        // The configuration says so. Whom it replaces goes when the joint configuration is left.
+        // The configuration records the promotion. The replaced member is removed when the joint configuration ends.
         Change::Promote(_) => {}
         Change::Replace(pb::Replacement { old, new }) => {
             let new = new.as_ref().expect("validated");
@@ -80,7 +81,7 @@ fn make(cluster: &mut Cluster, change: &Change) {
         Change::ForceNew(own) => {
             let others: Vec<u64> = cluster.members.keys().copied().filter(|other| *other != own.id).collect();
             others.into_iter().for_each(|other| remove(cluster, other));
-            // It may have been removed by an entry that nobody can tell to be committed or not.
+            // This member may have been removed by an entry of which it is unknown whether it was committed.
             cluster.removed.remove(&own.id);
             cluster.members.entry(own.id).or_insert_with(|| MemberInfo::from_proto(own.clone()).1);
         }
@@ -94,11 +95,11 @@ fn add(cluster: &mut Cluster, member: &pb::Member) {
 
 fn remove(cluster: &mut Cluster, id: u64) {
     cluster.members.remove(&id);
-    // Who was to take its vote is an ordinary learner, or has it.
+    // Its successor either is a voter by now or becomes an ordinary learner.
     for info in cluster.members.values_mut().filter(|info| info.replaces == Some(id)) {
         info.replaces = None;
     }
     cluster.removed.insert(id);
-    // Its alarms go with it: nobody else could take them back.
+    // Clear its alarms, because no other member could deactivate them.
     cluster.alarms.retain(|(member, _)| *member != id);
 }

@@ -1,4 +1,4 @@
-//! What members tell the cluster about themselves, through the log: their attributes.
+//! Publishes a member's attributes (its name and client URLs) through the Raft log.
 
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 
@@ -7,10 +7,10 @@ use crate::env::space::Room;
 use crate::env::{Context, point};
 use crate::state::shared::Shared;
 
-/// It says so again after so many election timeouts without an answer.
+/// The proposal is repeated after this many election timeouts without a result.
 const PATIENCE_ELECTIONS: u32 = 2;
 
-/// Publishes this member's name and client URLs; resolves once the cluster knows them or the member stops.
+/// Publishes this member's name and client URLs. Resolves once they are applied or the member stops.
 pub async fn publish(context: &Context, shared: &Shared, consensus: &Consensus) {
     loop {
         tokio::select! {
@@ -18,7 +18,7 @@ pub async fn publish(context: &Context, shared: &Shared, consensus: &Consensus) 
             () = context.life.stopped() => return,
             () = consensus.leader_known() => {}
         }
-        // Who has no room for what came last does not learn of it, but its name is older than that.
+        // A member with a full disk cannot apply the latest entries, but its name was published before those.
         let is_current = consensus.read_barrier().await.is_ok() || context.space.room() == Room::None;
         if is_current && published(context, shared) {
             return;
@@ -35,7 +35,8 @@ pub async fn publish(context: &Context, shared: &Shared, consensus: &Consensus) 
             ..Default::default()
         };
         point!(context, "publish.before_propose");
-        // One lost message is not to keep it from its clients for a request's whole time: saying it twice does no harm.
+        // Retry before the request timeout, so that one lost message does not delay serving clients for that long. The
+        // request is idempotent.
         let is_known = tokio::select! {
             biased;
             answer = consensus.propose(request) => answer.is_ok(),

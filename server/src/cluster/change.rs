@@ -1,16 +1,16 @@
-//! One change, from the member that was asked to the leader and back.
+//! Routes a membership change from the member that received it to the leader, and returns the result.
 //!
-//! A question to the leader may be lost or repeated, and the leader may be lost with it. At most one entry comes of one
-//! wish all the same, because a question is for the leader of one term only and carries an id:
+//! The RPC to the leader may be lost or duplicated, and the leader may fail. One request still produces at most one
+//! entry, because each RPC has an ID and is addressed to the leader of one term:
 //!
-//! - That leader keeps the newest ids with their outcomes, so a repeated question waits for, or gets, the outcome of
-//!   the first.
-//! - What that leader appended has its term. When an entry of a later term is applied where the change is waited for,
-//!   and the change was not, it is lost for certain (see [`crate::consensus::waiters`]); where it was, its outcome is known, even
-//!   if the leader cannot tell any more: a removed one is refused, and its answer with it.
+//! - That leader remembers recent IDs and their results, so a repeated RPC gets the result of the first.
+//! - Any entry that this leader appends has its term. If the waiting member applies an entry of a later term without
+//!   having applied the change, the change is definitely lost (see [`crate::consensus::waiters`]). If it has applied
+//!   the change, it knows the result even if the leader can no longer deliver it, as happens when the leader removed
+//!   itself and its messages are rejected.
 //!
-//! Only when it is certain that nothing has happened, and nothing will, the next leader is asked, under a new id. So a
-//! wish that is repeated never undoes what somebody else did meanwhile.
+//! The request goes to the next leader, with a new ID, only when it is certain that it has not taken effect and never
+//! will. A retry therefore never undoes another client's change.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +31,13 @@ use crate::peers::ask::Asks;
 use crate::state::MemberInfo;
 use crate::state::shared::Shared;
 
-/// Election timeouts without a leader, after which nobody hopes for one any more.
+/// After this many election timeouts without a leader, the quorum is considered lost.
 const LEADERLESS_ELECTIONS_MAX: u32 = 3;
 
-/// What the leader says about a change.
+/// The leader's result for a membership change.
 pub type Outcome = Result<MembershipChanged, RequestError>;
 
-/// Changes who belongs to the cluster.
+/// Changes the cluster's membership.
 pub struct Membership {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
@@ -47,7 +47,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// One for a member.
+    /// Creates the member's handle for membership changes.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -63,7 +63,7 @@ impl Membership {
         })
     }
 
-    /// [`Membership::change_for`] a change that a member requests itself, without a client.
+    /// Like [`Membership::change_for`], for a change that the member requests itself, without a client.
     pub async fn change(self: &Arc<Self>, change: Change) -> Result<Vec<etcdserverpb::Member>, RequestError> {
         self.change_for(&Caller::Member, change).await
     }
@@ -111,7 +111,8 @@ impl Membership {
         }
     }
 
-    /// Without a leader there is no quorum, and nobody can be added. As with etcd, whoever is asked says so.
+    /// Without a leader there is no quorum, so no member can be added. As in etcd, the receiving member reports this
+    /// itself.
     fn check_without_leader(&self, change: &Change) -> Result<(), RequestError> {
         let limits = self.limits();
         if !limits.strict || !matches!(change, Change::Add(_)) {
@@ -121,8 +122,8 @@ impl Membership {
         rules::check(self.shared.state().cluster(), &alone, limits, change)
     }
 
-    /// Asks the leader of `term` until the outcome is known, from it or from the log. [`RequestError::NotLeader`] when
-    /// nothing has happened and nothing will.
+    /// Sends the request to the leader of `term` repeatedly, until the result is known from a response or from the Raft
+    /// log. [`RequestError::NotLeader`] means that the change has not taken effect and never will.
     async fn forward(
         &self,
         leader: NodeId,
@@ -134,7 +135,7 @@ impl Membership {
         let mut applied = self.consensus.await_answer(change.request_id);
         self.consensus.waiters().proposed(change.request_id, term, None);
         let mut standing = self.consensus.follow_standing();
-        // From here on no later term can go by unnoticed.
+        // The waiter is registered now, so any later term will be noticed. Check that none has begun already.
         if standing.borrow().term != term {
             return Err(RequestError::NotLeader);
         }
@@ -147,14 +148,14 @@ impl Membership {
                 }
                 let said = self.asks.change_membership(&self.context, leader, term, caller, change.clone()).await;
                 match said {
-                    // It may have been done, and the log will say so.
+                    // The change may have been made. The Raft log will show whether it was.
                     Err(
                         RequestError::LeaderChanged
                         | RequestError::Stopped
                         | RequestError::Timeout
                         | RequestError::TimeoutLeaderFail,
                     ) => {}
-                    // Its process may be another one now, which knows nothing of what the last one did.
+                    // The leader may have restarted and forgotten an earlier attempt.
                     Err(RequestError::NotLeader) if asked_before => {}
                     said => return said,
                 }
@@ -177,7 +178,7 @@ impl Membership {
         }
     }
 
-    /// Before the next try.
+    /// Waits before the next attempt.
     pub(super) async fn pause(&self) -> Result<(), Stopped> {
         self.context.sleep(self.context.config.heartbeat_interval).await
     }

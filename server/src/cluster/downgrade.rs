@@ -1,7 +1,8 @@
-//! Downgrades, as clients ask for them: etcd's rules in etcd's order, with etcd's errors.
+//! The `Downgrade` RPC. It uses etcd's checks, in the same order and with the same errors.
 //!
-//! A target is one minor version below the cluster's. While a job is enabled the cluster version does not rise; the
-//! leader lowers it to the target and ends the job when every member runs that (`leader/version.rs`).
+//! The target must be one minor version below the cluster version. While a downgrade is enabled, the cluster version
+//! does not increase. The leader lowers it to the target, and ends the downgrade when every member runs that version
+//! (`leader/version.rs`).
 
 use evenkeel_auth::Caller;
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
@@ -12,7 +13,7 @@ use crate::error::RequestError;
 use crate::release::{Release, Version};
 
 impl Versions {
-    /// Whether a downgrade to `target` could be enabled now. The cluster version, as `3.7`.
+    /// Checks that a downgrade to `target` could be enabled now. Returns the cluster version, such as `3.7`.
     pub async fn downgrade_validate(&self, caller: &Caller, target: &str) -> Result<String, RequestError> {
         let (_, cluster) = self.check_downgrade(caller, target).await?;
         Ok(minor(cluster))
@@ -25,7 +26,7 @@ impl Versions {
         Ok(minor(cluster))
     }
 
-    /// Ends the downgrade that is enabled. Without one, releases from 3.6 on answer as if there had been.
+    /// Cancels the enabled downgrade. From release 3.6 on, this also succeeds if none is enabled.
     pub async fn downgrade_cancel(&self, caller: &Caller) -> Result<String, RequestError> {
         self.authorise(caller).await?;
         let cluster = self.shared.published().cluster_version().ok_or(RequestError::ClusterVersionUnavailable)?;
@@ -53,18 +54,18 @@ impl Versions {
         Ok((target, cluster))
     }
 
-    /// Catches up, and checks `caller` against the users and roles that are current then.
+    /// Waits for a read barrier, and then authorizes `caller` against the current users and roles.
     async fn authorise(&self, caller: &Caller) -> Result<(), RequestError> {
         self.consensus.read_barrier().await?;
         self.shared.state().authorise(caller, &pb::DowngradeRequest::default())
     }
 
-    /// Enables a downgrade to a version, or ends the one that is enabled, on this member's own behalf.
+    /// Enables a downgrade to version `to`, or cancels the enabled one if that is `None`, on this member's own behalf.
     pub async fn set_downgrade(&self, to: Option<Version>, term: Option<u64>) -> Result<(), RequestError> {
         self.propose_downgrade(&Caller::Member, to, term).await
     }
 
-    /// The entry names `caller`, so every member authorizes it when it is applied.
+    /// Proposes the change. The entry identifies `caller`, so every member authorizes it at apply time.
     async fn propose_downgrade(
         &self,
         caller: &Caller,

@@ -1,11 +1,10 @@
-//! `--force-new-cluster`: one member begins anew with the data it has, as the only voter.
+//! `--force-new-cluster`: makes this member the only voter of the cluster, keeping its data.
 //!
-//! For when the majority is lost for good. The log stays as it is: what was committed cannot be told from what was
-//! not, and an entry that was not may be committed as well. One more entry puts a configuration of this member alone
-//! in force and tells the state machine that everybody else was removed, and this member was not, whatever the entries
-//! before it say. It is one write with a new term, in which
-//! this member has voted for itself, so it is there or not after a crash; and where it is there already, it is not
-//! written again.
+//! This recovers from permanent quorum loss. The Raft log is kept in full, because committed entries cannot be
+//! distinguished from uncommitted ones, and it is safe to commit the latter. One entry is appended. Its configuration
+//! has only this member, and it tells the state machine that all other members are removed and that this one is not,
+//! whatever earlier entries say. The entry is written in one batch with a new term and a vote for this member, so it is
+//! atomic across a crash. It is not written again if this member is already the only one.
 
 use evenkeel_proto::store::Member;
 use evenkeel_proto::store::membership_change::Change;
@@ -20,7 +19,7 @@ use crate::env::Ids;
 use crate::error::ServeError;
 use crate::state::State;
 
-/// Makes this member the whole cluster.
+/// Makes this member the only member of the cluster.
 pub async fn begin(
     ids: Ids,
     config: &Config,
@@ -56,7 +55,7 @@ pub async fn begin(
     Ok(())
 }
 
-/// The configuration that the log puts in force in the end, committed or not.
+/// The latest configuration in the Raft log, committed or not.
 pub fn newest_configuration<'a>(state: &'a State, recovered: &'a Recovered) -> &'a Configuration {
     let (applied, _) = state.store.applied();
     let mut configurations = recovered.entries.iter().filter_map(|(entry, _)| match &entry.payload {
@@ -66,7 +65,8 @@ pub fn newest_configuration<'a>(state: &'a State, recovered: &'a Recovered) -> &
     configurations.next_back().unwrap_or(&state.cluster().configuration)
 }
 
-/// The member as the log knew it last: the newest entries may remove it. As the flags say when no log knows.
+/// This member's latest record in the Raft log, even if later entries remove it. If there is none, builds one from the
+/// flags.
 fn record(own: u64, config: &Config, state: &State, recovered: &Recovered) -> Member {
     let log = recovered.entries.iter().map(|(entry, _)| entry);
     let newest = apply::logged(state.members(), log).filter_map(|mut cluster| cluster.members.remove(&own)).last();

@@ -1,8 +1,9 @@
-//! What the flags say about who founds the cluster, and what they still mean once there are data.
+//! Derives the initial members from the bootstrap flags, and checks those flags against an existing data directory.
 //!
-//! As with etcd, a member with data is who its data say: the flags about the founding are not read again, so a machine may
-//! get a new address with all its flags. What they say differently is told in one line. One thing is refused: data that were
-//! copied from another member of the same cluster. Two processes would be one member, and vote twice.
+//! As in etcd, a member with data takes its identity from the data directory and ignores the bootstrap flags, so a
+//! machine can change its address together with all its flags. A mismatch is logged in one line. Only one case is
+//! rejected: a data directory that was copied from another member of the same cluster. Two processes would then act as
+//! one member and could vote twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +13,16 @@ use crate::env::{Env, Ids, address};
 use crate::error::ServeError;
 use crate::state::{Cluster, MemberInfo};
 
-/// A name that a resolver does not know yet is asked for so often, once in a second: those of a new set of pods appear one by
-/// one.
+/// The number of attempts, one per second, to resolve a host name. The DNS records of new pods appear one by one.
 const RESOLVED_MAX: usize = 30;
 
-/// The founding members of the configuration, and this one's id.
+/// Returns this member's IDs and the initial members, according to the configuration.
 pub fn founders(config: &Config) -> Result<(Ids, Cluster), ServeError> {
     founders_at(config, address::canonical_all)
 }
 
-/// The same with the ids as they were made of addresses in whatever spelling: clusters live under them.
+/// Like [`founders`], but computes the IDs from the URLs exactly as they are written. Existing clusters may have such
+/// IDs.
 pub fn founders_as_spelled(config: &Config) -> Result<(Ids, Cluster), ServeError> {
     founders_at(config, <[String]>::to_vec)
 }
@@ -41,7 +42,7 @@ fn founders_at(config: &Config, spelled: fn(&[String]) -> Vec<String>) -> Result
     Ok((ids, Cluster::founded(members)))
 }
 
-/// This member's addresses in `--initial-cluster`, where each must be there once.
+/// This member's URLs in `--initial-cluster`. Fails if the member is missing or if any URL in the flag is a duplicate.
 pub fn own_urls(config: &Config) -> Result<&[String], ServeError> {
     let mut seen = BTreeSet::new();
     for (name, urls) in &config.initial_cluster {
@@ -61,7 +62,8 @@ pub fn own_urls(config: &Config) -> Result<&[String], ServeError> {
     })
 }
 
-/// Refuses when the two flags that say where this member is do not mean the same place.
+/// Fails unless this member's URLs in `--initial-cluster` and `--initial-advertise-peer-urls` resolve to the same
+/// addresses.
 pub async fn check_own_urls(config: &Config, env: &Env) -> Result<(), ServeError> {
     let (own, advertised) = (own_urls(config)?, &config.initial_advertise_peer_urls);
     for _ in 0..RESOLVED_MAX {
@@ -81,7 +83,7 @@ pub async fn check_own_urls(config: &Config, env: &Env) -> Result<(), ServeError
     )))
 }
 
-/// Compares the flags with a member that has data, as the newest entry of its log knows the cluster.
+/// Checks the flags of a member that has data against `known`, the membership at the end of its Raft log.
 pub async fn compare(config: &Config, env: &Env, stored: Ids, known: &Cluster) -> Result<(), ServeError> {
     let (Some(own), told) = (known.members.get(&stored.member), address::told(config)) else { return Ok(()) };
     if told.is_empty() || address::lead_to_the_same(env, &own.peer_urls, told).await {
@@ -90,10 +92,10 @@ pub async fn compare(config: &Config, env: &Env, stored: Ids, known: &Cluster) -
     is_elsewhere(config, stored, own, known)
 }
 
-/// The flags say that this member is where the cluster does not know it.
+/// Handles flags whose peer URLs differ from this member's URLs in the membership.
 fn is_elsewhere(config: &Config, stored: Ids, own: &MemberInfo, known: &Cluster) -> Result<(), ServeError> {
     let told = address::told(config);
-    // These data may be too young to know the other's name.
+    // The data directory may predate the publication of the other member's name.
     let is_named = |info: &MemberInfo| info.name.is_empty() || info.name == config.name;
     let is_told = |info: &MemberInfo| is_named(info) && address::same(&info.peer_urls, told);
     let other = known.members.iter().find(|(id, info)| **id != stored.member && is_told(info));
@@ -134,7 +136,7 @@ mod tests {
         }
     }
 
-    /// Ids that etcd 3.7.3 prints for these clusters.
+    /// The expected IDs are those that etcd 3.7.3 prints for the same configuration.
     #[test]
     fn ids_are_those_of_etcd() {
         let (ids, _) = founders(&Config::default()).unwrap();

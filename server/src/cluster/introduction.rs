@@ -1,16 +1,18 @@
-//! The first start of a member under its ID: the member reports it, and checks that the cluster really has that ID.
+//! A member's first start under its ID: it reports the start, and checks that the cluster really has that ID.
 //!
 //! **Reporting.** A member with an empty log takes no part in Raft until enough voters have recorded its start
-//! ([`super::started`]) to form a quorum together with it. That costs no availability, because no entry is committed and no
-//! leader is elected with fewer members. [`super::join`] relies on these records to refuse the ID to an empty disk.
+//! ([`super::started`]) to form a quorum together with it. This costs no availability, because fewer members could
+//! neither commit an entry nor elect a leader. [`super::join`] relies on these records to stop a member with an empty
+//! data directory from reusing the ID.
 //!
-//! **Checking.** A joining member may have taken its ID from an entry that is not committed, because the cluster may need
-//! its vote to commit that entry. If the entry is dropped, no leader ever contacts the member. So it queries the others
-//! until its name is applied, and stops with [`NOT_A_MEMBER`] in two cases:
+//! **Checking.** A joining member may have taken its ID from an uncommitted entry, because the cluster may need its
+//! vote to commit that entry. If the entry is dropped, no leader ever contacts the member. It therefore queries the
+//! others until its name is applied, and stops with [`NOT_A_MEMBER`] in two cases:
 //!
 //! - The leader confirms that the ID is unknown.
-//! - There is no leader, the ID is in none of the logs of enough voters to overlap every quorum, and the newest of these logs
-//!   has another ID at this member's URLs. The cluster may then be waiting for this machine under that other ID.
+//! - There is no leader, a set of voters that overlaps every quorum does not have the ID in its logs, and the newest of
+//!   those logs has another ID at this member's URLs. The cluster may then be waiting for this machine under that other
+//!   ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +40,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Introduction(Arc<AtomicBool>);
 
 impl Introduction {
-    /// Starts the background work that the log and the state of this member call for.
+    /// Starts the background tasks that this member needs, depending on its Raft log and state.
     pub fn begin(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>, raft: &Raft) -> Self {
         let (own, configuration) = (NodeId(context.ids.member), raft.configuration());
         let decides_alone = configuration.is_voter(own) && quorum::is_quorum(configuration, |voter| voter == own);
@@ -141,8 +143,8 @@ impl Task {
         }
     }
 
-    /// The URLs to query now. One query per URL waits as long as the network allows, in case the peer is slow. Meanwhile
-    /// short ones follow, in case that query was lost.
+    /// The URLs to query now. One query per URL uses the long timeout, in case the peer is slow. Queries with a short
+    /// timeout follow while it is pending, in case it was lost.
     fn due(&mut self) -> Vec<(String, bool)> {
         let (now, only_reports) = (self.context.now(), self.is_done() && self.is_member());
         let mut due = Vec::new();
@@ -205,7 +207,8 @@ async fn report(context: &Context, url: String, is_long: bool) -> (String, bool,
     (url, is_long, response)
 }
 
-/// Whether the members that have recorded the start of `own` are a quorum together with it, in the newest log that has it.
+/// Whether the members that have recorded the start of `own` are a quorum together with it, in the newest log that has
+/// it.
 pub(super) fn is_recorded(own: u64, answers: &[QueryAnswer], recorded_by: &BTreeSet<u64>) -> bool {
     join::newest(answers.iter().filter(|answer| join::lists(answer, own))).is_some_and(|judge| {
         join::deciding(&judge.members).iter().all(|voters| {

@@ -1,28 +1,31 @@
-//! A member with an empty disk: may it bootstrap a cluster under its flags, or which member is it in the one that runs?
+//! Startup with an empty data directory: decides whether the member may bootstrap a cluster from its flags, or which ID
+//! it has in a running cluster.
 //!
-//! A member must never come back under an ID whose votes and acknowledged entries were lost with its disk. So an empty disk
-//! takes an ID only when the other members show that no process has taken part in Raft under it.
+//! A member must never return under an ID whose votes and acknowledged entries were lost with its disk. It therefore
+//! takes an ID only if the other members show that no process has taken part in Raft under that ID.
 //!
-//! Before a member takes part, voters that form a quorum together with it have recorded its start
-//! ([`super::introduction`]), and each keeps that record until it has applied the member's name. A voter that responds with
-//! neither the record nor the name is a *witness*. An ID is unused when the witnesses overlap every quorum.
+//! Before a member takes part, its start is recorded by enough voters to form a quorum together with it
+//! ([`super::introduction`]). Each keeps that record until it has applied the member's name. A voter that responds with
+//! neither the record nor the name is a *witness*. An ID is unused if the witnesses overlap every quorum.
 //!
-//! One response, the *judge*, says which members exist and vote, and only its list is compared with the flags. It is a
-//! response that the leader has confirmed. Without one it is the response with the newest log, in the order of Raft's votes,
-//! and its list includes entries that are not committed: the cluster may need this member's vote to commit them.
+//! One response, the *judge*, determines which members exist and vote, and only its member list is compared with the
+//! flags. The judge is a response that the leader has confirmed. If there is none, it is the response with the most
+//! up-to-date log in Raft's sense, and its list includes uncommitted entries, because the cluster may need this
+//! member's vote to commit them.
 //!
-//! The overlap holds as long as the voters are the same when the start is recorded and when it is looked for. So a leader
-//! changes no voters while a voter that runs has no name ([`rules::unpublished_voter`](super::rules::unpublished_voter)).
-//! A committed name reaches every later voter with the log, and the record of a member that died without a name is passed on
-//! to all members ([`super::started`]).
+//! The overlap is guaranteed only if the voters are the same when the start is recorded and when it is looked up. A
+//! leader therefore does not change the voters while a running voter has no name
+//! ([`rules::unpublished_voter`](super::rules::unpublished_voter)). A committed name reaches every later voter through
+//! the Raft log, and the record of a member that died without a name is passed on to all members ([`super::started`]).
 //!
-//! Three cases remain in which a used ID is taken again:
+//! A used ID can still be taken again in three cases:
 //!
-//! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty logs.
-//!   This cannot be told from the first start of a cluster whose other members come later.
-//! - The voters changed before the name was committed, and the members that have the record could neither pass it on nor
-//!   respond.
-//! - The lost disk, or the voters that were told, ran a build that does not record starts, and the name was not committed.
+//! - With `--initial-cluster-state new`, no member that has the record responds, and those that respond have empty
+//!   logs. This is indistinguishable from the bootstrap of a cluster whose other members start later.
+//! - The voters changed before the name was committed, and the members that have the record could neither pass it on
+//!   nor respond.
+//! - The lost member, or the voters that it reported to, ran a build that does not record starts, and the name was not
+//!   committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -42,19 +45,19 @@ use crate::error::ServeError;
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
 
-/// All peers are asked so often before a joining member gives up: they may be just starting too.
+/// The number of times that all peers are queried before the member gives up. They may still be starting too.
 const ROUNDS: u32 = 5;
 /// A replacement is tried for more rounds, because it needs a leader and the lost member may have been the leader.
 const REPLACE_ROUNDS: u32 = 15;
-/// Who founds a cluster waits so long for the others: they may not be there yet.
+/// How long a bootstrapping member waits for each peer, which may not be running yet.
 const FOUNDING_PATIENCE: Duration = Duration::from_secs(2);
-/// The first round of a joining member ends after this time, because a query may be lost. Each later round waits this much
-/// longer, because a member may be slow.
+/// The first round of a joining member ends after this time, because a query may be lost. Each later round waits this
+/// much longer, because a member may be slow.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two rounds.
+/// The delay between rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-/// The URLs of the others in `--initial-cluster`.
+/// The URLs of the other members in `--initial-cluster`.
 fn others(config: &Config) -> impl Iterator<Item = &String> {
     config.initial_cluster.iter().filter(|(name, _)| *name != config.name).flat_map(|(_, urls)| urls)
 }
@@ -82,14 +85,14 @@ fn not_replaced(id: u64, reason: &str) -> ServeError {
     ))
 }
 
-/// The response with the newest log, in the order of Raft's votes. Equal logs list the same members. Among responses that do
-/// not say where their log ends, it is the one with the most members.
+/// The response with the most up-to-date log in Raft's sense. Equal logs list the same members. Among responses that do
+/// not report a log position, this picks the one with the most members.
 pub(super) fn newest<'a>(answers: impl IntoIterator<Item = &'a QueryAnswer>) -> Option<&'a QueryAnswer> {
     answers.into_iter().max_by_key(|answer| (answer.last_term, answer.last_index, answer.members.len()))
 }
 
-/// The voters of the configuration that makes this list: two sets while it is joint, when who is replaced and who takes its
-/// vote both have one.
+/// The voter sets of the configuration that this member list implies. There are two during a joint configuration, when
+/// both a replaced member and its successor are voters.
 pub(super) fn deciding(members: &[pb::Member]) -> Vec<BTreeSet<u64>> {
     let voters: BTreeSet<u64> = members.iter().filter(|member| !member.is_learner).map(|member| member.id).collect();
     let but = |left: u64| voters.iter().copied().filter(|id| *id != left).collect();
@@ -107,7 +110,7 @@ pub(super) fn overlap_every_quorum(judge: &QueryAnswer, members: BTreeSet<u64>) 
     })
 }
 
-/// Whether so many voters know of no start of `own` that no quorum can have recorded one.
+/// Whether so many voters have no record of a start of `own` that no quorum can have recorded one.
 fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool {
     let witnesses = answers.iter().filter(|answer| answer.cluster_id == judge.cluster_id && !knows_start(answer, own));
     overlap_every_quorum(judge, witnesses.map(|answer| answer.from).filter(|id| *id != own).collect())
@@ -126,17 +129,17 @@ pub fn current(answer: &QueryAnswer) -> impl Iterator<Item = &pb::Member> {
     answer.members.iter().filter(|member| answer.members.iter().all(|other| other.replaces != member.id))
 }
 
-/// What a founding member finds.
+/// What a bootstrapping member found when it queried its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Others {
-    /// Members of the same cluster.
+    /// Members of the same cluster responded.
     There,
-    /// Nobody, or members of another one.
+    /// No member of the same cluster responded.
     Silent,
 }
 
-/// Refuses to found a cluster that runs already and knows this member. Who finds nobody, or only others that have
-/// received nothing yet, founds.
+/// Checks that this member may bootstrap. It may if no peer responds, if the peers' logs are all empty, or if enough
+/// voters of the running cluster confirm that it has never started.
 pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
     if config.mutants.on(Mutant::WipedDiskAccepted) {
         return Ok(Others::Silent);
@@ -156,7 +159,7 @@ pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, S
             return Err(already_bootstrapped(ids.member));
         }
         let runs_already = answers.iter().any(|answer| answer.confirmed || !answer.log_is_empty);
-        // Whom the newest log has removed may have started before that.
+        // A member that the newest log has removed may have started before its removal.
         let judge = judge.filter(|judge| lists(judge, ids.member));
         if !runs_already || judge.is_some_and(|judge| never_started(judge, &answers, ids.member)) {
             return Ok(if answers.is_empty() { Others::Silent } else { Others::There });
@@ -166,7 +169,7 @@ pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, S
     Err(in_doubt(ids.member))
 }
 
-/// The ID that the flags give was removed. The machine may still belong to the cluster, under a later ID.
+/// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
 fn founder_was_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
     let own = founding::own_urls(config).unwrap_or_default();
     match current(judge).find(|member| address::overlap(&member.peer_urls, own)).map(|member| member.id) {
@@ -183,8 +186,9 @@ fn who_is_there() -> Question {
     Question::WhoIsThere(WhoIsThere {})
 }
 
-/// Finds out from the others who this member is. Its configuration stays empty until a snapshot has told it everything:
-/// it does not campaign, but it votes when asked (a lone voter that added it may need that).
+/// Determines this member's ID in a running cluster by querying its peers. The member's Raft configuration stays empty
+/// until its first snapshot. Until then it does not campaign, but it does vote, because a sole voter that added it may
+/// need that vote.
 pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
     let (mut wants_replacement, mut round) = (config.replace, 0);
     loop {
@@ -298,8 +302,8 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
     Survey { found, confirmed_by }
 }
 
-/// Asks the members at `urls`, one after the other, to add a successor for `old`. The request names the ID, so that a copy
-/// of it that arrives late cannot replace the successor.
+/// Asks the members at `urls`, one after the other, to add a successor for `old`. The request includes the old ID, so
+/// that a delayed duplicate cannot replace the successor.
 async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Result<(), String> {
     let peer_urls = founding::own_urls(config).map_err(|error| error.to_string())?.to_vec();
     let question = Some(Question::Replace(Replace { peer_urls }));
@@ -317,7 +321,8 @@ async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Resul
     Err(reason)
 }
 
-/// Where the flags name a member's addresses differently, such as by name and not by number, as the flags do.
+/// Rewrites members' URLs to the spelling in the flags where both resolve to the same address, such as a host name and
+/// its IP address.
 async fn in_our_words(config: &Config, env: &Env, mut answer: QueryAnswer) -> QueryAnswer {
     for member in &mut answer.members {
         let told = || config.initial_cluster.iter().map(|(_, told)| told);
@@ -334,7 +339,7 @@ async fn in_our_words(config: &Config, env: &Env, mut answer: QueryAnswer) -> Qu
     answer
 }
 
-/// What the responses say together about this member. None without a response.
+/// Determines this member's ID and whether it has started before. Returns `None` if there are no responses.
 fn identify(config: &Config, answers: &[QueryAnswer]) -> Option<Result<Found, ServeError>> {
     let confirmed = answers.iter().filter(|answer| answer.confirmed);
     let judge = confirmed.max_by_key(|answer| matched(config, answer).is_ok()).or_else(|| newest(answers))?;

@@ -1,26 +1,29 @@
-//! Who belongs to the cluster, what it has agreed on, and how that changes.
+//! Cluster membership and other cluster-wide metadata, and the procedures that change them.
 //!
-//! A change takes one way, whoever is asked: the member that was asked gives it an id ([`change`]), the leader checks
-//! it against what is applied and what it hears ([`rules`]) and proposes *one* entry: the new configuration for Raft,
-//! in force once appended, and a [`MembershipChange`] for the state machine, which checks again what does not depend
-//! on the moment ([`apply`]). The answer is the outcome of applying, and the asked member waits until it has applied
-//! the entry too.
+//! Every membership change follows the same path. The member that receives the request assigns it an ID ([`change`]).
+//! The leader checks it against the applied state and the members' health ([`rules`]) and proposes *one* entry. That
+//! entry contains the new Raft configuration, which takes effect when it is appended, and a [`MembershipChange`] for
+//! the state machine, which repeats the deterministic checks ([`apply`]). The response is the result of applying the
+//! entry, and the receiving member sends it only after it has applied the entry too.
 //!
-//! - [`roster`]: the driver's view of the others: whom it can reach, whom it hears, whom it refuses.
-//! - [`query`]: questions of somebody who may not be a member yet, over [`crate::env::Network::query`].
-//! - [`founding`]: who founds a cluster, and what the flags still say when there are data.
-//! - [`join`]: a member with an empty disk that joins a cluster; [`force_new`]: `--force-new-cluster`.
-//! - [`introduction`]: a new member reports its start and checks its ID; [`started`]: the others record that start.
-//! - [`removal`]: how a member learns that it is none any more.
-//! - What else all agree on: [`attributes`], the [`version`] and its [`downgrade`], the [`space_alarm`].
+//! - [`roster`]: the driver's view of the peers, including their URLs, their health, and which are rejected.
+//! - [`query`]: RPCs from a process that may not be a member yet, over [`crate::env::Network::query`].
+//! - [`founding`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
+//! - [`join`]: joining a cluster with an empty data directory.
+//! - [`force_new`]: `--force-new-cluster`.
+//! - [`introduction`]: a new member reports its start and checks its ID.
+//! - [`started`]: the other members record that start.
+//! - [`removal`]: how a member learns that it was removed.
+//! - [`attributes`], the cluster [`version`], its [`downgrade`] and the [`space_alarm`]: other replicated metadata.
 //!
-//! A member that is replaced keeps its vote until its successor, a learner first, has caught up. Then both move in one
-//! joint change, so that at no time fewer members vote; it is removed when that is left, because its half of the joint
-//! configuration counts until then. Meanwhile both are listed with the same URLs: nobody takes messages for another id. A
-//! successor that loses its disk can be replaced in turn, and the next one inherits the place. The successor of
-//! a learner stays a learner.
+//! A voter that is being replaced keeps its vote until its successor, which starts as a learner, has caught up. One
+//! joint configuration change then swaps them, so the number of voters never drops. The old member is removed when the
+//! joint configuration ends, because it counts towards the outgoing quorum until then. In the meantime both are listed
+//! with the same URLs, which is safe because a member ignores messages addressed to another ID. A successor that loses
+//! its disk can itself be replaced, and the next successor inherits its role. The successor of a learner stays a
+//! learner.
 //!
-//! Ids are never used twice: applying remembers who was removed.
+//! Member IDs are never reused, because the state records all removed IDs.
 //!
 //! Imports `peers`, `disk`, `consensus`, `state` and `env`.
 
@@ -52,18 +55,18 @@ use crate::state::{Cluster, MemberInfo};
 pub use evenkeel_proto::store::MembershipChange;
 pub use evenkeel_proto::store::membership_change::Change;
 
-/// What a removed member says when it stops.
+/// The error with which a removed member stops.
 pub const REMOVED: &str = "the member has been permanently removed from the cluster; to bring this machine back, \
                            remove its data directory, add it with `etcdctl member add`, and start it with \
                            --initial-cluster-state existing";
 
-/// What a member says when it stops because the entry that added it was never committed.
+/// The error with which a member stops if the entry that added it was never committed.
 pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost before \
                                 it was committed. Remove its data directory, run `etcdctl member add` again unless \
                                 `etcdctl member list` shows its peer URLs, and start it with --initial-cluster-state existing";
 
-/// The first eight bytes of SHA-1 over the sorted peer URLs, the cluster's token, and for a member that is added later
-/// the second in which it was, as etcd's.
+/// Computes a member ID as etcd does: the first eight bytes of the SHA-1 of the sorted peer URLs, the cluster token
+/// and, for a member that is added after bootstrap, the time of its addition in seconds.
 pub fn member_id(peer_urls: &[String], token: &str, added: Option<Duration>) -> u64 {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
@@ -71,7 +74,7 @@ pub fn member_id(peer_urls: &[String], token: &str, added: Option<Duration>) -> 
     first_eight(Sha1::digest(urls.concat() + token + &added).as_slice())
 }
 
-/// A cluster's id: the same over its first members' sorted ids.
+/// Computes a cluster ID: the first eight bytes of the SHA-1 of the initial members' sorted IDs.
 pub fn cluster_id(members: impl IntoIterator<Item = u64>) -> u64 {
     let mut ids: Vec<u64> = members.into_iter().collect();
     ids.sort_unstable();
@@ -83,7 +86,8 @@ fn first_eight(digest: &[u8]) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest has 20 bytes"))
 }
 
-/// Whether these can be a member's URLs: at least one, each a scheme, and a host with a port or the path of a socket.
+/// Whether these are valid member URLs. There must be at least one, and each needs a scheme and either a host with a
+/// port or a socket path.
 pub fn urls_are_valid(urls: &[String]) -> bool {
     let valid = |url: &String| {
         let Some((scheme @ ("http" | "https" | "unix" | "unixs"), address)) = url.split_once("://") else {
@@ -96,14 +100,14 @@ pub fn urls_are_valid(urls: &[String]) -> bool {
     !urls.is_empty() && urls.iter().all(valid)
 }
 
-/// The same URLs in the same order.
+/// Returns the URLs sorted, so that equal sets compare as equal.
 pub(crate) fn sorted(urls: &[String]) -> Vec<String> {
     let mut urls = urls.to_vec();
     urls.sort_unstable();
     urls
 }
 
-/// What a change of `cluster` means to Raft.
+/// Translates a membership change of `cluster` into Raft configuration changes.
 pub fn for_raft(cluster: &Cluster, change: &Change) -> Vec<MemberChange> {
     let added = |member: &pb::Member| {
         let id = NodeId(member.id);
@@ -113,7 +117,7 @@ pub fn for_raft(cluster: &Cluster, change: &Change) -> Vec<MemberChange> {
         Change::Add(member) => vec![added(member)],
         Change::Remove(id) => vec![MemberChange::Remove(NodeId(*id))],
         Change::Promote(id) => {
-            // Two voters move: a joint change.
+            // Promoting a successor also removes a voter, which makes it a joint change.
             let replaced = cluster.predecessor(*id);
             let removed = replaced.map(|old| MemberChange::Remove(NodeId(old)));
             std::iter::once(MemberChange::AddVoter(NodeId(*id))).chain(removed).collect()
@@ -124,7 +128,7 @@ pub fn for_raft(cluster: &Cluster, change: &Change) -> Vec<MemberChange> {
             let new = new.as_ref().map(|new| MemberChange::AddLearner(NodeId(new.id)));
             removed.into_iter().chain(new).collect()
         }
-        // What the state machine knows about a member is nothing to Raft.
+        // Raft does not track URLs, so an update leaves its configuration unchanged.
         Change::Update(_) => Vec::new(),
         // Never proposed: see [`force_new`].
         Change::ForceNew(_) => Vec::new(),
@@ -132,7 +136,7 @@ pub fn for_raft(cluster: &Cluster, change: &Change) -> Vec<MemberChange> {
 }
 
 impl MemberInfo {
-    /// A member that nobody has heard of yet.
+    /// The record of a member that was just added and has not started yet.
     pub fn added(member: &pb::Member) -> MemberInfo {
         MemberInfo {
             name: String::new(),

@@ -1,6 +1,8 @@
-//! The leader's half of a change of members: checked against the state and the moment, proposed, and waited for.
+//! The leader's side of a membership change: checks it against the state and the members' health, proposes it, and
+//! waits until it is applied.
 //!
-//! A question may be repeated: the leader keeps the newest ids with their outcomes, and makes at most one entry of each.
+//! A request may be repeated. The leader remembers recent request IDs and their results, and appends at most one entry
+//! for each.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -21,10 +23,10 @@ use crate::env::point;
 use crate::error::RequestError;
 use crate::state::auth::authorise_as_leader;
 
-/// Requests whose outcome a leader remembers, each for as long as it may be asked for again.
+/// The maximum number of requests that the leader remembers. Each is kept for as long as it may be retried.
 const REMEMBERED_MAX: usize = 1_024;
 
-/// The changes a leader was asked for lately.
+/// The membership changes that this member was recently asked to make as the leader.
 #[derive(Default)]
 pub struct Changes {
     asked: Mutex<Asked>,
@@ -33,12 +35,13 @@ pub struct Changes {
 #[derive(Default)]
 struct Asked {
     outcomes: BTreeMap<u64, watch::Receiver<Option<Outcome>>>,
-    /// Oldest first, with the time from which on nobody asks again.
+    /// The request IDs, oldest first, each with the time after which it is no longer retried.
     order: VecDeque<(u64, Duration)>,
 }
 
 impl Changes {
-    /// Where the outcome of this request will be, and, when it is new, whom to tell. It may be asked for `until` then.
+    /// Returns a receiver for the request's result and, if the request is new, the sender. A new request is remembered
+    /// until `until`.
     #[expect(clippy::type_complexity, reason = "the two ends of one channel")]
     fn once(
         &self,
@@ -64,12 +67,13 @@ impl Changes {
 }
 
 impl Membership {
-    /// [`Membership::change_as_leader_for`] a change that the leader requests itself, without a client.
+    /// Like [`Membership::change_as_leader_for`], for a change that the leader requests itself, without a client.
     pub async fn change_as_leader(self: &Arc<Self>, change: MembershipChange, term: Term) -> Outcome {
         self.change_as_leader_for(Caller::Member, change, term).await
     }
 
-    /// Makes a change as the leader of `term`, if `caller` is allowed to. A repeated request gets the outcome of the first.
+    /// Makes a change as the leader of `term`, if `caller` is allowed to. A repeated request gets the outcome of the
+    /// first.
     pub async fn change_as_leader_for(
         self: &Arc<Self>,
         caller: Caller,
@@ -77,12 +81,12 @@ impl Membership {
         term: Term,
     ) -> Outcome {
         let now = self.context.now();
-        // As long as the other asks, and once more for clocks that differ.
+        // Remember it for as long as the sender may retry, doubled to allow for clock drift.
         let (mut outcome, first) =
             self.changes.once(change.request_id, now, now + 2 * self.context.request_timeout())?;
         if let Some(tell) = first {
             let membership = Arc::clone(self);
-            // On its own: whoever asked may give up, or be gone with its connection.
+            // Use a separate task, because the caller may give up or lose its connection.
             tokio::spawn(async move {
                 let promotes = matches!(change.change, Some(Change::Promote(_)));
                 let made = membership.propose_checked(&caller, change, term.0).await;
@@ -152,8 +156,8 @@ impl Membership {
         self.after_apply(Some(index), deadline).await
     }
 
-    /// Checks `caller` against the newest users and roles. A configuration takes effect when it is appended, so the check cannot
-    /// be left until the entry is applied.
+    /// Checks `caller` against the newest users and roles. A configuration takes effect when it is appended, so the
+    /// check cannot be left until the entry is applied.
     async fn authorise(
         &self,
         caller: &Caller,
@@ -175,7 +179,8 @@ impl Membership {
         authorise_as_leader(&self.context, &self.shared, caller, change)
     }
 
-    /// Waits until the change can be judged, and judges it. Gives the configuration on which it was, and what Raft is told.
+    /// Waits until the change can be checked, and checks it. Returns the index of the configuration that it was checked
+    /// against, and the changes for Raft.
     async fn checked(
         &self,
         told: &Change,
@@ -185,7 +190,7 @@ impl Membership {
         loop {
             let mut health = self.consensus.health().await?;
             if self.context.config.mutants.on(Mutant::PromoteUnready) {
-                health.persisted = Index(0); // Everybody is as far as that.
+                health.persisted = Index(0); // Makes every learner appear to have caught up.
             }
             if health.term != term || self.consensus.reign() != Some(term) {
                 return Err(RequestError::NotLeader);
@@ -193,7 +198,7 @@ impl Membership {
             self.shared.wait_applied(health.configuration_index, deadline).await?;
             let state = self.shared.state();
             if state.cluster().configuration.is_joint() {
-                // It will be left.
+                // Wait for the joint configuration to end.
                 self.pause().await?;
                 if deadline <= self.context.now() {
                     return Err(RequestError::Timeout);
@@ -205,7 +210,7 @@ impl Membership {
             })?;
             let changes = for_raft(state.cluster(), told);
             if let Some(id) = rules::unpublished_voter(state.cluster(), &health, &changes) {
-                // It will have its name soon.
+                // Wait for that voter to publish its name.
                 self.pause().await?;
                 if deadline <= self.context.now() {
                     tracing::warn!(change = ?told, voter = format!("{id:x}"), "a voter that runs has no name yet");
@@ -217,9 +222,9 @@ impl Membership {
         }
     }
 
-    /// The change was applied here, by this entry if it is known by which.
+    /// Builds the result after the change was applied on this member. `index` is the index of its entry, if known.
     pub(super) async fn after_apply(&self, index: Option<Index>, deadline: Duration) -> Outcome {
-        // Whom it replaced goes when the joint configuration is left.
+        // A replaced member is removed only when the joint configuration ends.
         while self.shared.state().cluster().configuration.is_joint() && self.context.now() < deadline {
             self.pause().await?;
         }
@@ -236,12 +241,12 @@ impl Membership {
     }
 }
 
-/// What may be asked of a leader. To begin anew is none of it: a member that stands alone does that by itself.
+/// Returns the change if it may be requested from a leader. `ForceNew` may not: a member only writes that itself.
 fn allowed_from_peer(change: &MembershipChange) -> Option<Change> {
     change.change.clone().filter(|change| !matches!(change, Change::ForceNew(_)))
 }
 
-/// What became of an entry that was waited for. [`RequestError::NotLeader`] when it is lost with its leader's term.
+/// Converts the result of waiting for the entry. [`RequestError::NotLeader`] means that it was lost with its term.
 pub(super) fn outcome_in_log(answer: Answer) -> Result<(), RequestError> {
     match answer {
         Ok(_) => Ok(()),

@@ -1,5 +1,6 @@
-//! Questions to a member whose address is all one knows: by who wants to join, and by who wonders whether it was
-//! removed. A query that names its sender and has no question also reports that the sender runs ([`super::started`]).
+//! Peer RPCs that are addressed by URL instead of member ID. They are used by a member that is joining, or that is
+//! checking whether it was removed. A query that has a sender ID but no question also reports that the sender is
+//! running ([`super::started`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,10 +21,10 @@ use crate::env::{Env, Ids, Network, address};
 use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
 
-/// How long an answer may wait for the newest state; after that it is given as it is here.
+/// How long a response waits for a read barrier. After that, it is built from the local, unconfirmed state.
 const FRESHNESS_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks whoever listens at `url`.
+/// Sends a query to the member at `url`.
 pub async fn ask(network: &dyn Network, url: &str, query: &Query) -> Result<QueryAnswer, String> {
     let answer = network.query(url.to_owned(), query.encode_to_vec().into()).await?;
     let mut answer = QueryAnswer::decode(answer).map_err(|error| error.to_string())?;
@@ -42,16 +43,16 @@ pub async fn ask_within(env: &Env, url: &str, query: &Query, timeout: Duration) 
     }
 }
 
-/// What the log says, the entries behind the applied ones included: they may be committed, and without a leader, as after
-/// a restart, they are not applied.
+/// The membership according to the Raft log, including unapplied entries. Those may be committed, but they are not
+/// applied while there is no leader, for example after a restart.
 struct Log {
     /// Term and index of the newest entry.
     end: (Term, Index),
-    /// The cluster as the log makes it.
+    /// The cluster metadata after all entries in the log.
     cluster: Cluster,
-    /// Names that members have published behind the applied entries.
+    /// The member names that unapplied entries publish.
     names: BTreeMap<u64, String>,
-    /// A snapshot took the place of entries, and the state is not there yet: it does not say what the log says.
+    /// A snapshot has replaced entries but is not applied yet, so the state and the log do not connect.
     has_gap: bool,
     /// The term in which this member led when the log was read.
     leads_in: Option<u64>,
@@ -59,7 +60,7 @@ struct Log {
 
 impl Log {
     fn of(raft: &Raft, shared: &Shared) -> Log {
-        // In this order: what was applied up to there is known then.
+        // Read the applied index first, so that the known cluster includes all changes up to it.
         let applied = shared.applied_index();
         let (known_upto, known) = shared.published().known_cluster();
         let last = raft.last_index();
@@ -75,7 +76,7 @@ impl Log {
 }
 
 fn names<'a>(payloads: impl Iterator<Item = &'a Payload>) -> BTreeMap<u64, String> {
-    /// The one field of an `InternalRaftRequest`. Decoding it skips the others.
+    /// The only field of `InternalRaftRequest` that is needed here. Decoding skips the others.
     #[derive(Clone, PartialEq, prost::Message)]
     struct Request {
         #[prost(message, optional, tag = "1301")]
@@ -89,7 +90,7 @@ fn names<'a>(payloads: impl Iterator<Item = &'a Payload>) -> BTreeMap<u64, Strin
     published.collect()
 }
 
-/// Answers in the background.
+/// Responds to a query in a background task.
 pub fn answer(membership: &Arc<Membership>, raft: &Raft, bytes: Bytes, reply: oneshot::Sender<Bytes>) {
     let membership = membership.clone();
     let log = Log::of(raft, &membership.shared);
@@ -118,8 +119,8 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         let recorded = started::record(&membership.context, &membership.shared, query.from, is_listed).await;
         recorded.map_err(|error| format!("cannot record the start of member {:x}: {error}", query.from))?;
     }
-    // The newest list when there is a leader, otherwise the one that is here. A running member that is listed needs no
-    // confirmation, and the leader may be unable to get one until that member takes part.
+    // Confirm the member list if there is a leader, and use the local one otherwise. A running member that is listed
+    // needs no confirmation, and the leader may be unable to get one until that member takes part.
     let mut confirmed = !(is_running && is_listed)
         && membership.consensus.standing().leader.is_some()
         && tokio::select! {
@@ -128,7 +129,8 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
             () = membership.context.timer(FRESHNESS_PATIENCE) => false,
         };
     if let Some(Question::Replace(Replace { peer_urls })) = query.question {
-        // What was applied for this question is in the answer, and nobody has started as the new one before it.
+        // The response includes the replacement that was just applied, and no process can have started under the new ID
+        // yet.
         confirmed |= replace(membership, &peer_urls, query.from).await?;
     }
     // Read before the state, because a record is removed when the state has the name.
@@ -167,7 +169,7 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
     })
 }
 
-/// The members, with the names that are known by now.
+/// The members, with the names from `names` filled in for those that have none.
 fn listed(cluster: &Cluster, names: &BTreeMap<u64, String>) -> Vec<pb::Member> {
     let named = |mut record: pb::Member| {
         if let Some(name) = names.get(&record.id).filter(|_| record.name.is_empty()) {
@@ -178,12 +180,12 @@ fn listed(cluster: &Cluster, names: &BTreeMap<u64, String>) -> Vec<pb::Member> {
     cluster.records().into_iter().map(named).collect()
 }
 
-/// Adds a successor for the newest member with these URLs, and returns whether it did. The successor starts as a learner and
-/// ends in the role of the member that it replaces.
+/// Adds a successor for the newest member with these URLs, and returns whether it did. The successor starts as a
+/// learner and ends in the role of the member that it replaces.
 ///
 /// Nothing is done when that member is not `expected`: the request is a repetition. Older builds send 0, and their
-/// repetitions are recognized by a learner that has not started. Nothing is done either for an unnamed voter without which
-/// there is no quorum, such as the second of two. The caller then checks whether it may start under that ID.
+/// repetitions are recognized by a learner that has not started. Nothing is done either for an unnamed voter without
+/// which there is no quorum, such as the second of two. The caller then checks whether it may start under that ID.
 async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -> Result<bool, String> {
     if !urls_are_valid(urls) {
         return Err("these are no peer URLs".into());
@@ -192,7 +194,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
     let state = membership.shared.state();
     let members = &state.cluster().members;
     let candidates = || members.iter().filter(|(id, _)| !state.cluster().has_successor(**id));
-    // A resolver may still lead a name to where somebody else is by now.
+    // Prefer a literal match, because a stale DNS record may resolve a name to another member's address.
     let mut found = candidates().find(|(_, info)| address::same(&info.peer_urls, &urls));
     for (id, info) in candidates() {
         if found.is_none() && address::lead_to_the_same(&membership.context.env, &info.peer_urls, &urls).await {
@@ -219,7 +221,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
         is_learner: true,
         promote_when_ready: info.is_meant_to_vote()
             || membership.context.config.mutants.on(Mutant::ReplacedLearnerVotes),
-        // Only for who asks before it is applied: applying looks itself.
+        // This is only for queries that arrive before the entry is applied. Applying the entry computes it again.
         replaces: if info.is_learner { info.replaces.unwrap_or(0) } else { *old },
         ..pb::Member::default()
     };

@@ -1,7 +1,7 @@
-//! How a member learns that it was removed, and stops.
+//! Detects that this member was removed from the cluster, and stops it.
 //!
-//! It applies the entry that says so; or, since nobody sends anything to who was removed, it asks when it has had no leader for
-//! long.
+//! Either the member applies the entry that removes it, or it asks a peer after a long time without a leader. The query
+//! is necessary because the other members send nothing to a removed member.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use super::{REMOVED, query};
 use crate::env::Context;
 use crate::state::shared::Shared;
 
-/// The applied members have changed: stops this one soon, if it is none of them any more.
+/// Called after a membership change is applied. If this member was removed, stops it after a short delay.
 pub fn stop_if_removed(context: &Arc<Context>, shared: &Arc<Shared>) {
     let (_, cluster) = shared.published().known_cluster();
-    // Unless it begins anew: then the entry that removed it is followed by one that says so.
+    // With `--force-new-cluster`, a later entry undoes the removal, and the member is in the latest configuration.
     if cluster.removed.contains(&context.ids.member) && shared.published().outside_configuration() {
         let (context, shared) = (context.clone(), shared.clone());
         tokio::spawn(async move {
-            // What it still has to say (answers, the rest of its reign) gets an election timeout.
+            // Allow one election timeout for sending pending responses and handing off leadership.
             if context.sleep(context.config.election_timeout).await.is_ok()
                 && shared.published().outside_configuration()
             {
@@ -28,8 +28,8 @@ pub fn stop_if_removed(context: &Arc<Context>, shared: &Arc<Shared>) {
     }
 }
 
-/// Asks one of the others whether this member still belongs to the cluster: without a leader it may be that it does
-/// not, and nobody sends it the entry that says so.
+/// Asks the member at `url` whether this member was removed, and stops it if so. A removed member may never receive the
+/// entry that removes it.
 pub fn ask_if_removed(context: &Arc<Context>, url: String) {
     let context = context.clone();
     tokio::spawn(async move {

@@ -1,11 +1,11 @@
-//! The driver's view of the other members: whom the network must reach, whom it hears and for how long, and from whom
-//! it takes nothing.
+//! The driver's view of the peers: which ones the network connects to, how long each has been in contact, and whose
+//! messages are rejected.
 //!
-//! - The network reaches everybody in the newest configuration of the log and everybody in the applied state: who is
-//!   being removed may still be needed to commit that.
-//! - Who was removed is refused. Who is merely unknown is not: a member that lags must vote for, and follow, a leader
-//!   that was added behind its back. Votes and heartbeats carry their sender's URLs, by which a *guest* can be answered
-//!   until the log says who it is.
+//! - The network connects to all members of the latest configuration in the Raft log and all members in the applied
+//!   state, because a member that is being removed may be needed to commit its removal.
+//! - Messages from removed members are rejected, but those from unknown members are not. A lagging member must be able
+//!   to vote for and follow a leader that was added without its knowledge. Such a sender is a *guest*. Vote requests
+//!   and heartbeats include the sender's URLs, which are used for responses until the log identifies the guest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,20 +22,20 @@ use crate::env::{Context, Peer};
 use crate::peers::contacts::Contacts;
 use crate::state::published::Published;
 
-/// Senders of whom neither log nor state knows, answered at one time. One more takes the place of the longest unheard,
+/// The maximum number of guests. A new guest evicts the one that has been silent longest.
 const GUESTS_MAX: usize = 16;
-/// unless that was heard within this time: so guests that take turns do not have links opened and closed all the time.
+/// A guest heard within this time is not evicted, so that competing guests do not cause connection churn.
 const GUEST_STAY_MIN: Duration = Duration::from_secs(5);
-/// A guest unheard for this long is sent nothing more.
+/// A guest that is silent for this long is dropped.
 const GUEST_STAY_MAX: Duration = Duration::from_secs(60);
-/// URLs taken from a guest.
+/// The maximum number of URLs accepted from a guest.
 const GUEST_URLS_MAX: usize = 8;
-/// Who was removed can still be sent answers for this long.
+/// How long responses can still be sent to a removed member.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// A refusal is logged this often.
+/// The minimum interval between log lines about rejected messages.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Who is answered although neither log nor state knows it.
+/// The peers that get responses although they are in neither the Raft log nor the state.
 #[derive(Default)]
 struct Guests(BTreeMap<NodeId, Guest>);
 
@@ -46,9 +46,9 @@ struct Guest {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Admission {
-    /// It can be answered already, or this message does not say where.
+    /// The guest is known, and the message gives no new URLs for it.
     Known,
-    /// It is to be reached at other URLs from now on, in the place of somebody else where there was no more room.
+    /// The guest is new or has new URLs. `instead_of` is the guest that it evicted, if any.
     New {
         instead_of: Option<NodeId>,
     },
@@ -82,50 +82,50 @@ impl Guests {
         Admission::New { instead_of }
     }
 
-    /// Lets go of the silent, and names them.
+    /// Removes the guests that have been silent for too long, and returns their IDs.
     fn expire(&mut self, now: Duration) -> Vec<NodeId> {
         let silent = self.0.extract_if(.., |_, guest| guest.heard + GUEST_STAY_MAX <= now);
         silent.map(|(id, _)| id).collect()
     }
 }
 
-/// Who the others are, and where they are reached.
+/// The peers and their URLs.
 #[derive(Default)]
 pub struct Roster {
-    /// As last told to the network.
+    /// The peer list that was last passed to the network.
     peers: Vec<Peer>,
-    /// What the log and the state know.
+    /// The members in the Raft log or the state, with their URLs.
     known: BTreeMap<NodeId, Vec<String>>,
     guests: Guests,
     contacts: Contacts,
-    /// Since when a connection to each peer has been up. Followers send nothing to each other, so this is all that a new
-    /// leader knows about their past.
+    /// Since when a connection to each peer has been up. Followers send nothing to each other, so this is all that a
+    /// new leader knows about their past.
     connected: BTreeMap<NodeId, Duration>,
-    /// The last tick at which this member did not lead.
+    /// The time of the last tick at which this member was not the leader.
     followed: Duration,
-    /// Where members say they are, if the cluster does not know that (all of it): their machines have moved, or their flags
-    /// are out of date.
+    /// URLs that members advertise but that differ from the membership, because their machines have moved or their
+    /// flags are outdated.
     elsewhere: BTreeMap<NodeId, Vec<String>>,
-    /// Removed lately, with the time until which they are sent to.
+    /// Recently removed members, with their URLs and the time until which messages are still sent to them.
     leaving: BTreeMap<NodeId, (Vec<String>, Duration)>,
     removed: BTreeSet<u64>,
-    /// The state's members as of this change of them.
+    /// The `membership_version` at the last refresh.
     version: Option<u64>,
     refusal_logged: Option<Duration>,
 }
 
 impl Roster {
-    /// Knows nobody yet. A member silent for `silence_max` is out of contact.
+    /// Creates an empty roster. A member that is silent for `silence_max` is out of contact.
     pub fn new(silence_max: Duration) -> Roster {
         Roster { contacts: Contacts::new(silence_max), ..Roster::default() }
     }
 
-    /// Since when the others have been heard.
+    /// How long each peer has been in contact.
     pub fn contacts(&self) -> &Contacts {
         &self.contacts
     }
 
-    /// Looks again who belongs to the cluster when the applied members, or (`reconfigured`) the log's, have changed.
+    /// Recomputes the peers if the applied membership has changed, or if the log's configuration has (`reconfigured`).
     pub fn refresh(&mut self, raft: &Raft, context: &Context, published: &Published, reconfigured: bool) {
         let version = published.membership_version();
         let unchanged = !reconfigured && self.version == Some(version);
@@ -151,7 +151,8 @@ impl Roster {
         let applied = cluster.members.iter().map(|(id, info)| (NodeId(*id), info.peer_urls.clone()));
         let before = std::mem::take(&mut self.known);
         self.known = in_force.into_iter().map(|id| (id, Vec::new())).chain(applied).collect();
-        // The members may not have changed for millions of entries; those are not in memory, nor needed.
+        // The last membership change may be millions of entries old. The entries since then that are no longer in
+        // memory are not needed.
         let first = applied_upto.next().max(raft.first_index());
         let log = (first.0..=raft.last_index().0).map(Index);
         for said in log.filter_map(|index| raft.entry(index)).filter_map(|entry| announced(&entry.payload)) {
@@ -159,7 +160,8 @@ impl Roster {
                 urls.clone_from(&said.peer_urls);
             }
         }
-        // A snapshot's configuration is in force before its members are known: who sends it must get an answer meanwhile.
+        // A snapshot's configuration takes effect before its member list is applied. Keep the known URLs until then, so
+        // that the snapshot's sender gets responses.
         for (id, urls) in self.known.iter_mut().filter(|(_, urls)| urls.is_empty()) {
             let guest = || self.guests.0.get(id).map(|guest| &guest.urls);
             if let Some(heard) = before.get(id).or_else(guest) {
@@ -189,10 +191,10 @@ impl Roster {
         }
     }
 
-    /// Whether to read a message of `from`, who says that it listens at `urls`.
+    /// Whether to accept a message from `from`, which advertises the peer URLs `urls`.
     pub fn admits(&mut self, context: &Context, consensus: &Consensus, from: NodeId, urls: &[String]) -> bool {
         if self.removed.contains(&from.0) {
-            // A leader that was removed has something to say still: who is to take over.
+            // A removed leader still needs to transfer its leadership.
             return consensus.standing().leader == Some(from);
         }
         if self.known.contains_key(&from) {
@@ -213,10 +215,10 @@ impl Roster {
         }
     }
 
-    /// Whether a known member is to be looked for at other URLs from now on: at those that it names, too.
+    /// Records additional URLs that a known member advertises. Returns whether its URLs have changed.
     fn moved(&mut self, from: NodeId, urls: &[String]) -> bool {
         let Some(known) = self.known.get(&from).filter(|known| !known.is_empty()) else { return false };
-        // Most messages name none.
+        // Most messages include no URLs.
         if urls.is_empty() || GUEST_URLS_MAX < urls.len() {
             return false;
         }
@@ -231,7 +233,7 @@ impl Roster {
         true
     }
 
-    /// Whether a refusal should be logged now.
+    /// Whether a rejected message should be logged now.
     pub fn may_log_refusal(&mut self, now: Duration) -> bool {
         let due = self.refusal_logged.is_none_or(|at| at + REFUSAL_LOG_INTERVAL <= now);
         if due {
@@ -250,13 +252,13 @@ impl Roster {
         }
     }
 
-    /// The process of `peer` is gone.
+    /// Records that the process of `peer` has exited.
     pub fn lost(&mut self, peer: NodeId) {
         self.contacts.lost(peer);
         self.connected.remove(&peer);
     }
 
-    /// What the rules of changes want to know.
+    /// Builds the health report that the checks of membership changes use.
     pub fn health(&self, raft: &Raft, context: &Context) -> Health {
         let (now, config) = (context.now(), &context.config);
         let heard_for = |id: NodeId| {
@@ -279,12 +281,12 @@ impl Roster {
         }
     }
 
-    /// Where one of the others is reached.
+    /// The URLs of peer `id`.
     pub fn urls_of(&self, id: NodeId) -> Vec<String> {
         self.peers.iter().find(|peer| peer.id == id).map(|peer| peer.urls.clone()).unwrap_or_default()
     }
 
-    /// The URLs of one of the others, another one each `turn`.
+    /// Returns one peer URL, cycling through all of them as `turn` increases.
     pub fn somebody(&self, turn: usize) -> Option<String> {
         let urls: Vec<&String> = self.peers.iter().flat_map(|peer| &peer.urls).collect();
         (!urls.is_empty()).then(|| urls[turn % urls.len()].clone())
@@ -295,7 +297,7 @@ fn is_part(urls: &[String], known: &[String]) -> bool {
     urls.iter().all(|url| known.contains(url))
 }
 
-/// The member that an entry describes.
+/// The member record in a configuration entry, if it has one.
 fn announced(payload: &Payload) -> Option<pb::Member> {
     let Payload::Config(config) = payload else { return None };
     match MembershipChange::decode(&config.data[..]).unwrap_or_default().change {
@@ -317,7 +319,7 @@ mod tests {
         vec![format!("http://10.0.0.{id}:2380")]
     }
 
-    /// As many as there may be, the first the longest unheard.
+    /// Returns a full guest table, in which the first guest has been silent longest.
     fn full() -> Guests {
         let mut guests = Guests::default();
         for id in 1..=GUESTS_MAX as u64 {
@@ -329,7 +331,7 @@ mod tests {
     #[test]
     fn one_guest_more_takes_the_place_of_the_longest_unheard() {
         let (mut guests, one_more) = (full(), NodeId(99));
-        // Answers to it carry no URLs.
+        // A guest's responses include no URLs.
         assert_eq!(guests.came(NodeId(1), &[], at(17)), Admission::Known);
         assert_eq!(guests.came(one_more, &url(99), at(6)), Admission::Refused, "all were heard a moment ago");
         assert_eq!(guests.came(one_more, &[], at(17)), Admission::Refused, "it could not be answered");

@@ -1,8 +1,8 @@
-//! When a change may be made: etcd's conditions, in etcd's order.
+//! The preconditions of membership changes. They are etcd's checks, in the same order.
 //!
-//! Two kinds. What follows from the state alone ([`validate`]) is checked by the leader and again when the entry is
-//! applied, with the same outcome everywhere. What follows from the moment (who is connected, how far a learner is) is
-//! the leader's business alone ([`check`]).
+//! There are two kinds. Checks that depend only on the state ([`validate`]) run on the leader and again at apply time,
+//! with the same result on every member. Checks that depend on the current health, such as connectivity or a learner's
+//! progress, run only on the leader ([`check`]).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::env::address;
 use crate::error::RequestError;
 use crate::state::Cluster;
 
-/// A learner is ready when it holds so many hundredths of what the leader holds.
+/// A learner is ready when its match index reaches this percentage of the leader's last durable index.
 const READY_PERCENT: u128 = 90;
 
 /// The leader's own limits.
@@ -41,7 +41,7 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
             Change::Remove(id) | Change::Replace(pb::Replacement { old: id, .. }) => {
                 may_remove(cluster, (health, limits), *id)?
             }
-            // It takes a vote, or adds one.
+            // A promotion replaces a voter or adds one.
             Change::Promote(id) => may_promote(cluster, *id)?,
             Change::Update(_) | Change::ForceNew(_) => {}
         }
@@ -58,13 +58,14 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
     {
         return Err(RequestError::MemberNotLearner);
     }
-    // A successor is one per member: a learner that waits for its promotion must not stop the repair of a lost voter.
+    // Successors are exempt from the limit, so that an existing learner cannot block the replacement of a lost voter.
+    // There is at most one successor per member.
     let one_more = matches!(change, Change::Add(member) if member.is_learner);
     let learners = cluster.members.values().filter(|info| info.is_learner).count();
     if one_more && limits.max_learners <= learners { Err(RequestError::TooManyLearners) } else { Ok(()) }
 }
 
-/// Whether the state allows `change`. Says the same on every member.
+/// Whether the state allows `change`. The result is the same on every member.
 pub fn validate(cluster: &Cluster, change: &Change) -> Result<(), RequestError> {
     let known = |id: &u64| cluster.members.get(id).ok_or(RequestError::MemberNotFound);
     match change {
@@ -103,14 +104,14 @@ fn urls_are_free(cluster: &Cluster, urls: &[String], but_for: u64) -> Result<(),
 }
 
 fn urls_of_others(cluster: &Cluster, but_for: u64) -> impl Iterator<Item = &Vec<String>> {
-    // A member and who will take its vote have the same ones.
+    // A member and its successor share their URLs.
     let replaces = |id: &u64| cluster.predecessor(*id);
     let shares = move |id: &u64| *id == but_for || replaces(id) == Some(but_for) || replaces(&but_for) == Some(*id);
     cluster.members.iter().filter(move |(id, _)| !shares(id)).map(|(_, info)| &info.peer_urls)
 }
 
-/// The leader looks at addresses, however they are written. What is applied is compared as text, as ever: all members must
-/// come to the same.
+/// Checks on the leader that no other member has these addresses in any spelling. The check at apply time compares URLs
+/// as text, because all members must reach the same result.
 fn addresses_are_free(cluster: &Cluster, change: &Change) -> Result<(), RequestError> {
     let (urls, but_for) = match change {
         Change::Add(member) | Change::Update(member) => (&member.peer_urls, member.id),
@@ -121,7 +122,7 @@ fn addresses_are_free(cluster: &Cluster, change: &Change) -> Result<(), RequestE
     if is_taken { Err(RequestError::PeerUrlExists) } else { Ok(()) }
 }
 
-/// Of so many voters, enough have ever started.
+/// Checks that the voters that have started are a quorum of `voters`.
 fn enough_started(voters: usize, started: usize) -> Result<(), RequestError> {
     if voters / 2 < started { Ok(()) } else { Err(RequestError::NotEnoughStartedMembers) }
 }
@@ -134,7 +135,7 @@ fn connected(cluster: &Cluster, (health, limits): (&Health, Limits)) -> usize {
 fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> Result<(), RequestError> {
     let all = cluster.voters().count();
     let started = cluster.voters().filter(|(_, info)| info.has_started()).count();
-    // One member that grows to two cannot have enough.
+    // Growing from one member to two is exempt, because it could never pass this check.
     if !member.is_learner && (all, started) != (1, 1) {
         enough_started(all + 1, started)?;
     }
@@ -144,10 +145,12 @@ fn may_add(cluster: &Cluster, seen: (&Health, Limits), member: &pb::Member) -> R
     if all == 1 || needed <= connected(cluster, seen) { Ok(()) } else { Err(RequestError::Unhealthy) }
 }
 
-/// A voter that runs, as far as the leader can tell, and whose name is not committed yet. A change of the voters waits for
-/// it: members with empty disks are let in under ids that have no name with a majority, and by the voters that they know
-/// ([`super::join`]). So there must not be others yet when the name is committed. Whom the change is about it does not
-/// wait for: a member that dies before it has its name must not stop its own removal. Normally this takes milliseconds.
+/// Returns a voter that appears to be running but whose name is not committed yet, if `changes` must wait for it.
+///
+/// A member with an empty data directory may take an ID if enough of the voters that it knows have no record of that ID
+/// ([`super::join`]). The voters must therefore not change before the name is committed. This normally takes
+/// milliseconds. The change does not wait for the members that it affects, so a member that dies before publishing its
+/// name cannot block its own removal.
 pub fn unpublished_voter(cluster: &Cluster, health: &Health, changes: &[MemberChange]) -> Option<u64> {
     let (mut touched, mut voters_move) = (BTreeSet::new(), false);
     for change in changes {
@@ -164,7 +167,7 @@ pub fn unpublished_voter(cluster: &Cluster, health: &Health, changes: &[MemberCh
     unnamed.next().filter(|_| voters_move).map(|(id, _)| id)
 }
 
-/// Whether the other voters are a quorum without this member. What replaces it is committed by them.
+/// Whether the other voters form a quorum without this member. They have to commit its replacement.
 pub fn can_be_missed(cluster: &Cluster, id: u64) -> bool {
     let others = cluster.voters().filter(|(voter, _)| *voter != id).count();
     cluster.voters().count() / 2 < others
@@ -180,7 +183,7 @@ fn may_remove(cluster: &Cluster, seen: (&Health, Limits), id: u64) -> Result<(),
         started += usize::from(info.has_started());
     }
     enough_started(left, started)?;
-    // Who is gone is no part of the active quorum; who has been removed already may be heard for a while.
+    // Removing an unreachable member does not reduce the active quorum. A removed member may still be heard briefly.
     let health = seen.0;
     let heard = cluster.members.contains_key(&id) && health.heard_for.contains_key(&NodeId(id));
     if id != health.own && !heard {
@@ -196,7 +199,7 @@ fn may_promote(cluster: &Cluster, id: u64) -> Result<(), RequestError> {
     enough_started(others().count() + 1, others().filter(|(_, info)| info.has_started()).count() + 1)
 }
 
-/// A member that the leader sends to, and that holds nearly everything.
+/// Checks that the leader replicates to member `id` and that the member has nearly all entries.
 pub fn learner_is_ready(health: &Health, id: u64) -> Result<(), RequestError> {
     if id == health.own {
         return Ok(());
@@ -206,7 +209,8 @@ pub fn learner_is_ready(health: &Health, id: u64) -> Result<(), RequestError> {
     if ready { Ok(()) } else { Err(RequestError::LearnerNotReady) }
 }
 
-/// Whether to make a voter of a learner that nobody has named: one that has died would be counted on all the same.
+/// Whether to promote a learner automatically. It must also be in contact, because a dead learner can still appear to
+/// be caught up.
 pub fn may_promote_unasked(health: &Health, id: u64) -> bool {
     health.heard_for.contains_key(&NodeId(id)) && learner_is_ready(health, id).is_ok()
 }

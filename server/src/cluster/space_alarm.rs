@@ -1,10 +1,11 @@
-//! The alarm that stops writes when the space quota ([`crate::state::quota`]) is used up.
+//! The NOSPACE alarm, which stops writes when the space quota ([`crate::state::quota`]) is exhausted.
 //!
-//! What would make the store larger is refused, too, by a leader whose disk is full and whose log has little room left (see
-//! `space`): what is left is for compactions.
+//! A leader whose disk is full and whose WAL is almost out of space also rejects requests that would grow the store
+//! (see `space`). The remaining space is reserved for compactions.
 //!
-//! Each member looks at its own quota, before it proposes and after it has applied. The alarm is for all of them, so nobody
-//! raises it before having heard the newest state: a member that was cut off while others made room would take it back.
+//! Each member checks its own quota, before proposing and after applying. The alarm affects the whole cluster, so a
+//! member raises it only after a read barrier. Otherwise a member that was partitioned while the others freed space
+//! would raise the alarm again.
 
 use std::sync::Arc;
 
@@ -17,17 +18,17 @@ use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
-/// Keeps the quota of one member.
+/// Enforces the space quota of one member.
 pub struct SpaceAlarm {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    /// One alarm is on its way at a time.
+    /// Set while an alarm is being raised. There is only one attempt at a time.
     raising: watch::Sender<bool>,
 }
 
 impl SpaceAlarm {
-    /// One for a member.
+    /// Creates the member's quota enforcement.
     pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, consensus: &Arc<Consensus>) -> Arc<SpaceAlarm> {
         Arc::new(SpaceAlarm {
             context: context.clone(),
@@ -37,8 +38,8 @@ impl SpaceAlarm {
         })
     }
 
-    /// Refuses a request whose `cost` does not fit into the quota any more. As with etcd, who hears that finds the alarm raised, unless
-    /// raising it takes longer than an election timeout.
+    /// Rejects a request whose `cost` exceeds the remaining quota. As in etcd, the alarm is active by the time the
+    /// client gets the error, unless raising it takes longer than an election timeout.
     pub async fn admit(self: &Arc<Self>, cost: Option<u64>) -> Result<(), RequestError> {
         match cost {
             Some(_) if Room::Low <= self.context.space.room() && self.consensus.reign().is_some() => {
@@ -46,7 +47,7 @@ impl SpaceAlarm {
             }
             Some(cost) if !self.has_room(cost) => {
                 self.begin_to_raise(cost);
-                // On the heap: every write would carry room for it.
+                // Boxed so that this rarely needed future does not increase the size of every write's future.
                 Box::pin(self.raised()).await;
                 Err(RequestError::NoSpace)
             }
@@ -63,7 +64,7 @@ impl SpaceAlarm {
         }
     }
 
-    /// Sees to the alarm when what was applied, whoever proposed it, has used up this member's quota.
+    /// Raises the alarm if applied entries, from any proposer, have exhausted this member's quota.
     pub fn applied(self: &Arc<Self>) {
         if !self.has_room(0) {
             self.begin_to_raise(0);
@@ -105,7 +106,7 @@ impl SpaceAlarm {
             |alarm| self.consensus.propose(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
         propose(alarm).await?;
         if self.has_room(cost) {
-            // Made while that was on its way.
+            // Space was freed while the alarm was being proposed.
             propose(pb::AlarmRequest { action: pb::alarm_request::AlarmAction::Deactivate as i32, ..alarm }).await?;
         }
         Ok(())

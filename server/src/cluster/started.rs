@@ -1,10 +1,10 @@
 //! The record of members that have started but whose names are not applied here yet.
 //!
-//! A member's name in the log is the lasting proof that its ID has been used. But a member votes and acknowledges entries
-//! before its name is committed, and often the name cannot be committed without that. So a new member first reports its
-//! start ([`super::introduction`]), and each recipient creates the empty file `started-ID` before it responds. The file is
-//! outside the Raft log: it needs no leader, and no leader can truncate it. It is removed once the name or the removal of
-//! the member is applied.
+//! A member's name in the log is the lasting proof that its ID has been used. But a member votes and acknowledges
+//! entries before its name is committed, and often the name cannot be committed without that. So a new member first
+//! reports its start ([`super::introduction`]), and each recipient creates the empty file `started-ID` before it
+//! responds. The file is outside the Raft log: it needs no leader, and no leader can truncate it. It is removed once
+//! the name or the removal of the member is applied.
 //!
 //! If the member dies before it has published its name, the voters may change while the record is still needed. So each
 //! holder of a record passes it on to every member, including those that are added later.
@@ -24,7 +24,8 @@ use crate::state::Cluster;
 use crate::state::shared::Shared;
 
 const PREFIX: &str = "started-";
-/// With this many files, no more are created for IDs that the log does not list. Each dropped `MemberAdd` can leave one.
+/// With this many files, no more are created for IDs that the log does not list. Each dropped `MemberAdd` can leave
+/// one.
 const FILES_MAX: usize = 64;
 
 fn file(id: u64) -> String {
@@ -39,7 +40,7 @@ pub async fn recorded(context: &Context) -> io::Result<BTreeSet<u64>> {
 
 /// Whether the applied state has the member's name or its removal, so that no file is needed.
 pub fn is_applied(cluster: &Cluster, id: u64) -> bool {
-    // Until its first snapshot a joining member has no configuration, and its list of members is only hearsay.
+    // Until its first snapshot, a joining member has no configuration and only an unconfirmed member list.
     let is_named = cluster.members.get(&id).is_some_and(|info| info.has_started());
     cluster.removed.contains(&id) || is_named && !cluster.configuration.voters.is_empty()
 }

@@ -1,4 +1,4 @@
-//! The rules, row by row.
+//! Table-driven tests of the membership rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

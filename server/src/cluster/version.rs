@@ -1,16 +1,17 @@
-//! What we say we are, and what the cluster has agreed to be.
+//! The member's own version, and the version that the cluster has agreed on.
 //!
-//! Three numbers, each a level of [`release::Release`]:
+//! There are three versions, each represented by a [`release::Release`]:
 //!
-//! - the *release* of a member: what its program can do. A start option ([`Config::release`](crate::config::Config)),
-//!   so that a cluster can be rolled through releases with one program.
-//! - the *cluster version*: what all members can do. In the replicated state; decided by the leader (`leader/version.rs`).
-//!   What an entry means, and what of the state is stored, depends on it and never on the release of whoever looks.
-//! - the *storage version* of a member: the level that its newest checkpoint was written at ([`crate::disk::migrate`]).
+//! - A member's *release* is the feature set of its server. It is a startup option
+//!   ([`Config::release`](crate::config::Config)), so that one binary can take a cluster through a rolling upgrade.
+//! - The *cluster version* is the feature set that all members support. The leader decides it (`leader/version.rs`),
+//!   and it is part of the replicated state. It alone, and never a member's release, determines how entries are applied
+//!   and which state is stored.
+//! - A member's *storage version* is the version at which its newest checkpoint was written ([`crate::disk::migrate`]).
 //!
-//! Going up, the release goes first, the cluster version follows when every member is there, and the storage version
-//! follows that. Going down it is the other way round: a downgrade is enabled ([`super::downgrade`]), the cluster version
-//! falls, every member migrates its storage, and only then do programs of the lower release start on it.
+//! In an upgrade, the releases change first. The cluster version follows once every member is upgraded, and then the
+//! storage version follows. In a downgrade, an operator enables the downgrade ([`super::downgrade`]), the cluster
+//! version is lowered, and every member migrates its storage. Only then can the older release start on that data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::release::{self, Version};
 use crate::state::shared::Shared;
 use crate::state::{format, level};
 
-/// What the members run, and the way down from it.
+/// Reports the members' versions, and handles downgrades and changes of the data format.
 pub struct Versions {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
@@ -39,7 +40,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// One for a member.
+    /// Creates the member's handle for version management.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -56,7 +57,7 @@ impl Versions {
         })
     }
 
-    /// What this member is, and perhaps which data format it knows.
+    /// This member's versions and, if `data_format` is set, the newest data format that it supports.
     pub fn own(&self, data_format: bool) -> evenkeel_proto::peer::VersionsTold {
         if data_format {
             self.shared.published().expect_users();
@@ -73,7 +74,7 @@ impl Versions {
         }
     }
 
-    /// What the members run, as far as they answer.
+    /// The server version of each member, or `None` for a member that does not respond.
     pub async fn releases(&self) -> BTreeMap<u64, Option<Version>> {
         let ids: Vec<u64> = self.shared.state().cluster().members.keys().copied().collect();
         let asked = ids.into_iter().map(async |id| {
@@ -86,7 +87,7 @@ impl Versions {
         join_all(asked).await.into_iter().collect()
     }
 
-    /// Raises the data format, if every member knows the new one. One that has never started need not answer.
+    /// Raises the data format, if every member supports the new one. A member that has never started need not respond.
     pub async fn raise_format(&self, to: u32) -> Result<(), Status> {
         let others = self.shared.members().into_iter().filter(|member| member.id != self.context.ids.member);
         let objections = others.map(async |pb::Member { id, name, .. }| {
@@ -107,7 +108,8 @@ impl Versions {
     }
 }
 
-/// An entry is about to be applied. A member does not follow where its release cannot.
+/// Called before an entry is applied. Fails if the entry sets a cluster version that this member's release does not
+/// support.
 pub(crate) fn arrives(
     context: &Context,
     stored: &Stored,
@@ -119,7 +121,7 @@ pub(crate) fn arrives(
     release::follow(context.config.release, decided).map_err(|refused| refused.to_string())
 }
 
-/// It was applied.
+/// Called after an entry is applied. Publishes any change of the cluster version or the downgrade target.
 pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::InternalRaftRequest) {
     if request.cluster_version_set.is_some() || request.downgrade_info_set.is_some() {
         let (version, downgrade) = (shared.published().cluster_version(), shared.downgrade());
@@ -128,8 +130,9 @@ pub(crate) fn applied(context: &Context, shared: &Shared, request: &pb::Internal
     }
 }
 
-/// Whether what another member proposes may enter the log: an entry that cannot be decoded, or raises the cluster version
-/// above a member's release, would end every member, and again after each start. Only a leader sets the version.
+/// Whether a forwarded proposal may be appended. An entry that cannot be decoded, or that raises the cluster version
+/// above a member's release, would stop every member, and would do so again after each restart. Only the leader sets
+/// the cluster version.
 pub(crate) fn may_be_forwarded(data: impl AsRef<[u8]> + Send + 'static) -> bool {
     let mut request = pb::InternalRaftRequest::default();
     format::read(Bytes::from_owner(data), &mut request).is_ok() && request.cluster_version_set.is_none()

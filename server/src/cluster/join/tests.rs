@@ -1,4 +1,4 @@
-//! How a joining member finds itself in the cluster.
+//! Tests of how a joining member determines its ID from its peers' responses.
 
 use std::future::Future;
 use std::pin::Pin;
