@@ -1,8 +1,9 @@
-//! When [the allocator](evenkeel_allocator) gives memory back to the system.
+//! Makes [the allocator](evenkeel_allocator) return free memory to the operating system periodically.
 //!
-//! mimalloc looks for free pages while it allocates, so a member that falls idle after a burst would keep them all. And only the
-//! thread that has a page can learn that others have freed what lay in it. So each thread of the runtime looks now and then before it
-//! goes to sleep, and one of them has all that is free by then given back. Threads that sleep through a round are woken for it.
+//! mimalloc releases free pages only while it allocates, so a member that becomes idle after a burst would keep them
+//! all. In addition, only the thread that owns a page can notice that other threads have freed its contents. Each
+//! runtime thread therefore collects once per round before it parks, which returns all pages that are free by then.
+//! Threads that would sleep through a round are woken up.
 #![allow(unsafe_code, reason = "the allocator's library has no safe call for this")]
 
 use std::cell::Cell;
@@ -13,36 +14,37 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
-/// Seldom enough that a busy member hardly ever has a page cleared again that it has just given back.
+/// The length of a round. It is long enough that a busy member rarely makes the kernel zero a page that it has just
+/// returned.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Between two attempts to wake the threads that have not looked yet, and how many attempts a round has.
+/// The interval between attempts to wake the threads that have not collected yet, and the number of attempts per round.
 const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 const WAKE_ATTEMPTS: usize = 4;
-/// A task that wakes a thread keeps it for so long, so that the next such task has to wake another one.
+/// A wake-up task blocks its thread for this long, so that the next such task has to wake another thread.
 const WAKE_HOLD: Duration = Duration::from_millis(1);
 
-/// Free pages that nobody has taken again for so many milliseconds go back. With mimalloc's own second, the buffers of a
-/// burst of writes add a third to a small member's memory; with 0 the kernel would clear pages all day.
+/// Free pages that have not been reused for this many milliseconds are returned. With mimalloc's default of one second,
+/// the buffers of a write burst add a third to a small member's memory. With 0, the kernel would zero pages constantly.
 const PURGE_DELAY_MILLIS: std::ffi::c_long = 100;
-/// Its number among mimalloc's options, which the library does not name.
+/// The number of mimalloc's purge delay option, for which the bindings have no constant.
 const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
 
 static ROUND: AtomicU64 = AtomicU64::new(0);
-/// How many threads have looked in this round.
+/// The number of threads that have collected in this round.
 static HAVE_LOOKED: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// The last round in which this thread has looked.
+    /// The last round in which this thread collected.
     static LOOKED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// `MIMALLOC_PURGE_DELAY` in the environment goes first.
+/// Shortens mimalloc's purge delay. The environment variable `MIMALLOC_PURGE_DELAY` takes precedence.
 pub fn give_back_soon() {
     // SAFETY: an option is a number that is read when pages are freed; any is legal at any time.
     unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS) }
 }
 
-/// For a thread that has nothing to do.
+/// Collects this thread's free memory, at most once per round. Called when the thread is about to park.
 pub fn collect_if_due() {
     let round = ROUND.load(Ordering::Relaxed);
     if LOOKED.replace(round) != round {
@@ -53,14 +55,14 @@ pub fn collect_if_due() {
     }
 }
 
-/// Begins round after round for a runtime of so many threads.
+/// Starts a new round at each interval, for a runtime with this many worker threads.
 pub async fn keep_collecting(threads: usize) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         HAVE_LOOKED.store(0, Ordering::Relaxed);
         ROUND.fetch_add(1, Ordering::Relaxed);
         let some_sleep = move || HAVE_LOOKED.load(Ordering::Relaxed) < threads;
-        // The threads of a busy member look by themselves, and are not held.
+        // The threads of a busy member collect on their own, so they are never blocked here.
         for _ in 0..WAKE_ATTEMPTS {
             tokio::time::sleep(WAKE_INTERVAL).await;
             for _ in (0..threads).take_while(|_| some_sleep()) {
@@ -75,12 +77,13 @@ pub async fn keep_collecting(threads: usize) {
     }
 }
 
-/// Takes the place of the C library's `madvise`, with which mimalloc gives pages back. The kernel rejects that for locked pages, so
-/// with `--memory-mlock` memory would never return. Such pages are unlocked for the call, which discards their content anyway.
+/// Overrides the C library's `madvise`, which mimalloc uses to return pages. The kernel rejects that call for locked
+/// pages, so with `--memory-mlock` memory would never be returned. This version unlocks such pages for the call, which
+/// discards their contents anyway.
 ///
 /// # Safety
 ///
-/// The same as for the function that it replaces.
+/// The requirements are those of the function that it replaces.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn madvise(address: *mut c_void, len: usize, advice: c_int) -> c_int {
     // SAFETY: the caller vouches for the range and the advice. Locking changes no content.

@@ -5,7 +5,7 @@ use std::path::Path;
 /// Version 1 shows a number near 2^63 when there is no limit.
 const UNLIMITED_MIN: u64 = 1 << 60;
 
-/// The lowest limit of the process's cgroup and of those above it that it can see.
+/// The lowest memory limit of the process's cgroup and of its visible ancestors.
 pub fn memory_limit() -> Option<u64> {
     memory_limit_in(|path| String::from_utf8(super::read_file(path.to_str()?).ok()?).ok())
 }
@@ -25,7 +25,8 @@ fn memory_limit_in(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
             let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
             if is_version_2 { controllers.is_empty() } else { has_memory(controllers) }.then_some(group)
         })?;
-        // A container often has its own cgroup mounted as the root, and is told a path on the host.
+        // A container often has its own cgroup mounted as the root, while `/proc/self/cgroup` shows the path on the
+        // host.
         let own = mounted_at.join(Path::new(group).strip_prefix(root).unwrap_or(Path::new("")));
         let visible = own.ancestors().take_while(|folder| folder.starts_with(mounted_at));
         let paths = visible.flat_map(|folder| files.iter().map(move |file| folder.join(file)));

@@ -1,68 +1,69 @@
-//! Whether a task is stuck. Pure: what was seen at each look goes in, a verdict comes out.
+//! Decides whether a task is stuck. The logic is pure: it takes periodic samples and returns a verdict.
 //!
-//! A task is stuck when it has work and nothing has come of that for [`Patience::silence`], and there is no good reason:
+//! A task is stuck if it has work but has made no progress for [`Patience::silence`]. There are two exceptions:
 //!
-//! - The disk does not answer: a restart would not mend it. That may last.
-//! - A thread computes (an entry over a million keys), or a checkpoint is being written: [`Patience::toil`].
+//! - The disk is not responding. A restart would not help, so there is no time limit.
+//! - A thread is computing (for example, applying an entry that covers a million keys), or a checkpoint is being
+//!   written. The limit is then [`Patience::toil`].
 //!
-//! Time counts only as far as somebody looked: a process that was paused has not been silent meanwhile.
+//! Only time that was covered by samples counts, so a process that was suspended is not considered stuck.
 
 use std::time::Duration;
 
-/// How long things may take.
+/// The timeouts of the watchdog.
 #[derive(Clone, Copy, Debug)]
 pub struct Patience {
-    /// Without progress or a reason.
+    /// How long a task may make no progress without a known reason.
     pub silence: Duration,
-    /// The same; from here on the disk is asked.
+    /// How long a task may make no progress before the watchdog probes the disk.
     pub doubt: Duration,
-    /// A single piece of work.
+    /// How long a single piece of long-running work may take.
     pub toil: Duration,
 }
 
-/// In production.
+/// The production timeouts.
 pub const PATIENCE: Patience =
     Patience { silence: Duration::from_secs(30), doubt: Duration::from_secs(10), toil: Duration::from_secs(600) };
 
-/// What the thread of a task does in the middle of a turn.
+/// The state of a thread that is in the middle of polling a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Thread {
-    /// It uses the processor, or would if it could.
+    /// It is running on a CPU, or is runnable.
     Computes,
     /// It waits for something else in this process.
     Sleeps,
-    /// The kernel has it wait for a disk.
+    /// It is blocked on disk I/O in the kernel.
     WaitsForDisk,
 }
 
-/// What is seen of a task.
+/// One sample of a task.
 #[derive(Clone, Copy, Debug)]
 pub struct Sight {
-    /// It was run since the last look, or has nothing to do.
+    /// Whether it has been polled since the last sample, or has no work.
     pub is_well: bool,
-    /// In the middle of a turn that has not ended since the last look.
+    /// The state of its thread, if the same poll has been running since the last sample.
     pub thread: Option<Thread>,
 }
 
-/// The judgement of all of a member's tasks.
+/// The verdict on all tasks of a member.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// Nothing is wrong.
     Well,
-    /// Somebody makes no progress; it may be the disk.
+    /// A task is making no progress, possibly because of the disk.
     Doubtful,
-    /// This task makes no progress, and will not.
+    /// The task with this index is stuck.
     Stuck(usize),
 }
 
-/// Of one task: for how long it has made no progress, without and with a reason.
+/// How long one task has made no progress, without a known reason and because of long-running work.
 #[derive(Clone, Copy, Default)]
 struct Record {
     silent: Duration,
     toiling: Duration,
 }
 
-/// What earlier looks showed, against which the next one is judged.
+/// The state accumulated from earlier samples.
 pub struct Judge {
     patience: Patience,
     records: Vec<Record>,
@@ -73,7 +74,8 @@ impl Judge {
         Judge { patience, records: vec![Record::default(); tasks] }
     }
 
-    /// A look, `elapsed` after the last one. `is_toil`: something else is under way that tasks may wait for.
+    /// Evaluates samples taken `elapsed` after the previous ones. `is_toil` means that other long-running work is in
+    /// progress, which tasks may be waiting for.
     pub fn look(&mut self, elapsed: Duration, sights: &[Sight], is_toil: bool, disk_answers: bool) -> Verdict {
         let somebody = |what| sights.iter().any(|sight| !sight.is_well && sight.thread == Some(what));
         let disk_answers = disk_answers && !somebody(Thread::WaitsForDisk);
@@ -103,14 +105,15 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
     const WELL: Sight = Sight { is_well: true, thread: None };
-    /// It has work, and nobody runs it.
+    /// A task that has work but is not being polled.
     const WAITS: Sight = Sight { is_well: false, thread: None };
 
     fn in_turn(thread: Thread) -> Sight {
         Sight { is_well: false, thread: Some(thread) }
     }
 
-    /// After how many looks, one a second, the second of two tasks is called stuck. None: not within a day.
+    /// The number of samples, one per second, after which the second of two tasks is declared stuck. `None` if that
+    /// does not happen within a day.
     fn stuck_after(first: Sight, second: Sight, is_toil: bool, disk_answers: bool) -> Option<u64> {
         let mut judge = Judge::new(PATIENCE, 2);
         (1..86_400).find(|_| match judge.look(SECOND, &[first, second], is_toil, disk_answers) {

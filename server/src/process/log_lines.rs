@@ -1,10 +1,10 @@
-//! The log, in the shape of etcd's (zap's): tools that read etcd's log read ours.
+//! Logging in the format of etcd's logger (zap), so that tools which parse etcd's logs can parse Evenkeel's.
 //!
-//! One line per event: `level`, `ts`, `caller`, `msg`, then the event's own fields in their order. Our own events
-//! are shown from the chosen level on, those of libraries from `warn` on.
+//! Each event is one line with `level`, `ts`, `caller` and `msg`, followed by the event's own fields in order.
+//! Evenkeel's events are logged from the configured level up, and those of libraries from `warn` up.
 //!
-//! Nobody waits for whoever reads the log, however many lines there are (`log_lines/output.rs`). Only the end of the process
-//! and a panic do, for a short time: [`END_PATIENCE`], `PANIC_PATIENCE`.
+//! Logging never blocks on the reader of the logs, however many lines there are (see `log_lines/output.rs`). Only
+//! process exit and a panic wait briefly for it: [`END_PATIENCE`] and `PANIC_PATIENCE`.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -28,22 +28,22 @@ mod line;
 mod output;
 mod rotation;
 
-/// The process ends, with whatever is still unwritten, after this.
+/// How long the process waits at exit for unwritten lines.
 pub const END_PATIENCE: Duration = Duration::from_secs(1);
-/// A thread that panics waits so long for its message to be written: the process may be aborted next.
+/// How long a panicking thread waits for its message to be written, because the process may abort right afterwards.
 const PANIC_PATIENCE: Duration = Duration::from_millis(100);
 
-/// Where this process logs to, since it does.
+/// The outputs of this process, once logging has started.
 static LOG: OnceLock<Log> = OnceLock::new();
 
 struct Log {
     format: LogFormat,
     outputs: Vec<Arc<Output>>,
-    /// Takes the last words, also when the log goes elsewhere.
+    /// Receives fatal errors and panics, even if it is not one of the configured outputs.
     stderr: Arc<Output>,
 }
 
-/// Begins to log. Once per process.
+/// Starts logging. Call it once per process.
 pub fn start(settings: &LogSettings) -> io::Result<()> {
     let stderr = Arc::new(open(&LogOutput::Stderr, settings.format)?);
     let open = |output: &LogOutput| match output {
@@ -53,7 +53,7 @@ pub fn start(settings: &LogSettings) -> io::Result<()> {
     let outputs = settings.outputs.iter().map(open).collect::<io::Result<Vec<_>>>()?;
     let layer = layer(settings.format, outputs.clone(), settings.level);
     tracing::subscriber::set_global_default(tracing_subscriber::registry().with(layer)).map_err(io::Error::other)?;
-    // What the runtime prints by itself, as when memory is exhausted, must not block either.
+    // Messages that the Rust runtime prints directly, such as on allocation failure, must not block either.
     if let Some(file) = stderr.reopened() {
         rustix::stdio::dup2_stderr(file)?;
     }
@@ -62,7 +62,8 @@ pub fn start(settings: &LogSettings) -> io::Result<()> {
     Ok(())
 }
 
-/// Says why a process cannot go on, in its last line. Works before [`start`], and always goes to standard error too.
+/// Logs a fatal error as the last line of the process. It works before [`start`], and always writes to standard error
+/// too.
 #[track_caller]
 pub fn fatal(settings: &LogSettings, message: &str) {
     let at = std::panic::Location::caller();
@@ -78,7 +79,8 @@ pub fn fatal(settings: &LogSettings, message: &str) {
     print_to(outputs, &text);
 }
 
-/// Prints a line on standard error without waiting long for who reads it. For a process that ends without having logged.
+/// Prints a line to standard error, waiting only briefly for the reader. This is for a process that exits before
+/// logging has started.
 pub fn print(line: &str) {
     print_to(Vec::new(), &format!("{line}\n"));
 }
@@ -86,28 +88,28 @@ pub fn print(line: &str) {
 fn print_to(mut outputs: Vec<Output>, text: &str) {
     match open(&LogOutput::Stderr, LogFormat::Json) {
         Ok(stderr) => outputs.push(stderr),
-        // No thread can be started: there is no other way.
+        // The writer thread cannot be started, so a blocking write is the only option.
         Err(_) => drop(io::stderr().write_all(text.as_bytes())),
     }
     outputs.iter().for_each(|output| output.write(text));
     settle(outputs.iter(), END_PATIENCE);
 }
 
-/// Waits until everything is written, but not for long. To be called when the process ends.
+/// Flushes the outputs, with a short timeout. Call it when the process exits.
 pub fn finish() {
     if let Some(log) = LOG.get() {
         settle(log.everywhere(), END_PATIENCE);
     }
 }
 
-#[allow(clippy::disallowed_methods, reason = "for who reads the log, in real time")]
+#[allow(clippy::disallowed_methods, reason = "the reader of the logs runs in real time")]
 fn settle<'a>(outputs: impl Iterator<Item = &'a Output> + Clone, patience: Duration) {
     let deadline = Instant::now() + patience;
     outputs.clone().for_each(Output::hurry);
     outputs.for_each(|output| output.settle(deadline.saturating_duration_since(Instant::now())));
 }
 
-// The log is no part of the member: it has no seam, since nothing reads it back.
+// Logs are not member state and are never read back, so they do not go through the `Disk` trait.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
     let why = |place: &str, error: io::Error| {
@@ -127,7 +129,7 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
         }
     };
     Output::new(file, manner, move |lines| {
-        let message = "dropped log lines: they were not taken in time";
+        let message = "dropped log lines because the output did not accept them in time";
         let fields = [("lines", lines.into())];
         Line {
             level: "warn",

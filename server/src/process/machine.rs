@@ -1,4 +1,4 @@
-//! What the process asks of the machine: an address to advertise, and how its memory is kept.
+//! Host-specific setup: the default address to advertise, memory locking and transparent huge pages.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::flags::discovery::Founders;
 
-/// etcd's rule: who listens on `0.0.0.0`, and would advertise the default, advertises the address of its default route.
+/// Applies etcd's rule: a member that listens on `0.0.0.0` and has the default advertised URL advertises the address of
+/// the interface with the default route instead.
 pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
     let usual = Config::default();
     if config.advertise_client_urls == usual.advertise_client_urls
@@ -17,7 +18,7 @@ pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
     {
         config.advertise_client_urls = vec![url];
     }
-    // `--initial-cluster` must not be contradicted.
+    // Keep localhost if `--initial-cluster` uses it, because the two must match.
     let is_meant = matches!(founders, Founders::Named)
         && config
             .initial_cluster
@@ -44,7 +45,7 @@ fn reachable(listen: &[String]) -> Option<String> {
     Some(url.replace("0.0.0.0", &host.to_string()))
 }
 
-/// The first address of the interface with the best default route.
+/// The first IPv4 address of the interface whose default route has the lowest metric.
 fn default_host() -> Option<IpAddr> {
     let table = String::from_utf8(super::read_file("/proc/net/route").ok()?).ok()?;
     let routes = table.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -59,7 +60,8 @@ fn default_host() -> Option<IpAddr> {
 
 /// `--memory-mlock`: no page that the process has touched is swapped out.
 pub fn lock_memory() {
-    // Under any limit an allocation would fail some day. With a limit of 0 only who is free of limits gets the lock.
+    // With any finite limit, an allocation would eventually fail. Lowering a finite limit to 0 makes the lock succeed
+    // only for a process that is exempt from the limit.
     let maximum = getrlimit(Resource::Memlock).maximum;
     let locked = setrlimit(Resource::Memlock, Rlimit { current: maximum.map(|_| 0), maximum })
         .and_then(|()| mlockall(MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT));
@@ -71,8 +73,8 @@ pub fn lock_memory() {
     }
 }
 
-/// With huge pages the kernel fills up again, little by little, what the allocator has given back: resident memory rises for
-/// hours under a steady load.
+/// Disables transparent huge pages. With them, the kernel gradually repopulates memory that the allocator has returned,
+/// and resident memory rises for hours under a steady load.
 pub fn refuse_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::info!(%error, "transparent huge pages stay on: resident memory may be higher than what is in use");

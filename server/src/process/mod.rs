@@ -1,9 +1,9 @@
-//! What surrounds the server in production: see the crate's `main`.
+//! The production process around the server library: flags, logging, signals, the real environment and shutdown.
 //!
-//! Every end has its exit code: 0 after `--help` and `--version`, and for a member that the cluster has removed, 2 for
-//! wrong usage, 1 for everything else that keeps the server from starting or makes it give up; after SIGINT or SIGTERM
-//! the process dies by the same signal, as its supervisor expects, but for a container's first process, which cannot
-//! and exits 0.
+//! The exit code is 0 after `--help` and `--version` and for a member that was removed from the cluster, 2 for a usage
+//! error, and 1 for any other failure to start or to keep running. After SIGINT or SIGTERM, the process shuts down
+//! gracefully and then terminates with the same signal, as supervisors expect. The exception is PID 1 in a container,
+//! which cannot do that and exits with 0.
 #![allow(clippy::disallowed_methods, reason = "the seed of a real process comes from the system")]
 
 use std::io::Write;
@@ -42,21 +42,21 @@ mod planted;
 mod util;
 mod watchdog;
 
-/// A server that has served its last client, and still does not end, is ended after this. What was acknowledged is on
-/// disk.
+/// How long shutdown may take beyond the drain timeout before the process exits anyway. Acknowledged writes are already
+/// on disk.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// While one thread applies an entry that takes long, another sends heartbeats.
+/// With two threads, one can send heartbeats while the other applies a slow entry.
 const THREADS_MIN: usize = 2;
-/// One task orders all writes and one applies them, so more threads add little but heaps of their own.
+/// One task orders all writes and one applies them, so further threads add little besides their own heaps.
 const THREADS_MAX: usize = 16;
-/// A thread that stood in for a blocked worker ends after this, and frees its heap.
+/// A thread that replaced a blocked worker exits after being idle for this long, which frees its heap.
 const SPARE_THREAD_IDLE: Duration = Duration::from_secs(2);
 
-/// How a server ends that nothing is wrong with.
+/// The reason for a shutdown that is not a failure.
 enum End {
-    /// By this signal.
+    /// The process received this signal.
     Told(SignalKind),
-    /// Its cluster goes on without it.
+    /// The member was removed from the cluster.
     Removed,
 }
 
@@ -73,7 +73,7 @@ pub fn main() -> ExitCode {
     let environment: Vec<_> = std::env::vars_os().map(|(name, value)| (lossy(name), lossy(value))).collect();
     match flags::parse(&arguments, &environment, read_file) {
         Ok(Command::Print(text)) => {
-            // Whoever closed the pipe has read enough.
+            // A closed pipe is not an error: the reader has all that it wants.
             let _ = std::io::stdout().write_all(text.as_bytes());
             ExitCode::SUCCESS
         }
@@ -107,7 +107,7 @@ fn program() -> String {
     path.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-// The configuration file and what the kernel knows of this process: nothing of a member's.
+// Reads the configuration file and kernel files about this process, never a member's data.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     std::fs::read(path)
@@ -147,12 +147,13 @@ fn run(settings: &Settings) -> Result<End, String> {
     let runtime = runtime.map_err(|error| format!("cannot start the runtime: {error}"))?;
     runtime.spawn(allocator::keep_collecting(threads));
     let end = runtime.block_on(serve(settings)).or_else(unless_removed);
-    // A thread that hangs in a call to a dying disk is not waited for.
+    // Do not wait for threads, because one may be stuck in a system call on a failing disk.
     runtime.shutdown_background();
     end
 }
 
-/// A member that was removed has nothing to be restarted for, whether it hears so while it runs or when it starts again.
+/// Treats removal from the cluster as a clean exit, both at run time and at startup: there is no point in restarting a
+/// removed member.
 fn unless_removed(reason: String) -> Result<End, String> {
     if reason != cluster::REMOVED {
         return Err(reason);
@@ -162,7 +163,7 @@ fn unless_removed(reason: String) -> Result<End, String> {
     Ok(End::Removed)
 }
 
-/// Serves until a signal or the member's end.
+/// Serves until a signal arrives or the member stops.
 async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
     machine::advertise_default_host(&mut config, &settings.founders);
@@ -175,7 +176,8 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         disk: Arc::new(PatientDisk::new(disk.clone())),
         network: network.clone(),
         clock: Arc::new(RealClock::new()),
-        seed: getrandom::u64().map_err(|error| format!("the system gives no randomness: {error}"))?,
+        seed: getrandom::u64()
+            .map_err(|error| format!("cannot get random numbers from the operating system: {error}"))?,
         secrets,
         observer: observer(),
     };
@@ -189,7 +191,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     let watchdog = watchdog.map_err(|error| format!("cannot start a thread: {error}"))?;
     let server = tokio::select! {
         biased;
-        // Who looks for its cluster may do so for minutes. What is on disk is whole at any moment.
+        // Discovery and joining can take minutes. Exiting is safe, because the data on disk is always consistent.
         signal = signals.next() => {
             tracing::info!(signal = name_of(signal), "received signal before the member had started");
             return Ok(End::Told(signal));
@@ -211,8 +213,8 @@ async fn serve(settings: &Settings) -> Result<End, String> {
     tokio::select! {
         biased;
         () = stopping => tracing::info!("closed etcd server"),
-        _ = signals.next() => tracing::warn!("received another signal; not waiting for the rest"),
-        () = tokio::time::sleep(patience) => tracing::warn!("not everything ended in time; stopping all the same"),
+        _ = signals.next() => tracing::warn!("received another signal; abandoning the graceful shutdown"),
+        () = tokio::time::sleep(patience) => tracing::warn!("graceful shutdown timed out; exiting anyway"),
     }
     Ok(end)
 }
@@ -220,7 +222,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
 fn open_disk(directory: &Path, settings: &Settings) -> Result<RealDisk, String> {
     let mut disk = RealDisk::open(directory, settings.unsafe_no_fsync).map_err(|error| error.to_string())?;
     match disk.place_log(settings.wal_dir.as_deref().map(Path::new)) {
-        // A release has passed over this key, and its members must still start.
+        // An earlier release ignored this key, and members created with that release must still start.
         Err(error @ LogDirError::AddedLater { .. }) if settings.is_from_file => {
             tracing::warn!("wal-dir in the configuration file has no effect: {error}");
         }
@@ -229,7 +231,7 @@ fn open_disk(directory: &Path, settings: &Settings) -> Result<RealDisk, String> 
     Ok(disk)
 }
 
-/// With the fields of etcd's line, and then everything.
+/// Logs etcd's startup line with its fields, followed by the full configuration.
 fn announce(config: &Config, settings: &Settings) {
     tracing::info!(
         version = EVENKEEL,
@@ -267,7 +269,7 @@ async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchd
             signal = signals.next() => return Ok(End::Told(signal)),
             ended = server.wait() => {
                 return Err(match ended {
-                    Ok(()) => "the member stopped by itself".into(),
+                    Ok(()) => "the member stopped unexpectedly".into(),
                     Err(reason) => reason,
                 });
             }
@@ -292,35 +294,38 @@ fn patience() -> judge::Patience {
     judge::PATIENCE
 }
 
-/// Where the member's files go. A directory that etcd itself has written is left alone.
-// Looks only; the member reaches its files through the disk.
+/// Returns the directory for the member's files. Fails, without changing anything, if etcd wrote the data directory or
+/// a restore is unfinished.
+// These are only startup checks. The member itself accesses its files through the `Disk` trait.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn member_directory(data_dir: &str) -> Result<PathBuf, String> {
     let member = Path::new(data_dir).join("member");
-    // An empty directory, as an installer may create it, makes way for the file of that name which keeps etcd out.
+    // An installer may have created `snap` as an empty directory. Remove it to make way for the guard file of the same
+    // name, which keeps etcd from starting on this data.
     let snap = member.join("snap");
     if snap.is_dir() && std::fs::remove_dir(&snap).is_err() {
         return Err(format!(
-            "data directory {data_dir} was written by etcd, whose files are left as they are; \
-             save a snapshot of etcd, and give it to `evenkeel util snapshot restore` with an empty --data-dir"
+            "data directory {data_dir} was written by etcd and has not been modified; to migrate, save a snapshot of \
+             etcd and restore it with `evenkeel util snapshot restore` into an empty --data-dir"
         ));
     }
     if Path::new(data_dir).join(util::UNFINISHED).exists() {
         return Err(format!(
-            "a restore into {data_dir} has not come to its end; wait for it, or empty the directory and restore again"
+            "a restore into {data_dir} has not finished; wait for it, or empty the directory and restore again"
         ));
     }
-    // All files lie below it. Not refused: Kubernetes gives volumes to a group.
+    // All files are inside this directory. This is only a warning, because Kubernetes makes volumes group-accessible.
     if let Ok(found) = member.metadata()
         && (found.mode() & 0o077 != 0 || found.uid() != rustix::process::geteuid().as_raw())
     {
         let (path, mode) = (member.display(), format!("{:o}", found.mode() & 0o777));
-        tracing::warn!(%path, mode, owner = found.uid(), "check file permission: others may reach the data; next: chown, chmod 700");
+        tracing::warn!(%path, mode, owner = found.uid(), "check file permission: other users may be able to access \
+            the data; chown the directory to this user and chmod it to 700");
     }
     Ok(member)
 }
 
-/// The signals that end a server.
+/// The signals that shut down the server.
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -340,7 +345,7 @@ impl Signals {
     }
 }
 
-/// As Go calls it.
+/// Go's name for the signal, which etcd logs.
 fn name_of(signal: SignalKind) -> &'static str {
     if signal == SignalKind::interrupt() { "interrupt" } else { "terminated" }
 }
@@ -349,7 +354,7 @@ fn die_by(signal: SignalKind) -> ExitCode {
     if std::process::id() != 1
         && let Err(error) = signal_hook::low_level::emulate_default_handler(signal.as_raw_value())
     {
-        tracing::warn!(%error, "cannot die by the signal");
+        tracing::warn!(%error, "cannot terminate the process with the signal that it received");
         log_lines::finish();
     }
     ExitCode::SUCCESS

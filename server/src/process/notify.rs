@@ -1,4 +1,4 @@
-//! What the service manager (systemd) wants to know, and how it is told: see sd_notify(3) and sd_watchdog_enabled(3).
+//! The notification protocol of the service manager (systemd): see sd_notify(3) and sd_watchdog_enabled(3).
 
 use std::ffi::OsStr;
 use std::io;
@@ -7,40 +7,43 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-/// The way to the service manager.
+/// A socket for notifying the service manager.
 pub struct Manager {
     socket: UnixDatagram,
     address: SocketAddr,
 }
 
 impl Manager {
-    /// At this address, the value of `NOTIFY_SOCKET`.
+    /// Creates a socket for sending to `path`, the value of `NOTIFY_SOCKET`.
     pub fn at(path: &OsStr) -> io::Result<Manager> {
         let address = match path.as_bytes() {
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
             _ => SocketAddr::from_pathname(path)?,
         };
         let socket = UnixDatagram::unbound()?;
-        // A manager that does not read must not hold us up.
+        // A service manager that does not read must not block this process.
         socket.set_nonblocking(true)?;
         Ok(Manager { socket, address })
     }
 
-    /// Tells it one or more lines of `NAME=value`.
+    /// Sends one or more `NAME=value` lines.
     pub fn tell(&self, lines: &str) -> io::Result<()> {
         self.socket.send_to_addr(lines.as_bytes(), &self.address).map(|_| ())
     }
 }
 
-/// How long the manager waits for a sign of life of the process `own`, when it waits for any. `usec` and `pid` are the values
-/// of `WATCHDOG_USEC` and `WATCHDOG_PID`.
+/// The service manager's watchdog timeout for the process `own`, if the watchdog is enabled for it. `usec` and `pid`
+/// are the values of `WATCHDOG_USEC` and `WATCHDOG_PID`.
 pub fn watchdog(usec: Option<&str>, pid: Option<&str>, own: u32) -> Result<Option<Duration>, String> {
     let Some(usec) = usec else { return Ok(None) };
     let interval = usec.parse().ok().filter(|usec| (1..u64::MAX).contains(usec));
-    let interval = interval.ok_or_else(|| format!("WATCHDOG_USEC is {usec:?}, which is no time in microseconds"))?;
+    let interval =
+        interval.ok_or_else(|| format!("WATCHDOG_USEC is {usec:?}, which is not a positive number of microseconds"))?;
     let is_ours = match pid {
         None => true,
-        Some(pid) => pid.parse::<u32>().map_err(|_| format!("WATCHDOG_PID is {pid:?}, which is no process"))? == own,
+        Some(pid) => {
+            pid.parse::<u32>().map_err(|_| format!("WATCHDOG_PID is {pid:?}, which is not a process ID"))? == own
+        }
     };
     Ok(is_ours.then_some(Duration::from_micros(interval)))
 }

@@ -1,8 +1,8 @@
-//! For tests, with the feature `mutants` alone: tasks that stop where a test wants them to.
+//! Failpoints for tests of the real process. This module exists only with the feature `mutants`.
 //!
-//! `EVENKEEL_STAND_AT` names a file. While its text is `NAME waits`, a task that comes to the [point](evenkeel::env::points)
-//! of that name stays there for ever; with `NAME blocks` it takes its thread along, with `NAME panics` it panics. With the
-//! variable set, patience is short.
+//! `EVENKEEL_STAND_AT` names a file. While the file contains `NAME waits`, a task that reaches the
+//! [failpoint](evenkeel::env::points) of that name waits there forever. With `NAME blocks` it also blocks its thread,
+//! and with `NAME panics` it panics. Setting the variable also shortens the watchdog's timeouts.
 
 use std::future::{Future, pending};
 use std::pin::Pin;
@@ -35,12 +35,12 @@ impl Observer for Stand {
     }
 }
 
-/// Who looks on.
+/// The observer that triggers the failpoints, if the variable is set.
 pub fn observer() -> Arc<dyn Observer> {
     std::env::var(VARIABLE).map_or_else(|_| Arc::new(Nobody) as _, |file| Arc::new(Stand(file)) as _)
 }
 
-/// How long a task may be silent.
+/// The watchdog's timeouts.
 pub fn patience() -> Patience {
     let is_short = std::env::var_os(VARIABLE).is_some();
     let short = Patience { silence: Duration::from_secs(3), doubt: Duration::from_secs(1), ..PATIENCE };

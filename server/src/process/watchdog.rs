@@ -1,6 +1,6 @@
-//! Watches over the member from a thread of its own, which needs nothing of what it watches, and speaks for it to the
-//! service manager: `READY`, `STATUS`, `STOPPING`, more time for a start or a stop, and the signs of life that
-//! `WatchdogSec=` asks for. These end when a task is stuck ([`judge`](super::judge)).
+//! The watchdog: monitors the member from a separate thread that does not depend on the async runtime, and reports to
+//! the service manager. It sends `READY`, `STATUS`, `STOPPING`, timeout extensions for startup and shutdown, and the
+//! keepalive pings that `WatchdogSec=` requires. The pings stop when a task is stuck (see [`judge`](super::judge)).
 #![allow(clippy::disallowed_methods, reason = "a thread with real clocks, outside the member")]
 
 use std::fmt::Write;
@@ -18,38 +18,38 @@ use super::judge::{Judge, Patience, Sight, Thread, Verdict};
 use super::notify::{self, Manager};
 use super::read_file;
 
-/// Between two looks at the member.
+/// The interval at which the member's tasks are sampled.
 const LOOK: Duration = Duration::from_secs(1);
-/// Between two signs of life, at least.
+/// The minimum interval between watchdog pings.
 const PING_MIN: Duration = Duration::from_millis(5);
-/// A start that goes on asks for so much more time, this often.
+/// While startup makes progress, the start timeout is extended by this much, at the interval below.
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_EVERY: Duration = Duration::from_secs(10);
 
-/// The handle of the thread. It ends with the process.
+/// The handle of the watchdog thread, which runs until the process exits.
 pub struct Watchdog {
     shared: Arc<Shared>,
     manager: Option<Arc<Manager>>,
 }
 
 struct Shared {
-    /// And whether the thread has not seen it yet.
+    /// The current stage, and whether the thread has yet to see it.
     stage: Mutex<(Stage, bool)>,
     entered: Condvar,
 }
 
-/// How far the member has come.
+/// The member's lifecycle stage.
 #[derive(Clone)]
 enum Stage {
     Starting(Arc<Pulse>),
-    /// It runs, and may wait for the others.
+    /// Its tasks are running, but it may still be waiting for the other members.
     Running(Arc<Inspector>, Vec<Arc<Pulse>>),
     Serving(Arc<Inspector>, Vec<Arc<Pulse>>),
     Stopping,
 }
 
 impl Watchdog {
-    /// Begins with a member that starts on `disk`, and does so under `start`.
+    /// Starts the watchdog for a member that is booting from `disk`. `start` is the probe of the startup task.
     pub fn watch(start: Arc<Pulse>, disk: Arc<dyn Disk>, patience: Patience) -> std::io::Result<Watchdog> {
         let shared = Arc::new(Shared { stage: Mutex::new((Stage::Starting(start), true)), entered: Condvar::new() });
         let watcher = Watcher::new(Arc::clone(&shared), disk, patience);
@@ -58,23 +58,24 @@ impl Watchdog {
         Ok(Watchdog { shared, manager })
     }
 
-    /// The member runs.
+    /// Records that the member's tasks are running.
     pub fn runs(&self, server: &Server) {
         self.enter(Stage::Running(Arc::clone(server.inspector()), server.pulses().to_vec()));
     }
 
-    /// It serves clients.
+    /// Records that the member is serving clients.
     pub fn serves(&self, server: &Server) {
         self.enter(Stage::Serving(Arc::clone(server.inspector()), server.pulses().to_vec()));
     }
 
-    /// The process will have ended after `patience`. That is said from here: it may be gone before the thread's next turn.
+    /// Reports that the process will exit within `patience`. The calling thread sends the notification, because the
+    /// process may exit before the watchdog thread runs again.
     pub fn stops(&self, patience: Duration) {
         self.enter(Stage::Stopping);
         let Some(manager) = &self.manager else { return };
-        let lines = format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=stops\n", patience.as_micros());
+        let lines = format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=shutting down\n", patience.as_micros());
         if let Err(error) = manager.tell(&lines) {
-            tracing::warn!(%error, "cannot tell the service manager that the server stops");
+            tracing::warn!(%error, "cannot notify the service manager of the shutdown");
         }
     }
 
@@ -107,16 +108,16 @@ impl Stage {
         }
     }
 
-    /// In words, until it stops.
+    /// The `STATUS` text, or `None` during shutdown.
     fn status(&self) -> Option<String> {
         Some(match self {
-            Stage::Starting(_) => "starting: reads its data or looks for its cluster".into(),
-            Stage::Running(..) => "waits for the other members".into(),
+            Stage::Starting(_) => "starting: reading its data or looking for its cluster".into(),
+            Stage::Running(..) => "waiting for the other members".into(),
             Stage::Serving(member, _) => {
                 let standing = member.standing();
                 match (standing.role, standing.leader) {
-                    (Role::Leader, _) => format!("serves clients; leader in term {}", standing.term.0),
-                    (_, Some(leader)) => format!("serves clients; follows {leader} in term {}", standing.term.0),
+                    (Role::Leader, _) => format!("serving clients; leader in term {}", standing.term.0),
+                    (_, Some(leader)) => format!("serving clients; following {leader} in term {}", standing.term.0),
                     (_, None) => "has no leader".into(),
                 }
             }
@@ -125,7 +126,7 @@ impl Stage {
     }
 }
 
-/// What was seen of a task at the last look.
+/// A task's counters at the last sample.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     turns: u64,
@@ -146,16 +147,16 @@ struct Watcher {
     patience: Patience,
     judge: Judge,
     seen: Vec<Seen>,
-    /// Whether the disk has answered the last question.
+    /// Whether the last disk probe has completed.
     asked: Option<Arc<AtomicBool>>,
     trouble: Option<Trouble>,
     manager: Option<Arc<Manager>>,
-    /// Between two signs of life, when the manager wants any.
+    /// The interval between watchdog pings, if the service manager expects them.
     ping: Option<Duration>,
     told: Told,
 }
 
-/// What the manager knows.
+/// What has been reported to the service manager.
 #[derive(Default)]
 struct Told {
     is_ready: bool,
@@ -178,7 +179,7 @@ impl Watcher {
             std::process::id(),
         );
         let interval = interval.unwrap_or_else(|reason| {
-            tracing::warn!(reason, "the service manager gets no signs of life");
+            tracing::warn!(reason, "not sending watchdog pings to the service manager");
             None
         });
         Watcher {
@@ -208,7 +209,7 @@ impl Watcher {
                 self.seen = vec![Seen::default(); stage.pulses().len()];
                 self.judge = Judge::new(self.patience, stage.pulses().len());
             }
-            // After a pause of the whole process, only a little of it counts.
+            // If the whole process was suspended, count only a small part of that time.
             let trouble = self.look(&stage, now.duration_since(last).min(2 * LOOK));
             last = now;
             if trouble != self.trouble {
@@ -221,7 +222,7 @@ impl Watcher {
             drop(stage);
             let pause = match (self.ping, self.told.ping) {
                 (Some(ping), Some(last)) if now < last + ping => last + ping - now,
-                // There is none, or the manager could not be reached.
+                // No ping has been sent yet, or the service manager could not be reached.
                 (Some(ping), _) => ping / 4,
                 (None, _) => LOOK,
             };
@@ -246,7 +247,7 @@ impl Watcher {
         match verdict {
             Verdict::Stuck(task) => Some(Trouble::Stuck(stage.pulses()[task].name())),
             _ if !disk_answers => Some(Trouble::Disk),
-            // That the disk has answered is no progress yet.
+            // A completed disk probe does not yet mean that the tasks make progress.
             _ => self.trouble.filter(|trouble| *trouble == Trouble::Disk),
         }
     }
@@ -257,7 +258,7 @@ impl Watcher {
         let is_stuck = matches!(self.trouble, Some(Trouble::Stuck(_)));
         let status = match self.trouble {
             Some(Trouble::Stuck(task)) => format!("stuck: its {task} task makes no progress"),
-            Some(Trouble::Disk) => "waits for its disk".into(),
+            Some(Trouble::Disk) => "waiting for its disk".into(),
             None => stage.status().unwrap_or_else(|| self.told.status.clone()),
         };
         let is_ready = matches!(stage, Stage::Serving(..)) && !self.told.is_ready;
@@ -277,7 +278,7 @@ impl Watcher {
         if lines.is_empty() {
             return;
         }
-        // What does not arrive is said again at the next look.
+        // If sending fails, the same lines are sent again after the next sample.
         if let Err(error) = manager.tell(&lines) {
             if !std::mem::replace(&mut self.told.is_failing, true) {
                 tracing::warn!(%error, "cannot reach the service manager");
@@ -295,9 +296,9 @@ impl Watcher {
 fn report(trouble: Option<Trouble>) {
     match trouble {
         Some(Trouble::Stuck(task)) => {
-            tracing::error!(task, "a task makes no progress: this member has to be restarted");
+            tracing::error!(task, "a task makes no progress; restart this member");
         }
-        Some(Trouble::Disk) => tracing::warn!("the disk does not answer: the member waits for it"),
+        Some(Trouble::Disk) => tracing::warn!("the disk is not responding; the member is waiting for it"),
         None => tracing::info!("the member makes progress again"),
     }
 }
@@ -307,7 +308,7 @@ fn sight(pulse: &Pulse, seen: &mut Seen) -> Sight {
     let was = std::mem::replace(&mut seen.turns, sign.turns);
     let is_well = was != sign.turns || (sign.thread.is_none() && !sign.has_work);
     let thread = sign.thread.filter(|_| !is_well).map(|thread| {
-        // A thread that cannot be looked at is gone.
+        // A thread whose state cannot be read has exited.
         let (state, ticks) = activity(thread).unwrap_or_default();
         let before = std::mem::replace(&mut seen.cpu_ticks, ticks);
         match state.as_str() {
@@ -320,7 +321,7 @@ fn sight(pulse: &Pulse, seen: &mut Seen) -> Sight {
     Sight { is_well, thread }
 }
 
-/// What a thread of this process does, by the kernel's letter, and the processor time that it has used: see proc(5).
+/// The kernel's state letter for a thread of this process, and the CPU time that it has used; see proc(5).
 fn activity(thread: u32) -> Option<(String, u64)> {
     let stat = read_file(&format!("/proc/self/task/{thread}/stat")).ok()?;
     let stat = String::from_utf8_lossy(stat.as_ref());
@@ -330,13 +331,13 @@ fn activity(thread: u32) -> Option<(String, u64)> {
     Some(((*fields.first()?).to_owned(), ticks(11)? + ticks(12)?))
 }
 
-/// Has the disk do something that costs little, behind all that it was asked for before.
+/// Probes the disk with a cheap operation that queues behind all earlier ones. The flag is set when it completes.
 fn ask(disk: &Arc<dyn Disk>) -> Option<Arc<AtomicBool>> {
     let (disk, answered) = (Arc::clone(disk), Arc::new(AtomicBool::new(false)));
     let answer = Arc::clone(&answered);
     let question = move || {
         if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() {
-            // An error is an answer as well.
+            // An error also shows that the disk responds.
             let _ = runtime.block_on(disk.sync_dir(""));
         }
         answer.store(true, Ordering::Release);

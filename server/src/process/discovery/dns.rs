@@ -1,5 +1,5 @@
-//! Asks the name servers of `/etc/resolv.conf` for SRV records. An answer that was cut short is asked for again over TCP, and a
-//! failure is never taken for "no records".
+//! Queries the name servers in `/etc/resolv.conf` for SRV records. A truncated response is retried over TCP, and a
+//! failure is never treated as "no records".
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -11,13 +11,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 const PORT: u16 = 53;
-/// Times that each server is asked, whatever the file says (as in the C library).
+/// The maximum number of attempts per server, regardless of `resolv.conf` (as in the C library).
 const ATTEMPTS_MAX: u32 = 5;
 
 /// Hosts and ports.
 type Targets = Vec<(String, u16)>;
 
-/// Whom to ask, and how.
+/// The resolver configuration: name servers, search list and timeouts.
 pub(super) struct Resolver(resolv_conf::Config);
 
 impl Resolver {
@@ -30,7 +30,7 @@ impl Resolver {
         Resolver(config)
     }
 
-    /// Of `name` itself or below a domain of the search list, whichever has some first.
+    /// The SRV targets of `name`, or of `name` under a domain of the search list. The first name that has records wins.
     pub(super) async fn targets(&self, name: &str) -> Result<Targets, String> {
         let search = self.0.get_last_search_or_domain().filter(|_| !name.ends_with('.'));
         let mut names: Vec<_> = search.map(|domain| format!("{name}.{domain}")).collect();
@@ -47,7 +47,7 @@ impl Resolver {
 
     async fn ask_all(&self, name: &str) -> Result<Targets, String> {
         let patience = Duration::from_secs(self.0.timeout.max(1).into());
-        // Servers without a way out refuse every name that is not their own.
+        // A server that cannot recurse refuses every name outside its own zones, so a refusal counts as no records.
         let mut outcome = Ok(Targets::new());
         for server in (0..self.0.attempts.clamp(1, ATTEMPTS_MAX)).flat_map(|_| &self.0.nameservers) {
             let answer = tokio::time::timeout(patience, ask(SocketAddr::new(server.into(), PORT), name)).await;
@@ -61,7 +61,7 @@ impl Resolver {
     }
 }
 
-/// None when the server refuses.
+/// Queries one server. Returns `None` if the server refuses the query.
 async fn ask(server: SocketAddr, name: &str) -> io::Result<Option<Targets>> {
     let id = getrandom::u32().map_err(|error| io::Error::other(error.to_string()))? as u16;
     let mut query = Packet::new_query(id);
@@ -80,11 +80,11 @@ async fn ask(server: SocketAddr, name: &str) -> io::Result<Option<Targets>> {
     });
     match answer.rcode() {
         _ if answer.id() != id || !answer.has_flags(PacketFlag::RESPONSE) => {
-            Err(io::Error::other("it answers another question"))
+            Err(io::Error::other("the response does not match the query"))
         }
         RCODE::NoError | RCODE::NameError => Ok(Some(targets.filter(|(host, _)| !host.is_empty()).collect())),
         RCODE::Refused => Ok(None),
-        code => Err(io::Error::other(format!("it answers {code:?}"))),
+        code => Err(io::Error::other(format!("it responded with {code:?}"))),
     }
 }
 

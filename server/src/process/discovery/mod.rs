@@ -1,6 +1,8 @@
-//! Finds out what `--initial-cluster` would have said: from SRV records (`records`, by `dns`) or from another cluster (`registry`).
+//! Cluster discovery: determines the initial members when `--initial-cluster` is not set, either from DNS SRV records
+//! (`records`, using `dns`) or from a discovery service (`registry`).
 //!
-//! Only a member without data asks, so none depends on either for a restart. Who gets no whole answer does not start.
+//! Only a member without data runs discovery, so a restart never depends on it. A member that does not get a complete
+//! result does not start.
 
 mod dns;
 mod records;
@@ -12,16 +14,17 @@ use evenkeel_storage::checkpoint::stored_identity;
 
 use super::flags::discovery::Founders;
 
-/// Names and peer URLs, by name.
+/// Member names and their peer URLs, sorted by name.
 type Members = Vec<(String, Vec<String>)>;
 
-/// Puts the first members into `config`.
+/// Runs discovery if it is needed, and stores the initial members in `config`.
 pub async fn complete(config: &mut Config, founders: &Founders, env: &Env) -> Result<(), String> {
     let found = match founders {
         Founders::Alone | Founders::Named => return Ok(()),
-        // Data that cannot be read are refused by who reads them next, with better advice. Nobody is founded of them.
+        // Unreadable data also skips discovery. The boot code then rejects it with better advice, and bootstraps
+        // nothing.
         _ if !matches!(stored_identity(&*env.disk).await, Ok(None)) => {
-            tracing::info!("discovery is not used: this member has data");
+            tracing::info!("skipping discovery because this member has data");
             config.initial_cluster.clear();
             return Ok(());
         }
@@ -35,13 +38,13 @@ pub async fn complete(config: &mut Config, founders: &Founders, env: &Env) -> Re
     config.initial_cluster = found.map_err(|why| format!("discovery failed: {why}"))?;
     let cluster = written(&config.initial_cluster);
     match config.initial_cluster.len() {
-        1 => tracing::warn!(cluster, "discovery names this member alone: its cluster has no other"),
+        1 => tracing::warn!(cluster, "discovery found only this member; bootstrapping a single-member cluster"),
         _ => tracing::info!(cluster, "discovery got cluster successfully"),
     }
     Ok(())
 }
 
-/// As in `--initial-cluster`.
+/// Formats members in the syntax of `--initial-cluster`.
 pub fn written(members: &[(String, Vec<String>)]) -> String {
     let pairs = members.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
     pairs.collect::<Vec<_>>().join(",")

@@ -1,6 +1,7 @@
-//! `--discovery-srv`: each SRV record is a member.
+//! DNS discovery (`--discovery-srv`): each SRV record is one member.
 //!
-//! Also one whose host has no address yet. etcd leaves that one out, so that members which start early found a smaller cluster.
+//! A record counts even if its host does not resolve yet. etcd skips such records, with the result that members which
+//! start early bootstrap a smaller cluster.
 
 use std::collections::BTreeSet;
 use std::slice::from_ref;
@@ -11,11 +12,11 @@ use evenkeel::env::{Env, address};
 use super::Members;
 use super::dns::Resolver;
 
-/// The members that `domain` lists, of which this must be one.
+/// The members that `domain` lists. This member must be one of them.
 pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &str) -> Result<Members, String> {
     let services = [("https", "etcd-server-ssl"), ("http", "etcd-server")];
     let services = services.map(|(scheme, service)| (scheme, format!("_{service}{suffix}._tcp.{domain}")));
-    // Whoever forges a record can get a public certificate for a host of their own.
+    // An attacker who forges a record could get a publicly trusted certificate for a host in another domain.
     let trusts_public =
         config.peer_tls.as_ref().is_some_and(|tls| tls.trusted_ca_file.is_none() && tls.self_signed_years.is_none());
     let within = format!(".{}", domain.trim_end_matches('.').to_lowercase());
@@ -24,7 +25,9 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
         let targets = resolver.targets(service).await;
         for (host, port) in targets.map_err(|why| format!("error querying DNS SRV records for {service}: {why}"))? {
             if trusts_public && !format!(".{host}").ends_with(&within) {
-                return Err(format!("{service} names {host}, outside of {domain}; that needs --peer-trusted-ca-file"));
+                return Err(format!(
+                    "{service} names {host}, outside of {domain}; set --peer-trusted-ca-file to allow that"
+                ));
             }
             urls.insert(format!("{scheme}://{host}:{port}"));
         }
@@ -33,15 +36,15 @@ pub(super) async fn members(config: &Config, env: &Env, domain: &str, suffix: &s
     for url in &urls {
         match is_own(config, env, url).await {
             true => own.push(url.clone()),
-            // Each says its name when it runs.
+            // This name is a placeholder. Each member publishes its real name when it starts.
             false => members.push((format!("{}-peer-{}", config.name, members.len()), vec![url.clone()])),
         }
     }
     if own.is_empty() {
         let [(_, secure), (_, plain)] = services;
         return Err(format!(
-            "cannot find local etcd member {:?} in SRV records: {secure} and {plain} have {urls:?}; one must lead to \
-             --initial-advertise-peer-urls",
+            "cannot find local etcd member {:?} in SRV records: {secure} and {plain} have {urls:?}; one of them must \
+             resolve to --initial-advertise-peer-urls",
             config.name
         ));
     }

@@ -1,7 +1,8 @@
-//! `--discovery-endpoints`: members register with another cluster, of etcd or Evenkeel, and the first so many are the founders.
+//! Discovery through another etcd or Evenkeel cluster (`--discovery-endpoints`). Members register there, and the first
+//! ones, up to the configured cluster size, become the initial members.
 //!
-//! The keys are etcd's: `/_etcd/registry/TOKEN/_config/size`, and `…/members/ID` with `name=URL`. They are read again and again
-//! instead of watched: any endpoint can then take over at any moment.
+//! The keys are the same as etcd's: `/_etcd/registry/TOKEN/_config/size`, and `…/members/ID` with the value `name=URL`.
+//! They are polled instead of watched, so that any endpoint can take over at any time.
 
 use std::time::Duration;
 
@@ -21,14 +22,14 @@ use super::{Members, written};
 use crate::process::flags::discovery::Registry;
 use crate::process::flags::urls;
 
-/// Between two looks at who has registered.
+/// The interval at which the registered members are polled.
 const LOOK: Duration = Duration::from_millis(250);
-/// After every endpoint has failed.
+/// The pause after all endpoints have failed.
 const PAUSE: Duration = Duration::from_secs(2);
-/// Times that every endpoint may fail: ten minutes at least.
+/// How many times all endpoints may fail. That takes at least ten minutes.
 const ROUNDS_MAX: usize = 300;
 
-/// Registers this member, and waits for the others however long they take.
+/// Registers this member and waits, without a timeout, for the others.
 pub(super) async fn members(config: &Config, registry: &Registry) -> Result<Members, String> {
     let tls =
         || Tls::for_calls(registry.identity.as_ref(), registry.trusted_ca_file.clone(), registry.takes_any_server);
@@ -55,11 +56,11 @@ pub(super) async fn members(config: &Config, registry: &Registry) -> Result<Memb
     Err("too many retries; check --discovery-endpoints".into())
 }
 
-/// With one endpoint. What no other endpoint would mend is `Aborted`.
+/// A connection to one endpoint. Errors that no other endpoint could fix have the code `Aborted`.
 struct Session {
     kv: KvClient<Channel>,
     metadata: MetadataMap,
-    /// Of all keys.
+    /// The prefix of all keys of this cluster.
     prefix: String,
 }
 
@@ -81,11 +82,14 @@ impl Session {
         let mut metadata = MetadataMap::new();
         if let Some((name, password)) = registry.login.clone() {
             match AuthClient::new(channel.clone()).authenticate(AuthenticateRequest { name, password }).await {
-                // It has no users.
+                // Authentication is not enabled on the discovery service.
                 Err(status) if status.code() == Code::FailedPrecondition => {}
                 answer => {
-                    let token =
-                        answer?.into_inner().token.parse().map_err(|_| Status::internal("its token is no text"))?;
+                    let token = answer?
+                        .into_inner()
+                        .token
+                        .parse()
+                        .map_err(|_| Status::internal("its auth token is not a valid header value"))?;
                     metadata.insert("token", token);
                 }
             }
@@ -114,7 +118,7 @@ impl Session {
                     .put(self.request(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }))
                     .await?;
             } else if first.len() == size {
-                return founders(&first).map_err(|why| Status::aborted(format!("{why}; correct the keys below {all}")));
+                return founders(&first).map_err(|why| Status::aborted(format!("{why}; correct the keys under {all}")));
             } else if told != first.len() {
                 told = first.len();
                 tracing::info!(clusterSize = size, found_peers = told, "waiting for peers from discovery service");
@@ -134,7 +138,7 @@ impl Session {
         size.parse().ok().filter(|size| 0 < *size).ok_or_else(|| wrong("is bad"))
     }
 
-    /// Keys and values, the oldest first.
+    /// Reads keys and values, in the order of their creation.
     async fn read(&mut self, key: String, end: String) -> Result<Vec<(String, String)>, Status> {
         let range = RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() };
         let mut rows = self.kv.range(self.request(range)).await?.into_inner().kvs;
@@ -151,7 +155,9 @@ impl Session {
 fn may_register(config: &Config, key: &str, first: &[(String, String)], size: usize) -> Result<(), String> {
     let others = || first.iter().filter(|(other, _)| other != key);
     if others().count() == size || config.initial_cluster_state == ClusterState::Existing {
-        return Err("cluster is full, or runs already; use `etcdctl member add` and --initial-cluster, or a new --discovery-token".into());
+        return Err("cluster is full or is already running; use `etcdctl member add` and --initial-cluster, or a new \
+            --discovery-token"
+            .into());
     }
     match others().find(|(_, value)| value.starts_with(&format!("{}=", config.name))) {
         Some((_, other)) => Err(format!("{other} has registered already; give each member its own --name")),
@@ -162,6 +168,6 @@ fn may_register(config: &Config, key: &str, first: &[(String, String)], size: us
 fn founders(first: &[(String, String)]) -> Result<Members, String> {
     let text = first.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(",");
     let members = urls::cluster(&text).map_err(|_| format!("invalid peer URL in {text}"))?;
-    // Two of one name would be one member.
+    // Two entries with the same name would be merged into one member.
     if members.len() == first.len() { Ok(members) } else { Err(format!("each member needs its own --name: {text}")) }
 }

@@ -1,4 +1,4 @@
-//! The flags about passwords and tokens.
+//! Parses the authentication flags: `--auth-token`, `--auth-token-ttl` and `--bcrypt-cost`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, Refusal> {
     let wrong = |why: String| {
         Refusal::config(format!(
-            "invalid auth options: {why}; --auth-token is simple, or jwt,sign-method=RS256,priv-key=FILE"
+            "invalid auth options: {why}; --auth-token must be simple, or jwt,sign-method=RS256,priv-key=FILE"
         ))
     };
     let mut parts = values.text("auth-token").split(',').map(str::trim);
@@ -22,7 +22,7 @@ pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Auth
     for part in parts {
         let (name, value) = part.split_once('=').ok_or_else(|| wrong(format!("{part:?} is not NAME=VALUE")))?;
         if options.insert(name, value).is_some() {
-            return Err(wrong(format!("{name} is there twice")));
+            return Err(wrong(format!("{name} is given twice")));
         }
     }
     let mut take = |name| options.remove(name).filter(|value| !value.is_empty()).map(str::to_owned);
@@ -35,8 +35,9 @@ pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Auth
                 private: take("priv-key"),
                 public: take("pub-key"),
             };
-            let ttl = take("ttl")
-                .map(|text| go::duration(&text).ok_or_else(|| wrong(format!("ttl={text} is no duration such as 10m"))));
+            let ttl = take("ttl").map(|text| {
+                go::duration(&text).ok_or_else(|| wrong(format!("ttl={text} is not a duration such as 10m")))
+            });
             (Tokens::Jwt(keys), ttl.transpose()?)
         }
         other => return Err(wrong(format!("unknown token type {other:?}"))),
@@ -46,7 +47,7 @@ pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Auth
     let cost = u32::try_from(values.unsigned("bcrypt-cost")).ok().filter(|cost| BCRYPT_COSTS.contains(cost));
     if cost.is_none() {
         warnings.push(format!(
-            "use default bcrypt cost instead of the invalid given cost: --bcrypt-cost is in {BCRYPT_COSTS:?}"
+            "use default bcrypt cost instead of the invalid given cost: --bcrypt-cost must be in {BCRYPT_COSTS:?}"
         ));
     }
     Ok(AuthConfig {

@@ -1,4 +1,4 @@
-//! The flags about checks of the data, and about how much a member takes on.
+//! Parses the flags for corruption checks and resource limits, and scales default limits to the cgroup's memory limit.
 
 use evenkeel::config::care::{Capacity, Checks};
 use evenkeel::config::limits::Limits;
@@ -7,29 +7,33 @@ use super::gates::Gates;
 use super::values::Values;
 use super::{Refusal, Settings};
 
-/// A larger limit is never reached either, and could not be counted by a semaphore.
+/// Limits are capped at this value. A larger limit would never be reached either, and would not fit in a semaphore.
 const LIMIT_MAX: u64 = u32::MAX as u64;
 
-/// A limit whose default follows the cgroup's memory limit: its flag, the bytes of that limit for each unit, and its place.
+/// A limit whose default scales with the cgroup's memory limit: its flag, the bytes of cgroup memory per unit of the
+/// limit, and an accessor for its field.
 type Following = (&'static str, u64, fn(&mut Capacity) -> &mut usize);
 
-/// The budget gets a quarter of the memory. Watchers (500 bytes each) and their streams (3,500) get a sixteenth and an eighth.
+/// The memory budget gets a quarter of the memory. Watchers (500 bytes each) get a sixteenth, and watch streams (3,500
+/// bytes each) get an eighth.
 const FOLLOWING: [Following; 4] = [
     ("max-bytes-in-flight", 4, |capacity| &mut capacity.bytes_in_flight),
     ("max-watchers", 8 << 10, |capacity| &mut capacity.watchers),
     ("max-watch-streams", 32 << 10, |capacity| &mut capacity.watch_streams),
     ("max-client-connections", 128 << 10, |capacity| &mut capacity.client_connections),
 ];
-/// Entries stay in their queues when their clients have given up. Each queue gets half of the budget, but at least this.
+/// Proposals stay queued after their clients have given up, so the queues need their own bound. Each queue gets half of
+/// the memory budget, but at least this many bytes.
 const QUEUE_BYTES_MIN: usize = 32 << 20;
 
-/// The flags that follow the memory limit and were set explicitly.
+/// The flags that were set explicitly, among those whose default scales with the memory limit.
 pub(super) fn fixed_limits(values: &Values) -> Vec<&'static str> {
     FOLLOWING.iter().map(|(flag, ..)| *flag).filter(|flag| values.source(flag).is_some()).collect()
 }
 
 impl Settings {
-    /// Derives the limits that no flag has set from the memory limit of the cgroup. Only the budget may grow by that.
+    /// Derives the limits that no flag has set from the cgroup's memory limit. Only the memory budget can end up above
+    /// its usual default.
     pub fn fit_into_memory(&mut self, memory_limit: u64) {
         self.memory_limit = Some(memory_limit);
         for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !self.fixed_limits.contains(flag)) {

@@ -1,10 +1,10 @@
-//! `--auto-compaction-mode` and `--auto-compaction-retention`, in all of etcd's spellings.
+//! Parses `--auto-compaction-mode` and `--auto-compaction-retention`, in every form that etcd accepts.
 //!
-//! | | `periodic` | `revision` |
+//! | Retention | `periodic` | `revision` |
 //! |---|---|---|
-//! | a whole number | so many hours | so many revisions |
-//! | a duration | so long | its nanoseconds, as revisions: practically everything |
-//! | nothing, `0`, `0h` | never compacts | never compacts |
+//! | an integer | that many hours | that many revisions |
+//! | a duration | that duration | one revision per nanosecond, which keeps practically everything |
+//! | empty, `0`, `0h` | never compacts | never compacts |
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use evenkeel::config::{Keep, REVISIONS_INTERVAL};
 use super::values::Values;
 use super::{Refusal, go};
 
-/// What the two flags ask for.
+/// The retention that the two flags specify, or `None` if auto-compaction is off.
 pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<Keep>, Refusal> {
     let (mode, text) = (values.text("auto-compaction-mode"), values.text("auto-compaction-retention"));
     if values.iter().any(|(flag, value, _)| flag.name == "auto-compaction-mode" && value.is_empty()) {
@@ -38,7 +38,7 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
         None => match go::duration(text).filter(|_| !text.starts_with('-')) {
             Some(time) => time,
             None => {
-                // With less than nothing etcd would compact everything without a pause.
+                // With a negative retention, etcd would continuously compact all history.
                 let negative = || format!("the duration {text:?} is negative");
                 let why = go::duration(text).map_or_else(|| go::duration_fault(text), |_| negative());
                 return Err(Refusal::config(format!(

@@ -1,4 +1,5 @@
-//! The flags that say how the first members find each other. Half a wish for discovery is never taken for the wish to be alone.
+//! Parses the flags that determine the initial members. An incomplete discovery configuration is an error: it never
+//! falls back to a single-member cluster.
 
 use std::time::Duration;
 
@@ -9,47 +10,47 @@ use super::{Refusal, urls};
 
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
     \"discovery-endpoints\" or \"discovery-srv\"";
-const V2: &str = "discovery by a URL belonged to etcd's v2 API, and without it each member would found a cluster of its \
-    own; use --initial-cluster, --discovery-endpoints or --discovery-srv";
+const V2: &str = "discovery by URL was part of etcd's v2 API and is not supported; without it, each member would \
+    bootstrap a separate cluster; use --initial-cluster, --discovery-endpoints or --discovery-srv";
 
-/// Who founds the cluster.
+/// How the initial members of a new cluster are determined.
 #[derive(Clone, Debug)]
 pub enum Founders {
-    /// This member, for nothing else was said.
+    /// This member is the only one, because no flag names others.
     Alone,
-    /// Those of `--initial-cluster`.
+    /// The members listed in `--initial-cluster`.
     Named,
-    /// Those in the SRV records of a domain.
+    /// The members listed in the DNS SRV records of a domain.
     Records {
         /// `--discovery-srv`
         domain: String,
-        /// What follows the name of the service: nothing, or `-NAME`.
+        /// The suffix of the service name: empty, or `-NAME`.
         suffix: String,
     },
-    /// The first who register with another cluster.
+    /// The first members that register with the discovery service, which is another cluster.
     Registered(Box<Registry>),
-    /// The flags do not say, for this reason. A member that has data does not ask.
+    /// The flags are incomplete or conflict, for the given reason. This is an error only for a member without data.
     Unclear(&'static str),
 }
 
-/// The other cluster, and how to call it.
+/// How to connect to the discovery service.
 #[derive(Clone, Debug)]
 pub struct Registry {
-    /// At least one.
+    /// The endpoints. There is at least one.
     pub urls: Vec<String>,
-    /// The new cluster's name there.
+    /// The token that identifies the new cluster in the discovery service.
     pub token: String,
-    /// For a connection.
+    /// The timeout for connecting.
     pub dial_timeout: Option<Duration>,
-    /// For a call.
+    /// The timeout for each request.
     pub request_timeout: Option<Duration>,
-    /// Between two pings, and for the answer.
+    /// The interval between keepalive pings, and the timeout for their responses.
     pub keepalive: Option<(Duration, Duration)>,
-    /// What this member shows.
+    /// The client certificate that this member presents.
     pub identity: Option<KeyFiles>,
-    /// Whom it trusts, if not whom the system trusts.
+    /// The CA certificates to trust instead of the system's.
     pub trusted_ca_file: Option<String>,
-    /// It trusts anybody.
+    /// Whether to skip verification of the server's certificate.
     pub takes_any_server: bool,
     /// User and password.
     pub login: Option<(String, String)>,

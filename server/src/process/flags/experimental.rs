@@ -1,11 +1,12 @@
-//! The `--experimental-…` flags of etcd 3.5 and 3.6. etcd 3.7 refuses them, but manifests still have them: each is taken as the flag or
-//! gate of today, which wins where both are set.
+//! The `--experimental-…` flags of etcd 3.5 and 3.6. etcd 3.7 rejects them, but existing manifests still use them, so
+//! each is translated to its current flag or feature gate. If both spellings are set, the current one wins.
 
 use super::table::Kind::{self, Bool, Duration, Int, Text, Uint};
 use super::table::{Effect, Flag, flag};
 use super::values::Values;
 
-/// With the gate that it has become; otherwise it has only lost its first word.
+/// An old flag and the feature gate that replaced it. Without a gate, the current flag is the old name without
+/// `experimental-`.
 type Old = (Flag, Option<&'static str>);
 
 const fn renamed(name: &'static str, kind: Kind) -> Old {
@@ -48,7 +49,7 @@ pub(super) fn flags() -> impl Iterator<Item = &'static Flag> {
     OLD.iter().map(|(flag, _)| flag)
 }
 
-/// Sets what the old names stand for.
+/// Sets the current flag or feature gate for each old flag that is set, and records a warning.
 pub(super) fn translate(values: &mut Values) {
     for (old, gate) in OLD {
         let (Some(value), Some(source)) = (values.set(old.name), values.source(old.name)) else { continue };
@@ -57,7 +58,7 @@ pub(super) fn translate(values: &mut Values) {
             Some(gate) => (format!("{gate}={value}"), format!("{gate}={value},{}", values.text(name))),
             None => (value.to_owned(), values.set(name).unwrap_or(value).to_owned()),
         };
-        values.warnings.push(format!("{} is an old spelling; write --{name}={today}", source.spell(old)));
+        values.warnings.push(format!("{} is deprecated; write --{name}={today}", source.spell(old)));
         values.put(Flag::find(name).expect("in the table"), value, source);
     }
 }

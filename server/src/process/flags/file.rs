@@ -1,8 +1,9 @@
-//! The configuration file, YAML or JSON (which is YAML, too): the same names as flags, with lists and maps where
-//! etcd has them, and durations as nanoseconds. Unknown keys are tolerated, as etcd does: its own sample has some.
+//! Reads the configuration file, in YAML or JSON (a subset of YAML). Keys have the names of the flags, with lists and
+//! maps where etcd has them. A duration without a unit is in nanoseconds. As in etcd, unknown keys are tolerated,
+//! because etcd's own sample file has some.
 //!
-//! What is text for a flag is text here, as it stands: a member called `007` has the same name, and with a token `1e3`
-//! computes the same cluster, whether a file or a flag says so. (etcd refuses both without quotes.)
+//! The value of a text flag is used verbatim. A member named `007`, or a cluster with the token `1e3`, therefore gets
+//! the same name and cluster ID from a file as from flags. (etcd rejects both values unless they are quoted.)
 
 use evenkeel::config::encoding::decoded;
 
@@ -11,7 +12,7 @@ use super::values::{Source, Values};
 use super::yaml::{self, Node, Text};
 use super::{Refusal, hint};
 
-/// Reads a file. `path` is for messages.
+/// Parses the contents of a configuration file. `path` is used only in messages.
 pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, Refusal> {
     let wrong = |why: String| Refusal::config(format!("configuration file {path}: {why}"));
     let text = decoded(bytes).map_err(wrong)?;
@@ -20,13 +21,13 @@ pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, Refusal> {
     };
     let mut values = Values::default();
     for (key, value) in &entries {
-        // As etcd, in any case.
+        // As in etcd, keys are case-insensitive.
         match key.to_lowercase().as_str() {
             "client-transport-security" => transport(&mut values, "", value).map_err(wrong)?,
             "peer-transport-security" => transport(&mut values, "peer-", value).map_err(wrong)?,
             "discovery-config" => section(&mut values, "discovery-", value).map_err(wrong)?,
             "socket-options" => section(&mut values, "socket-", value).map_err(wrong)?,
-            // No setting: etcd passes over it, and people number their files.
+            // This key is not the `--version` flag. etcd ignores it, and people use it to version their files.
             "version" => {}
             name => match Flag::find(name) {
                 Some(flag) => put(&mut values, flag, value).map_err(wrong)?,
@@ -49,12 +50,12 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
         (Node::Text(text), kind) => meant(text, kind),
         (Node::List(items), Kind::Text) => {
             let items = items.iter().map(|item| match item {
-                // It would become two names, and let in who has either.
+                // The name would be split into two, and a certificate with either one would be accepted.
                 Node::Text(text) if flag.name.ends_with("allowed-cn") && text.text.contains(',') => {
                     Err(format!("{}: a name with a comma cannot be allowed; use allowed-hostname", flag.name))
                 }
                 Node::Text(text) => Ok(text.text.as_str()),
-                _ => Err(format!("{}: a list may hold plain values only", flag.name)),
+                _ => Err(format!("{}: list items must be plain values", flag.name)),
             });
             items.collect::<Result<Vec<_>, _>>()?.join(",")
         }
@@ -63,7 +64,7 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
     if text.is_empty() {
         return Ok(());
     }
-    // In a file etcd does not look at these words.
+    // etcd does not validate these two values in a file.
     if !matches!(flag.name, "v2-deprecation" | "discovery-fallback") {
         flag.check(&text).map_err(|why| format!("invalid value {text:?} for {}: {why}", flag.name))?;
     }
@@ -71,7 +72,7 @@ fn put(values: &mut Values, flag: &Flag, value: &Node) -> Result<(), String> {
     Ok(())
 }
 
-/// A scalar as a flag would be told it.
+/// Converts a YAML scalar to the text that the flag would have on the command line.
 fn meant(value: &Text, kind: Kind) -> String {
     let as_it_stands = || value.text.clone();
     match kind {
@@ -88,7 +89,7 @@ fn meant(value: &Text, kind: Kind) -> String {
     }
 }
 
-/// Neither nothing, nor off, nor empty.
+/// Whether a value is something other than null, false or empty.
 fn is_set(value: &Node) -> bool {
     match value {
         Node::Text(text) => !text.is_null() && !text.text.is_empty() && text.truth() != Some(false),
@@ -97,7 +98,8 @@ fn is_set(value: &Node) -> bool {
     }
 }
 
-/// What concerns TLS must not be overlooked: an unknown key here is an error.
+/// Reads a `*-transport-security` map. An unknown key here is an error, because a TLS setting must not be silently
+/// ignored.
 fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), String> {
     let entries = match value {
         Node::Map(entries) => entries,
@@ -119,13 +121,15 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
         };
         match Flag::find(&name) {
             Some(flag) => put(values, flag, value)?,
-            None => return Err(format!("unknown key {key} about TLS; remove it or correct its name")),
+            None => {
+                return Err(format!("unknown key {key} in a transport-security section; remove it or correct its name"));
+            }
         }
     }
     Ok(())
 }
 
-/// A map whose keys are the ends of names of flags. etcd has those of discovery in further maps.
+/// Reads a map whose keys are flag names without `prefix`. etcd nests the discovery settings in further maps.
 fn section(values: &mut Values, prefix: &str, value: &Node) -> Result<(), String> {
     let Node::Map(entries) = value else {
         return if is_set(value) { Err(format!("the settings of {prefix}…: expected a map")) } else { Ok(()) };
@@ -135,7 +139,7 @@ fn section(values: &mut Values, prefix: &str, value: &Node) -> Result<(), String
         let end = if key == "username" { "user" } else { key.trim_start_matches(prefix) };
         match (end, value, Flag::find(&format!("{prefix}{end}"))) {
             ("auth", Node::Map(entries), _) => {
-                // This token is a login's, not the cluster's.
+                // This `token` is an authentication token, not the discovery token.
                 let is_token = |key: &str| key.eq_ignore_ascii_case("token");
                 let apart = |(key, value): &(String, Node)| {
                     (if is_token(key) { "auth-token".into() } else { key.clone() }, value.clone())

@@ -1,4 +1,5 @@
-//! `--feature-gates`: etcd's gates, with its stages. A gate that is named wins over `AllAlpha` and `AllBeta`, wherever they stand.
+//! Parses `--feature-gates`, with etcd's gates and stages. A gate that is set by name overrides `AllAlpha` and
+//! `AllBeta`, regardless of the order.
 
 use std::collections::BTreeMap;
 
@@ -8,19 +9,19 @@ use super::{Refusal, go};
 const ALPHA: &str = "ALPHA";
 const BETA: &str = "BETA";
 
-/// Name, stage, whether it is on unless something is said, and why it changes nothing here, if so.
+/// For each gate: its name, its stage, its default, and the reason if it has no effect in Evenkeel.
 pub(super) const GATES: &[(&str, &str, bool, Option<&str>)] = &[
     ("AllAlpha", ALPHA, false, None),
     ("AllBeta", BETA, false, None),
     ("CompactHashCheck", ALPHA, true, None),
-    ("FastLeaseKeepAlive", BETA, true, Some("renewals have one way, which does not go through the log")),
+    ("FastLeaseKeepAlive", BETA, true, Some("lease keep-alives never go through the Raft log")),
     ("InitialCorruptCheck", ALPHA, true, None),
     ("LeaseCheckpoint", ALPHA, true, None),
-    ("LeaseCheckpointPersist", ALPHA, false, Some("what is stored of leases follows the cluster's version")),
-    ("PriorityRequest", ALPHA, false, Some("--max-apply-backlog says when requests are refused")),
-    ("SetMemberLocalAddr", ALPHA, false, Some("the routing table chooses the address from which members are called")),
+    ("LeaseCheckpointPersist", ALPHA, false, Some("the cluster version determines what is persisted for leases")),
+    ("PriorityRequest", ALPHA, false, Some("--max-apply-backlog determines when requests are rejected")),
+    ("SetMemberLocalAddr", ALPHA, false, Some("the routing table determines the source address of peer connections")),
     ("StopGRPCServiceOnDefrag", ALPHA, false, Some("there is nothing to defragment")),
-    ("TxnModeWriteWithSharedBuffer", BETA, true, Some("transactions copy no buffer")),
+    ("TxnModeWriteWithSharedBuffer", BETA, true, Some("transactions do not copy a buffer")),
 ];
 
 /// Every gate: name, stage, and whether it is on.
@@ -34,7 +35,10 @@ impl Gates {
             let (name, value) = gate.split_once('=').unwrap_or((&gate, ""));
             let Some((name, ..)) = GATES.iter().find(|(known, ..)| *known == name.trim()) else {
                 let known: Vec<_> = GATES.iter().map(|(name, ..)| *name).collect();
-                return Err(wrong(format!("unrecognized feature gate: {name}; known are {}", known.join(", "))));
+                return Err(wrong(format!(
+                    "unrecognized feature gate: {name}; the known gates are {}",
+                    known.join(", ")
+                )));
             };
             let no_truth = || wrong(format!("invalid value of {name}: write {name}=true or {name}=false"));
             said.insert(*name, go::boolean(value.trim()).ok_or_else(no_truth)?);

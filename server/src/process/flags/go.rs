@@ -1,4 +1,4 @@
-//! How Go's `flag` package reads values.
+//! Parses flag values the way Go's `flag` package does.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ pub(super) fn signed(text: &str) -> Option<i64> {
     }
 }
 
-/// As `time.ParseDuration`, but that a negative one is none at all: whatever takes a duration treats both alike.
+/// As `time.ParseDuration`, except that a negative duration becomes zero: every user of a duration treats the two
+/// alike.
 pub(super) fn duration(text: &str) -> Option<Duration> {
     if let Some(size) = text.strip_prefix('-') {
         return duration(size).filter(|_| !size.starts_with(['+', '-'])).map(|_| Duration::ZERO);
@@ -66,7 +67,7 @@ pub(super) fn duration(text: &str) -> Option<Duration> {
     (!text.is_empty() && total < i64::MAX as f64).then(|| Duration::from_nanos(total.round() as u64))
 }
 
-/// What Go says about a text that [`duration`] does not take.
+/// Go's error message for a text that [`duration`] rejects.
 pub(super) fn duration_fault(text: &str) -> String {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mut rest, quoted) = (unsigned, format!("{text:?}"));

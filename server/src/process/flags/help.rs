@@ -11,7 +11,7 @@ Usage:
     Start a server.
 
   evenkeel util snapshot status|restore FILE
-    Check a backup, or make a data directory of it. `evenkeel util --help` has more.
+    Verify a snapshot file, or restore it to a new data directory. See `evenkeel util --help` for more commands.
 
   evenkeel --version
     Show the version.
@@ -20,9 +20,11 @@ Usage:
     Show this text.
 
   evenkeel --config-file PATH
-    Start a server from a configuration file; other flags and the environment are then ignored.
+    Start a server from a configuration file; other flags and ETCD_* environment variables are then ignored.
 
-Every flag can also be set by an environment variable: --data-dir is ETCD_DATA_DIR.
+Every flag can also be set with an environment variable, such as ETCD_DATA_DIR for --data-dir.
+Boolean flags take a value only after an equals sign (--pre-vote=false). Durations look like 100ms, 5s or 1h30m.
+Each flag is listed below with its default value.
 ";
 
 pub(super) fn help() -> String {
@@ -37,7 +39,7 @@ pub(super) fn help() -> String {
     text
 }
 
-/// etcd's four lines, which tools read, and our own.
+/// The four lines that etcd prints, which tools parse, and a fifth with Evenkeel's version.
 pub(super) fn version(release: Release) -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -1,8 +1,8 @@
-//! What somebody who typed an unknown flag probably meant.
+//! Suggests what the user may have meant by an unknown flag.
 
 use super::table::Flag;
 
-/// More edits than this is another word.
+/// A flag name that is more edits away than this is not suggested.
 const EDITS_MAX: usize = 3;
 
 /// Advice about the unknown flag `name`.
@@ -29,7 +29,7 @@ fn nearest(name: &str) -> Option<&'static str> {
     (edits <= EDITS_MAX && edits * 2 < name.len()).then_some(known)
 }
 
-/// Levenshtein's distance.
+/// The Levenshtein distance.
 fn edits(one: &str, two: &str) -> usize {
     let (one, two) = (one.as_bytes(), two.as_bytes());
     let mut row: Vec<usize> = (0..=two.len()).collect();

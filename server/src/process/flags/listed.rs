@@ -1,4 +1,4 @@
-//! `docs/etcd.md` has every flag, under the heading of its effect.
+//! Tests that the documentation lists every flag and feature gate under the heading that matches its effect.
 
 use super::gates::GATES;
 use super::table::{Effect, Flag};

@@ -1,4 +1,4 @@
-//! The flags about the log.
+//! Parses the logging flags.
 
 use super::Refusal;
 use super::values::Values;
@@ -10,13 +10,13 @@ const ROTATED_MEBIBYTES: u64 = 100;
 pub struct LogSettings {
     /// The least severe level shown.
     pub level: LogLevel,
-    /// Of a line.
+    /// The format of each line.
     pub format: LogFormat,
-    /// All of these.
+    /// Every line is written to all of these outputs.
     pub outputs: Vec<LogOutput>,
 }
 
-/// zap's levels. Panic and fatal are above error: they silence everything else.
+/// The log levels of zap, etcd's logger. Panic and fatal rank above error, so they suppress all other lines.
 #[allow(missing_docs)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
@@ -27,16 +27,16 @@ pub enum LogLevel {
     Fatal,
 }
 
-/// How a line looks.
+/// The format of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
     /// One JSON object.
     Json,
-    /// Columns for people.
+    /// Human-readable columns.
     Console,
 }
 
-/// Where lines go.
+/// A destination for log lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOutput {
     /// Standard error.
@@ -49,18 +49,18 @@ pub enum LogOutput {
     Journal,
 }
 
-/// When a file of the log makes way for a new one, and what becomes of it.
+/// When a log file is rotated, and how rotated files are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rotation {
-    /// A file grows no larger.
+    /// The maximum size of a file.
     pub bytes: u64,
-    /// Old files stay for so long,
+    /// The number of days for which rotated files are kept.
     pub days: Option<u64>,
-    /// and so many of them.
+    /// The number of rotated files that are kept.
     pub files: Option<u64>,
-    /// Their names have the local time, not UTC.
+    /// Whether the names of rotated files use local time instead of UTC.
     pub is_local: bool,
-    /// With gzip.
+    /// Whether rotated files are compressed with gzip.
     pub compresses: bool,
 }
 
@@ -128,15 +128,14 @@ fn rotate(outputs: &mut [LogOutput], json: &str) -> Result<(), String> {
     let keys: serde_json::Map<_, _> = serde_json::from_str(json).map_err(|error| {
         format!("improperly formatted log rotation config: {error}; check --log-rotation-config-json")
     })?;
-    // As Go, in any case.
+    // As in Go, keys are case-insensitive.
     let find = |name| keys.iter().find(|(key, value)| key.eq_ignore_ascii_case(name) && !value.is_null());
     let wrong =
         |name, kind| format!("invalid log rotation config: {name} in --log-rotation-config-json must be {kind}");
     let truth =
         |name| find(name).map_or(Some(false), |(_, value)| value.as_bool()).ok_or_else(|| wrong(name, "true or false"));
     let number = |name| {
-        let number =
-            find(name).map_or(Some(0), |(_, value)| value.as_i64()).ok_or_else(|| wrong(name, "a whole number"));
+        let number = find(name).map_or(Some(0), |(_, value)| value.as_i64()).ok_or_else(|| wrong(name, "an integer"));
         number.map(|number| (0 < number).then_some(number.unsigned_abs()))
     };
     *rotation = Some(Rotation {

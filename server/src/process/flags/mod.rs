@@ -1,17 +1,17 @@
-//! The command line, the environment and the configuration file: etcd's flags, with etcd's meaning.
+//! Parses the command line, the environment and the configuration file. The flags are etcd's and have the same meaning.
 //!
-//! One `table` lists every flag with its kind, default, help text and effect on us. All three sources fill the
-//! same `values::Values` from it, and `settings` turns those into a checked [`Settings`]. A flag that tunes
-//! something that we do not have is taken, and a line of the log says so. Nothing here looks at the machine.
+//! `table` lists every flag with its type, default, help text and effect. All three sources fill the same
+//! `values::Values`, and `settings` validates those values and turns them into [`Settings`]. A flag that tunes
+//! something Evenkeel does not have is accepted with a warning. Nothing in this module inspects the host.
 //!
-//! The parser is our own: Go's syntax (`-x` equals `--x`, a bool takes its value only behind `=`, numbers may be hex
-//! or octal, durations like `1h30m`) and etcd's exit codes are the interface here, and general parsers offer
-//! neither.
+//! The parser is hand-written because general-purpose parsers offer neither Go's syntax nor etcd's exit codes, and both
+//! are part of the interface. In Go's syntax, `-x` equals `--x`, a boolean takes a value only after `=`, numbers may be
+//! hexadecimal or octal, and durations look like `1h30m`.
 //!
-//! | what is wrong | exit |
+//! | Error | Exit code |
 //! |---|---|
-//! | unknown flag, bad syntax, a value of the wrong kind | 2 |
-//! | a stray argument, the environment, the configuration file, values that contradict each other | 1 |
+//! | unknown flag, bad syntax, a value of the wrong type | 2 |
+//! | a stray argument, a bad environment variable or configuration file, conflicting values | 1 |
 
 use std::io;
 
@@ -39,13 +39,13 @@ pub use settings::Settings;
 /// What the command line asks for.
 #[derive(Debug)]
 pub enum Command {
-    /// Serve.
+    /// Run the server.
     Serve(Box<Settings>),
-    /// Print this to standard output, and be done.
+    /// Print this text to standard output and exit.
     Print(String),
 }
 
-/// Why nothing was started.
+/// A usage or configuration error that prevents startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The process's exit code.
@@ -64,8 +64,8 @@ impl Refusal {
     }
 }
 
-/// Reads the arguments (without the program's name) and the environment; `read` reads the configuration file, whose text
-/// may be in any encoding that YAML knows.
+/// Parses the arguments (without the program name) and the environment. `read` reads the configuration file, which may
+/// be in UTF-8 or UTF-16.
 pub fn parse<T: Into<Vec<u8>>>(
     arguments: &[String],
     environment: &[(String, String)],
@@ -90,9 +90,9 @@ pub fn parse<T: Into<Vec<u8>>>(
         values = file::values(&path, bytes.into())?;
         if !ignored.is_empty() {
             let ignored = ignored.join(", ");
-            values
-                .warnings
-                .push(format!("beside a configuration file flags count for nothing; put into {path}: {ignored}"));
+            values.warnings.push(format!(
+                "ignoring {ignored} because a configuration file is in use; move these settings into {path}"
+            ));
         }
     } else {
         values.add_environment(environment)?;

@@ -1,4 +1,5 @@
-//! What installers write for etcd is taken, and does what they mean; what does nothing says so.
+//! Tests that configurations which installers write for etcd are accepted and have the intended effect, and that
+//! settings without effect produce a warning.
 
 use std::time::Duration;
 

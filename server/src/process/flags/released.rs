@@ -1,10 +1,10 @@
-//! Flags that a release took are still taken.
+//! Tests that every flag which an earlier release accepted is still accepted.
 
 use std::io;
 
 use super::{Command, parse};
 
-/// A command line in each line, which the program of that release took.
+/// Each line is a command line that the release accepted.
 const RELEASES: [&str; 1] = [include_str!("../../../tests/released/db28b96/flags.txt")];
 
 #[test]

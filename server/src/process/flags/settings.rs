@@ -1,4 +1,4 @@
-//! From values to a checked configuration. Every refusal names the flag and says what to do.
+//! Validates the flag values and builds the [`Settings`]. Every error names the flag and says how to correct it.
 
 use std::time::Duration;
 
@@ -13,40 +13,41 @@ use super::{LogSettings, Refusal, care, urls};
 
 /// etcd's longest election timeout.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
-/// Of progress notifications (etcd's), and of looks at a downgrade, at each of which the leader asks every member.
+/// The minimum interval for progress notifications (as in etcd) and for downgrade checks, each of which makes the
+/// leader query every member.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Longer than a process lives.
+/// Longer than any process runs.
 const NEVER: Duration = Duration::from_secs(30 * 365 * 86_400);
-/// Larger requests and quotas work, but other parts suffer; etcd warns, too.
+/// Larger requests and quotas work, but hurt performance elsewhere. etcd warns at the same sizes.
 const REQUEST_BYTES_WARN: u64 = 10 << 20;
 const QUOTA_BYTES_WARN: i64 = 8 << 30;
 
 /// Everything `main` needs.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// The member's.
+    /// The member's configuration.
     pub config: Config,
-    /// The log's.
+    /// The logging configuration.
     pub log: LogSettings,
-    /// Where a member without data learns who the others are.
+    /// How a member without data finds the initial members.
     pub founders: Founders,
-    /// Where the log of entries lies, if not with the rest.
+    /// The WAL directory, if it is outside the data directory.
     pub wal_dir: Option<String>,
-    /// All this is from a configuration file.
+    /// Whether these settings come from a configuration file.
     pub is_from_file: bool,
-    /// Keep the process in memory.
+    /// Whether to lock the process's memory in RAM.
     pub memory_mlock: bool,
-    /// The memory limit of the cgroup, once the configuration was fitted into it.
+    /// The cgroup's memory limit, once the default limits have been scaled to it.
     pub memory_limit: Option<u64>,
-    /// Flags that do not follow that limit, because they were set.
+    /// Flags that were set explicitly, and therefore do not scale with the memory limit.
     pub fixed_limits: Vec<&'static str>,
-    /// Do not wait for the disk.
+    /// Whether fsync is disabled.
     pub unsafe_no_fsync: bool,
-    /// To be logged first: what was accepted without effect, and other doubts.
+    /// Warnings to log at startup, such as for flags that were accepted but have no effect.
     pub warnings: Vec<String>,
-    /// To be logged: environment variables used.
+    /// The environment variables that were used, for logging.
     pub used_environment: Vec<(String, String)>,
-    /// To be logged: the command line.
+    /// The command line without passwords, for logging.
     pub arguments: Vec<String>,
 }
 
@@ -85,14 +86,16 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
     })
 }
 
-/// A line for each flag that is set in vain.
+/// Returns a warning for each flag that is set but has no effect.
 fn without_effect(values: &Values) -> impl Iterator<Item = String> {
     values.iter().filter(|(_, value, _)| !value.is_empty()).filter_map(|(flag, _, source)| {
         let is_of_registry = flag.name.starts_with("discovery-") && !flag.name.starts_with("discovery-srv");
         let why = match (flag.effect, flag.name) {
             (Effect::Idle(why), _) => why,
             (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") => "--enable-log-rotation is off",
-            (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => "write basic or extensive",
+            (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => {
+                "the value must be basic or extensive"
+            }
             (_, "discovery-srv-name") if values.set("discovery-srv").is_none() => "--discovery-srv is not set",
             _ if is_of_registry && values.set("discovery-endpoints").is_none() => "--discovery-endpoints is not set",
             _ => return None,
@@ -171,7 +174,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
             .unwrap_or(usual.watch_progress_notify_interval),
         socket_reuse_port: values.is_true("socket-reuse-port"),
         max_concurrent_streams: match values.unsigned("max-concurrent-streams") {
-            // gRPC's word for no limit.
+            // In gRPC, 0 means no limit.
             0 => u32::MAX,
             streams => u32::try_from(streams).unwrap_or(u32::MAX),
         },
@@ -229,23 +232,25 @@ fn max_learners(values: &Values) -> Result<usize, Refusal> {
 fn replace(values: &Values) -> Result<bool, Refusal> {
     let replace = values.is_true("replace");
     if replace && values.text("initial-cluster-state") != "existing" {
-        return Err(Refusal::config("--replace needs --initial-cluster-state existing: it joins a cluster that runs"));
+        return Err(Refusal::config(
+            "--replace needs --initial-cluster-state existing, because it joins a running cluster",
+        ));
     }
     Ok(replace)
 }
 
-/// Between two times that something is done; none for zero.
+/// Reads an interval and raises it to the minimum. Returns `None` for zero.
 fn interval(values: &Values, flag: &str, warnings: &mut Vec<String>) -> Option<Duration> {
     let interval = values.interval(flag)?;
     if interval < INTERVAL_MIN {
-        warnings.push(format!("--{flag}={} is raised to the least, {INTERVAL_MIN:?}", values.text(flag)));
+        warnings.push(format!("--{flag}={} is below the minimum; using {INTERVAL_MIN:?}", values.text(flag)));
     }
     Some(interval.max(INTERVAL_MIN))
 }
 
 fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<usize, Refusal> {
     let bytes = at_least_one(values, "max-request-bytes")?;
-    // One request must fit into one record of the log, with room for its frame.
+    // A request must fit into one WAL record, together with its framing.
     let most = evenkeel_storage::RECORD_BYTES_MAX as u64 / 2;
     if bytes > most {
         return Err(Refusal::config(format!("--max-request-bytes must be at most {most} (set to {bytes})")));

@@ -1,11 +1,11 @@
-//! Every flag of etcd 3.7, and what it does here.
+//! The flag table: every flag of etcd 3.7 and Evenkeel's own flags, each with its type, default, effect and help text.
 
 use Effect::{Idle, Own, Used};
 use Kind::{Bool, Duration, Ignored, Int, OneOf, Text, Uint};
 
 use super::go;
 
-/// What a flag's value looks like.
+/// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Text,
@@ -14,22 +14,23 @@ pub enum Kind {
     Int,
     Duration,
     OneOf(&'static [&'static str]),
-    /// Any value, or none; from long ago.
+    /// An obsolete flag that accepts any value, or none.
     Ignored,
 }
 
-/// What a flag does here.
+/// The effect that a flag has in Evenkeel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// What it says.
+    /// An etcd flag that works as its help text describes.
     Used,
-    /// The same, and etcd does not have it.
+    /// A flag that works as its help text describes, and that etcd does not have.
     Own,
-    /// Nothing, for this reason. Who sets it finds the reason in the log.
+    /// An etcd flag that is accepted but has no effect, for the given reason. Setting it logs a warning with the
+    /// reason.
     Idle(&'static str),
 }
 
-/// One row.
+/// One row of the flag table.
 #[derive(Clone, Copy, Debug)]
 pub struct Flag {
     pub name: &'static str,
@@ -40,12 +41,12 @@ pub struct Flag {
 }
 
 impl Flag {
-    /// All of them.
+    /// All flags, without the old `--experimental-…` spellings.
     pub fn all() -> impl Iterator<Item = &'static Flag> {
         FLAGS.iter().flat_map(|(_, flags)| *flags)
     }
 
-    /// What it is for, and what differs from etcd.
+    /// The help text, followed by a note if the flag is not in etcd or has no effect.
     pub fn about(&self) -> String {
         match self.effect {
             Used => self.help.to_owned(),
@@ -54,22 +55,22 @@ impl Flag {
         }
     }
 
-    /// The flag of this name, which may be an old one.
+    /// Finds a flag by its name, including the old `--experimental-…` names.
     pub fn find(name: &str) -> Option<&'static Flag> {
         Flag::all().chain(super::experimental::flags()).find(|flag| flag.name == name)
     }
 
-    /// Its environment variable.
+    /// The name of the flag's environment variable.
     pub fn variable(&self) -> String {
         format!("ETCD_{}", self.name.to_uppercase().replace('-', "_"))
     }
 
-    /// Whether it may stand without a value.
+    /// Whether the flag may be given without a value.
     pub fn is_boolean(&self) -> bool {
         matches!(self.kind, Kind::Bool | Kind::Ignored)
     }
 
-    /// Go's complaint about a value of the wrong kind.
+    /// Checks that `text` is valid for the flag's type. The error is worded like that of Go's `flag` package.
     pub fn check(&self, text: &str) -> Result<(), String> {
         let fits = match self.kind {
             Kind::Text | Kind::Ignored => true,
@@ -85,7 +86,7 @@ impl Flag {
             Kind::Bool => "true or false",
             Kind::Uint => "a number, 0 or more",
             Kind::Duration => "a duration like 100ms, 5s or 1h30m",
-            _ => "a whole number",
+            _ => "an integer",
         };
         Err(format!("parse error; it must be {example}"))
     }
@@ -101,10 +102,10 @@ pub(super) const fn flag(
     Flag { name, kind, default, effect, help }
 }
 
-const FILES: &str = "old files go as soon as nothing needs them";
-const BBOLT: &str = "there is no bbolt; values stay in the log, whose writes are batched by load";
-const V2: &str = "there is no v2 store";
-const TRACES: &str = "no traces are sent; /metrics has the times of requests";
+const FILES: &str = "old files are deleted as soon as they are no longer needed";
+const BBOLT: &str = "Evenkeel does not use bbolt; values stay in the WAL, and batch sizes adapt to the load";
+const V2: &str = "Evenkeel has no v2 store";
+const TRACES: &str = "Evenkeel does not export traces; request latencies are available at /metrics";
 
 /// All flags by section.
 pub const FLAGS: &[(&str, &[Flag])] = &[
@@ -126,175 +127,175 @@ pub const FLAGS: &[(&str, &[Flag])] = &[
 const MEMBER: &[Flag] = &[
     flag("name", Text, "default", Used, "Human-readable name of this member."),
     flag("data-dir", Text, "", Used, "Path to the data directory (default ${name}.etcd)."),
-    flag("wal-dir", Text, "", Used, "Path to a directory for the log, which holds all values (default ${data-dir}/member/wal)."),
-    flag("snapshot-count", Uint, "10000", Used, "Least entries between two checkpoints. More: fewer writes, a larger log, a slower restart."),
-    flag("heartbeat-interval", Uint, "100", Used, "Milliseconds between two heartbeats of a leader."),
-    flag("election-timeout", Uint, "1000", Used, "Milliseconds without a leader before an election."),
-    flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first wait for a leader."),
-    flag("listen-peer-urls", Text, "http://localhost:2380", Used, "URLs to listen on for members."),
-    flag("listen-client-urls", Text, "http://localhost:2379", Used, "URLs to listen on for clients, gRPC and HTTP."),
-    flag("listen-client-http-urls", Text, "", Used, "URLs to listen on for HTTP alone; --listen-client-urls then serve gRPC alone."),
-    flag("max-snapshots", Uint, "5", Idle(FILES), "Snapshot files to keep."),
-    flag("max-wals", Uint, "5", Idle(FILES), "Log files to keep."),
-    flag("quota-backend-bytes", Int, "0", Used, "Store size at which writes stop (0 is 2 GiB, negative is no limit)."),
-    flag("backend-bbolt-freelist-type", Text, "map", Idle(BBOLT), "Free list of etcd's storage engine."),
-    flag("backend-batch-interval", Duration, "0", Idle(BBOLT), "Batching of etcd's storage engine."),
-    flag("backend-batch-limit", Int, "0", Idle(BBOLT), "Batching of etcd's storage engine."),
-    flag("max-txn-ops", Uint, "128", Used, "Operations in one list of a transaction."),
-    flag("max-request-bytes", Uint, "1572864", Used, "Bytes of one request."),
-    flag("max-concurrent-streams", Uint, "4294967295", Used, "Streams that a client may have open on one connection."),
-    flag("grpc-keepalive-min-time", Duration, "5s", Idle("clients may ping as often as they like"), "How often clients may ping."),
-    flag("grpc-keepalive-interval", Duration, "2h", Used, "Ping idle clients this often (0 is 2h)."),
-    flag("grpc-keepalive-timeout", Duration, "20s", Used, "Cut clients that leave a ping unanswered this long."),
-    flag("socket-reuse-port", Bool, "false", Used, "Share listening ports with other processes."),
-    flag("socket-reuse-address", Bool, "false", Idle("it is always on"), "Bind to ports in TIME_WAIT."),
-    flag("raft-read-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Read timeout between members."),
-    flag("raft-write-timeout", Duration, "5s", Idle("members find a dead connection by pings"), "Write timeout between members."),
-    flag("memory-mlock", Bool, "false", Used, "Keep the process in memory."),
+    flag("wal-dir", Text, "", Used, "Path to a separate directory for the write-ahead log (default ${data-dir}/member/wal). The WAL also stores all values, so it needs most of the disk space."),
+    flag("snapshot-count", Uint, "10000", Used, "Number of applied entries between checkpoints; a large store waits for more. A higher value means fewer disk writes, but a larger WAL and a slower restart."),
+    flag("heartbeat-interval", Uint, "100", Used, "Interval, in milliseconds, at which the leader sends heartbeats."),
+    flag("election-timeout", Uint, "1000", Used, "Minimum time, in milliseconds, that a follower waits for a heartbeat before it times out and starts an election. Must be at least 5 times --heartbeat-interval."),
+    flag("initial-election-tick-advance", Bool, "true", Used, "Shorten the first election timeout after startup, so that a leader is elected sooner."),
+    flag("listen-peer-urls", Text, "http://localhost:2380", Used, "Comma-separated URLs to listen on for peer traffic."),
+    flag("listen-client-urls", Text, "http://localhost:2379", Used, "Comma-separated URLs to listen on for client traffic (gRPC and HTTP)."),
+    flag("listen-client-http-urls", Text, "", Used, "Comma-separated URLs to listen on for HTTP client traffic only. If set, --listen-client-urls serves only gRPC."),
+    flag("max-snapshots", Uint, "5", Idle(FILES), "Maximum number of snapshot files to retain."),
+    flag("max-wals", Uint, "5", Idle(FILES), "Maximum number of WAL files to retain."),
+    flag("quota-backend-bytes", Int, "0", Used, "Storage quota, in bytes. When the store reaches it, the NOSPACE alarm is raised and writes are rejected. 0 means 2 GiB; a negative value disables the quota."),
+    flag("backend-bbolt-freelist-type", Text, "map", Idle(BBOLT), "Freelist type of etcd's bbolt backend."),
+    flag("backend-batch-interval", Duration, "0", Idle(BBOLT), "Maximum time before etcd commits a backend transaction."),
+    flag("backend-batch-limit", Int, "0", Idle(BBOLT), "Maximum number of operations before etcd commits a backend transaction."),
+    flag("max-txn-ops", Uint, "128", Used, "Maximum number of operations in each list (compare, success, failure) of a transaction."),
+    flag("max-request-bytes", Uint, "1572864", Used, "Maximum size of a client request, in bytes."),
+    flag("max-concurrent-streams", Uint, "4294967295", Used, "Maximum number of concurrent HTTP/2 streams on one client connection."),
+    flag("grpc-keepalive-min-time", Duration, "5s", Idle("clients may ping at any rate"), "Minimum interval between keepalive pings from a client."),
+    flag("grpc-keepalive-interval", Duration, "2h", Used, "Interval at which the server pings idle client connections. 0 means 2h."),
+    flag("grpc-keepalive-timeout", Duration, "20s", Used, "Time to wait for the response to a keepalive ping before closing the client connection."),
+    flag("socket-reuse-port", Bool, "false", Used, "Set SO_REUSEPORT on listeners, so that other processes can bind to the same ports."),
+    flag("socket-reuse-address", Bool, "false", Idle("SO_REUSEADDR is always set"), "Set SO_REUSEADDR on listeners, so that they can bind to ports in the TIME_WAIT state."),
+    flag("raft-read-timeout", Duration, "5s", Idle("dead peer connections are detected with pings"), "Read timeout for peer connections."),
+    flag("raft-write-timeout", Duration, "5s", Idle("dead peer connections are detected with pings"), "Write timeout for peer connections."),
+    flag("memory-mlock", Bool, "false", Used, "Lock the process's memory in RAM, so that it is never swapped out."),
 ];
 
 #[rustfmt::skip]
 const CLUSTERING: &[Flag] = &[
-    flag("initial-advertise-peer-urls", Text, "http://localhost:2380", Used, "This member's URLs for other members."),
-    flag("initial-cluster", Text, "", Used, "The first members: name=URL,name=URL (default ${name}=${initial-advertise-peer-urls})."),
-    flag("initial-cluster-state", OneOf(&["new", "existing"]), "new", Used, "Found a cluster, or join one."),
-    flag("initial-cluster-token", Text, "etcd-cluster", Used, "Tells clusters with equal URLs apart."),
-    flag("advertise-client-urls", Text, "http://localhost:2379", Used, "This member's URLs for clients."),
-    flag("strict-reconfig-check", Bool, "true", Used, "Refuse changes of membership that would lose the quorum."),
-    flag("pre-vote", Bool, "true", Used, "Ask before calling an election."),
-    flag("max-learners", Int, "1", Used, "Learners at one time."),
-    flag("auto-promote-learners", Bool, "false", Own, "As the leader, promote every learner as soon as it has caught up."),
-    flag("replace", Bool, "false", Own, "With --initial-cluster-state existing and an empty disk, take the place of the member with these peer URLs."),
-    flag("snapshot-catchup-entries", Uint, "5000", Used, "Entries kept for slow followers."),
-    flag("snapshot-transfer-rate", Uint, "67108864", Own, "Bytes per second of snapshots sent to members (0 is no limit)."),
-    flag("enable-grpc-gateway", Bool, "true", Idle("there is no JSON gateway; clients must speak gRPC"), "Serve JSON over HTTP."),
-    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Idle(V2), "Phase of etcd's v2 store."),
+    flag("initial-advertise-peer-urls", Text, "http://localhost:2380", Used, "Comma-separated peer URLs of this member to advertise to the rest of the cluster."),
+    flag("initial-cluster", Text, "", Used, "Initial cluster members for bootstrapping, as name=URL,name=URL (default ${name}=${initial-advertise-peer-urls})."),
+    flag("initial-cluster-state", OneOf(&["new", "existing"]), "new", Used, "Set to new to bootstrap a cluster, or to existing to join a running one. Used only when the data directory is empty."),
+    flag("initial-cluster-token", Text, "etcd-cluster", Used, "Token from which the cluster ID and member IDs are derived at bootstrap. Use a unique token to distinguish clusters that have the same URLs."),
+    flag("advertise-client-urls", Text, "http://localhost:2379", Used, "Comma-separated client URLs of this member to advertise to clients."),
+    flag("strict-reconfig-check", Bool, "true", Used, "Reject membership changes that would cause quorum loss."),
+    flag("pre-vote", Bool, "true", Used, "Use Raft pre-vote, which keeps a member that rejoins after a network partition from disrupting the leader."),
+    flag("max-learners", Int, "1", Used, "Maximum number of learners in the cluster."),
+    flag("auto-promote-learners", Bool, "false", Own, "While this member is the leader, automatically promote each learner as soon as it has caught up."),
+    flag("replace", Bool, "false", Own, "Join the cluster as a replacement for the member that has the same peer URLs. Requires --initial-cluster-state existing; used only when the data directory is empty."),
+    flag("snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to keep after a checkpoint, so that slow followers can catch up without a Raft snapshot."),
+    flag("snapshot-transfer-rate", Uint, "67108864", Own, "Maximum total rate, in bytes per second, at which Raft snapshots are sent to other members. 0 means no limit."),
+    flag("enable-grpc-gateway", Bool, "true", Idle("Evenkeel has no JSON gateway; clients must use gRPC"), "Serve the API as JSON over HTTP."),
+    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Idle(V2), "Deprecation stage of etcd's v2 store."),
 ];
 
 #[rustfmt::skip]
 const DISCOVERY: &[Flag] = &[
-    flag("discovery-endpoints", Text, "", Used, "A cluster to find the other members with."),
-    flag("discovery-token", Text, "", Used, "This cluster's name there."),
-    flag("discovery-dial-timeout", Duration, "2s", Used, "Timeout of discovery."),
-    flag("discovery-request-timeout", Duration, "5s", Used, "Timeout of discovery."),
-    flag("discovery-keepalive-time", Duration, "2s", Used, "Pings of discovery."),
-    flag("discovery-keepalive-timeout", Duration, "6s", Used, "Pings of discovery."),
-    flag("discovery-insecure-transport", Bool, "true", Used, "Discovery without TLS."),
-    flag("discovery-insecure-skip-tls-verify", Bool, "false", Used, "Discovery without checking certificates."),
-    flag("discovery-cert", Text, "", Used, "Certificate for discovery."),
-    flag("discovery-key", Text, "", Used, "Key for discovery."),
-    flag("discovery-cacert", Text, "", Used, "CA for discovery."),
-    flag("discovery-user", Text, "", Used, "User for discovery."),
-    flag("discovery-password", Text, "", Used, "Password for discovery."),
-    flag("discovery-srv", Text, "", Used, "Domain whose SRV records list the members."),
-    flag("discovery-srv-name", Text, "", Used, "Suffix of the SRV record's name."),
-    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Idle("a member whose discovery fails always ends"), "What to do when discovery fails."),
+    flag("discovery-endpoints", Text, "", Used, "Comma-separated gRPC endpoints of the discovery service: an existing cluster through which the initial members find each other."),
+    flag("discovery-token", Text, "", Used, "Token that identifies the new cluster in the discovery service."),
+    flag("discovery-dial-timeout", Duration, "2s", Used, "Timeout for establishing a connection to a discovery endpoint."),
+    flag("discovery-request-timeout", Duration, "5s", Used, "Timeout for a single request to a discovery endpoint."),
+    flag("discovery-keepalive-time", Duration, "2s", Used, "Interval between keepalive pings to a discovery endpoint."),
+    flag("discovery-keepalive-timeout", Duration, "6s", Used, "Time to wait for a discovery endpoint to respond to a keepalive ping."),
+    flag("discovery-insecure-transport", Bool, "true", Used, "Connect without TLS to discovery endpoints that have no URL scheme, unless another discovery TLS flag is set."),
+    flag("discovery-insecure-skip-tls-verify", Bool, "false", Used, "Do not verify the TLS certificates of discovery endpoints."),
+    flag("discovery-cert", Text, "", Used, "Path to the TLS client certificate (PEM) to present to discovery endpoints."),
+    flag("discovery-key", Text, "", Used, "Path to the private key (PEM) for --discovery-cert."),
+    flag("discovery-cacert", Text, "", Used, "Path to the CA certificates (PEM) used to verify discovery endpoints."),
+    flag("discovery-user", Text, "", Used, "User name, or name:password, for authenticating to the discovery service."),
+    flag("discovery-password", Text, "", Used, "Password for --discovery-user."),
+    flag("discovery-srv", Text, "", Used, "DNS domain whose SRV records list the initial members."),
+    flag("discovery-srv-name", Text, "", Used, "Suffix to append to the service name in the SRV queries of --discovery-srv."),
+    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Idle("a member always exits when discovery fails"), "What to do when discovery fails."),
 ];
 
 #[rustfmt::skip]
 const SECURITY: &[Flag] = &[
-    flag("cert-file", Text, "", Used, "Certificate for clients."),
-    flag("key-file", Text, "", Used, "Its key."),
-    flag("client-cert-file", Text, "", Idle("a member never calls its own client port"), "Certificate for calls to ourselves."),
-    flag("client-key-file", Text, "", Idle("a member never calls its own client port"), "Its key."),
-    flag("client-cert-auth", Bool, "false", Used, "Clients must have a certificate."),
-    flag("client-crl-file", Text, "", Used, "Revoked certificates of clients."),
-    flag("client-cert-allowed-cn", Text, "", Own, "Common names allowed in certificates of clients. etcd has this in its configuration file only."),
-    flag("client-cert-allowed-hostname", Text, "", Used, "Names allowed in certificates of clients."),
-    flag("trusted-ca-file", Text, "", Used, "CAs of clients' certificates. With it, clients must have one."),
-    flag("auto-tls", Bool, "false", Used, "Make a certificate for clients."),
-    flag("peer-cert-file", Text, "", Used, "Certificate for members."),
-    flag("peer-key-file", Text, "", Used, "Its key."),
-    flag("peer-client-cert-file", Text, "", Used, "Certificate for calls to members."),
-    flag("peer-client-key-file", Text, "", Used, "Its key."),
-    flag("peer-client-cert-auth", Bool, "false", Used, "Members must have a certificate."),
-    flag("peer-trusted-ca-file", Text, "", Used, "CAs of members' certificates. With it, members must have one."),
-    flag("peer-auto-tls", Bool, "false", Used, "Make a certificate for members."),
-    flag("peer-crl-file", Text, "", Used, "Revoked certificates of members."),
-    flag("peer-cert-allowed-cn", Text, "", Used, "Common names allowed in certificates of members."),
-    flag("peer-cert-allowed-hostname", Text, "", Used, "Names allowed in certificates of members."),
-    flag("peer-skip-client-san-verification", Bool, "false", Used, "Take a member's certificate from an address to which it is not made out."),
-    flag("self-signed-cert-validity", Uint, "1", Used, "Years that made certificates hold."),
-    flag("cipher-suites", Text, "", Used, "Cipher suites of TLS 1.2, by Go's names."),
-    flag("tls-min-version", Text, "TLS1.2", Used, "Oldest TLS version: TLS1.2 or TLS1.3."),
-    flag("tls-max-version", Text, "", Used, "Newest TLS version."),
-    flag("cors", Text, "*", Used, "Origins whose pages may read HTTP answers."),
-    flag("host-whitelist", Text, "*", Used, "Host names that HTTP clients may use without TLS."),
+    flag("cert-file", Text, "", Used, "Path to the TLS certificate (PEM) that the server presents to its clients."),
+    flag("key-file", Text, "", Used, "Path to the private key (PEM) for --cert-file."),
+    flag("client-cert-file", Text, "", Idle("a member never connects to its own client port"), "Path to the certificate that etcd presents when it connects to its own client port."),
+    flag("client-key-file", Text, "", Idle("a member never connects to its own client port"), "Path to the private key for --client-cert-file."),
+    flag("client-cert-auth", Bool, "false", Used, "Require clients to present a valid TLS certificate. With authentication enabled, its common name (CN) is the user of requests that have no token."),
+    flag("client-crl-file", Text, "", Used, "Path to the certificate revocation list (CRL) for client certificates."),
+    flag("client-cert-allowed-cn", Text, "", Own, "Comma-separated common names (CN); a client certificate must have one of them. etcd offers this setting only in its configuration file."),
+    flag("client-cert-allowed-hostname", Text, "", Used, "Comma-separated host names or IP addresses; a client certificate must be valid for one of them."),
+    flag("trusted-ca-file", Text, "", Used, "Path to the CA certificates (PEM) used to verify client certificates. If set, clients must present a certificate."),
+    flag("auto-tls", Bool, "false", Used, "Generate a self-signed certificate and use it to serve clients over TLS."),
+    flag("peer-cert-file", Text, "", Used, "Path to the TLS certificate (PEM) that this member presents to its peers."),
+    flag("peer-key-file", Text, "", Used, "Path to the private key (PEM) for --peer-cert-file."),
+    flag("peer-client-cert-file", Text, "", Used, "Path to the TLS certificate (PEM) to present on outgoing peer connections (default: the one in --peer-cert-file)."),
+    flag("peer-client-key-file", Text, "", Used, "Path to the private key (PEM) for --peer-client-cert-file."),
+    flag("peer-client-cert-auth", Bool, "false", Used, "Require peers to present a valid TLS certificate when they connect."),
+    flag("peer-trusted-ca-file", Text, "", Used, "Path to the CA certificates (PEM) used to verify peer certificates. If set, peers must present a certificate."),
+    flag("peer-auto-tls", Bool, "false", Used, "Generate a self-signed certificate and use it for peer TLS. Traffic is encrypted, but peers are not authenticated."),
+    flag("peer-crl-file", Text, "", Used, "Path to the certificate revocation list (CRL) for peer certificates."),
+    flag("peer-cert-allowed-cn", Text, "", Used, "Comma-separated common names (CN); a peer certificate must have one of them."),
+    flag("peer-cert-allowed-hostname", Text, "", Used, "Comma-separated host names or IP addresses; a peer certificate must be valid for one of them."),
+    flag("peer-skip-client-san-verification", Bool, "false", Used, "Do not check that the subject alternative names (SAN) in a peer's certificate match the address that the peer connects from."),
+    flag("self-signed-cert-validity", Uint, "1", Used, "Validity period, in years, of the certificates that --auto-tls and --peer-auto-tls generate."),
+    flag("cipher-suites", Text, "", Used, "Comma-separated TLS 1.2 cipher suites to allow, named as in Go's crypto/tls. Empty allows all supported suites."),
+    flag("tls-min-version", Text, "TLS1.2", Used, "Minimum TLS version: TLS1.2 or TLS1.3."),
+    flag("tls-max-version", Text, "", Used, "Maximum TLS version: TLS1.2 or TLS1.3. Empty means TLS1.3."),
+    flag("cors", Text, "*", Used, "Comma-separated origins allowed for cross-origin resource sharing (CORS). * allows all."),
+    flag("host-whitelist", Text, "*", Used, "Comma-separated host names accepted in the Host header of HTTP requests without TLS. * allows all."),
 ];
 
 #[rustfmt::skip]
 const AUTH: &[Flag] = &[
-    flag("auth-token", Text, "simple", Used, "What a login gives: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m]."),
-    flag("bcrypt-cost", Uint, "10", Used, "Cost of hashing new passwords, 4 to 31."),
-    flag("auth-token-ttl", Uint, "300", Used, "Seconds that a simple token lives after its last use."),
+    flag("auth-token", Text, "simple", Used, "Type of authentication token: simple, or jwt,sign-method=RS256,priv-key=FILE[,pub-key=FILE][,ttl=5m]."),
+    flag("bcrypt-cost", Uint, "10", Used, "Cost factor for hashing new passwords with bcrypt, from 4 to 31."),
+    flag("auth-token-ttl", Uint, "300", Used, "Time, in seconds, after its last use at which a simple token expires."),
 ];
 
 #[rustfmt::skip]
 const MONITORING: &[Flag] = &[
-    flag("enable-pprof", Bool, "false", Idle("there is no Go runtime to profile; use perf"), "Serve profiles under /debug/pprof."),
-    flag("metrics", Text, "basic", Used, "basic, or extensive for a histogram of the time of calls."),
-    flag("listen-metrics-urls", Text, "", Used, "URLs to listen on for metrics and health alone."),
-    flag("warning-apply-duration", Duration, "100ms", Used, "Log applies that take longer."),
-    flag("warning-unary-request-duration", Duration, "300ms", Used, "Log requests that take longer."),
-    flag("enable-distributed-tracing", Bool, "false", Idle(TRACES), "Send traces."),
-    flag("distributed-tracing-address", Text, "localhost:4317", Idle(TRACES), "Where to send traces."),
-    flag("distributed-tracing-service-name", Text, "etcd", Idle(TRACES), "Name in traces."),
-    flag("distributed-tracing-instance-id", Text, "", Idle(TRACES), "Instance in traces."),
-    flag("distributed-tracing-sampling-rate", Int, "0", Idle(TRACES), "Traces per million requests."),
+    flag("enable-pprof", Bool, "false", Idle("Evenkeel has no Go runtime to profile; use perf"), "Serve Go profiling data at /debug/pprof."),
+    flag("metrics", Text, "basic", Used, "Level of detail of the metrics: basic, or extensive to add a latency histogram for each gRPC method."),
+    flag("listen-metrics-urls", Text, "", Used, "Comma-separated additional URLs to listen on that serve only the metrics and health endpoints."),
+    flag("warning-apply-duration", Duration, "100ms", Used, "Log a warning when applying a request takes longer than this duration."),
+    flag("warning-unary-request-duration", Duration, "300ms", Used, "Log a warning when a unary request takes longer than this duration."),
+    flag("enable-distributed-tracing", Bool, "false", Idle(TRACES), "Export OpenTelemetry traces."),
+    flag("distributed-tracing-address", Text, "localhost:4317", Idle(TRACES), "Address of the trace collector."),
+    flag("distributed-tracing-service-name", Text, "etcd", Idle(TRACES), "Service name reported in traces."),
+    flag("distributed-tracing-instance-id", Text, "", Idle(TRACES), "Instance ID reported in traces."),
+    flag("distributed-tracing-sampling-rate", Int, "0", Idle(TRACES), "Number of traces to sample per million requests."),
 ];
 
 #[rustfmt::skip]
 const LOGGING: &[Flag] = &[
-    flag("logger", Text, "zap", Used, "Kind of log; only zap's shape."),
-    flag("log-outputs", Text, "default", Used, "Where to log: default, stderr, stdout, systemd/journal or files."),
-    flag("log-level", Text, "info", Used, "debug, info, warn, error, panic or fatal."),
-    flag("log-format", Text, "json", Used, "json or console."),
-    flag("enable-log-rotation", Bool, "false", Used, "Rotate a log file."),
-    flag("log-rotation-config-json", Text, "{}", Used, "How to rotate it: maxsize (MiB, 100), maxage (days), maxbackups, localtime, compress."),
+    flag("logger", Text, "zap", Used, "Logger type. The only supported value is zap, which writes logs in the same format as etcd."),
+    flag("log-outputs", Text, "default", Used, "Comma-separated log destinations: default (same as stderr), stderr, stdout, systemd/journal or file paths."),
+    flag("log-level", Text, "info", Used, "Minimum log level: debug, info, warn, error, panic or fatal."),
+    flag("log-format", Text, "json", Used, "Log format: json or console."),
+    flag("enable-log-rotation", Bool, "false", Used, "Rotate the log file. Requires exactly one file in --log-outputs."),
+    flag("log-rotation-config-json", Text, "{}", Used, "Log rotation settings, as a JSON object with the keys maxsize (MiB, default 100), maxage (days), maxbackups, localtime and compress."),
 ];
 
 #[rustfmt::skip]
 const MAINTENANCE: &[Flag] = &[
-    flag("auto-compaction-retention", Text, "0", Used, "History to keep: a time (5m, 8h; a number is hours) or, by mode, a number of revisions. 0 is all."),
-    flag("auto-compaction-mode", Text, "periodic", Used, "Whether retention counts time (periodic) or revisions (revision)."),
-    flag("compaction-batch-limit", Int, "0", Idle("compaction works on the index in memory, and paces itself"), "Batching of compaction."),
-    flag("compaction-sleep-interval", Duration, "0", Idle("compaction works on the index in memory, and paces itself"), "Pauses of compaction."),
-    flag("corrupt-check-time", Duration, "0", Used, "Compare members' data, and read every value back, this often (0 is never)."),
-    flag("compact-hash-check-time", Duration, "1m", Used, "Look this often for a compaction, after which members' data are compared."),
-    flag("auto-repair", Bool, "true", Own, "A member whose data are damaged gets those of the others."),
-    flag("watch-progress-notify-interval", Duration, "0", Used, "Tell quiet watchers the revision this often (0 is 10m)."),
-    flag("downgrade-check-time", Duration, "5s", Used, "As the leader, look this often whether a downgrade is complete (0 is never)."),
-    flag("release-level", OneOf(&["3.5", "3.6", "3.7"]), "3.7", Own, "Behave as this release, to roll a cluster through releases."),
-    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Idle("there is nothing to defragment"), "Defragment at start."),
-    flag("feature-gates", Text, "", Used, "Name=true,Name=false. InitialCorruptCheck, CompactHashCheck and LeaseCheckpoint are on unless they are turned off."),
+    flag("auto-compaction-retention", Text, "0", Used, "Amount of history that auto-compaction keeps. In periodic mode, a duration (5m, 8h) or a number of hours; in revision mode, a number of revisions. 0 disables auto-compaction."),
+    flag("auto-compaction-mode", Text, "periodic", Used, "How to interpret --auto-compaction-retention: periodic (a duration) or revision (a number of revisions)."),
+    flag("compaction-batch-limit", Int, "0", Idle("compaction works on the in-memory key index and paces itself"), "Maximum number of revisions that etcd deletes in one compaction batch."),
+    flag("compaction-sleep-interval", Duration, "0", Idle("compaction works on the in-memory key index and paces itself"), "Pause between etcd's compaction batches."),
+    flag("corrupt-check-time", Duration, "0", Used, "Interval between full corruption checks, which compare the members' data hashes and read back every stored value. 0 disables them."),
+    flag("compact-hash-check-time", Duration, "1m", Used, "Interval between comparisons of the members' data hashes (feature gate CompactHashCheck). Unlike in etcd, the comparison runs whether or not there has been a compaction."),
+    flag("auto-repair", Bool, "true", Own, "Automatically repair this member from the other members when its data is corrupt."),
+    flag("watch-progress-notify-interval", Duration, "0", Used, "Interval between progress notifications to idle watchers that requested them. 0 means 10m."),
+    flag("downgrade-check-time", Duration, "5s", Used, "Interval at which the leader checks whether a downgrade has completed. 0 disables the check."),
+    flag("release-level", OneOf(&["3.5", "3.6", "3.7"]), "3.7", Own, "etcd version to behave as: 3.5, 3.6 or 3.7. It caps the cluster version, for rolling upgrades and downgrades."),
+    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Idle("there is nothing to defragment"), "Minimum reclaimable space, in megabytes, for etcd to defragment at startup."),
+    flag("feature-gates", Text, "", Used, "Feature gates to set, as Name=true,Name=false. InitialCorruptCheck, CompactHashCheck and LeaseCheckpoint are enabled by default."),
 ];
 
 #[rustfmt::skip]
 const LIMITS: &[Flag] = &[
-    flag("max-watchers", Uint, "1048576", Own, "Watchers of this member."),
-    flag("max-watchers-per-stream", Uint, "131072", Own, "Watchers of one stream."),
-    flag("max-watch-streams", Uint, "1048576", Own, "Watch streams of this member."),
-    flag("max-leases", Uint, "33554432", Own, "Leases of the cluster, beyond which this member grants none."),
-    flag("max-calls-in-flight", Uint, "65536", Own, "Unary calls that are worked on, beyond which each connection has a sixteenth of its share."),
-    flag("max-calls-per-connection", Uint, "4096", Own, "Unary calls of one connection that are worked on; the others wait."),
-    flag("max-bytes-in-flight", Uint, "1073741824", Own, "Memory in bytes that clients can make a member hold. In a cgroup with a memory limit, the default is a quarter of that limit."),
-    flag("max-bytes-per-connection", Uint, "268435456", Own, "Bytes of requests that one connection may have under way."),
-    flag("max-long-reads", Uint, "4", Own, "Reads of many keys that are worked on at a time; the others wait."),
-    flag("max-client-connections", Uint, "1048576", Own, "Connections of clients; fewer if the limit of open files says so."),
-    flag("max-apply-backlog", Uint, "5000", Own, "Entries committed but not applied, beyond which writes are refused."),
-    flag("max-waiting-reads", Uint, "65536", Own, "Linearizable reads that wait for the leader; more are refused."),
+    flag("max-watchers", Uint, "1048576", Own, "Maximum number of watchers on this member. The default is lower under a small cgroup memory limit."),
+    flag("max-watchers-per-stream", Uint, "131072", Own, "Maximum number of watchers on one watch stream."),
+    flag("max-watch-streams", Uint, "1048576", Own, "Maximum number of watch streams on this member. The default is lower under a small cgroup memory limit."),
+    flag("max-leases", Uint, "33554432", Own, "Maximum number of leases in the cluster. At the limit, this member rejects lease grants."),
+    flag("max-calls-in-flight", Uint, "65536", Own, "Number of concurrent unary requests at which this member counts as overloaded. Each connection is then limited to 1/16 of --max-calls-per-connection."),
+    flag("max-calls-per-connection", Uint, "4096", Own, "Maximum number of unary requests processed concurrently for one connection. Further requests wait."),
+    flag("max-bytes-in-flight", Uint, "1073741824", Own, "Maximum memory, in bytes, for client requests, responses and buffers. Under a cgroup memory limit, the default is a quarter of that limit."),
+    flag("max-bytes-per-connection", Uint, "268435456", Own, "Maximum total size, in bytes, of the in-flight requests of one connection."),
+    flag("max-long-reads", Uint, "4", Own, "Maximum number of large range requests (those that scan many keys) processed concurrently. Further ones wait."),
+    flag("max-client-connections", Uint, "1048576", Own, "Maximum number of client connections. The open-file limit can lower it, and the default is lower under a cgroup memory limit."),
+    flag("max-apply-backlog", Uint, "5000", Own, "Maximum number of entries that are committed but not yet applied. Above it, writes are rejected."),
+    flag("max-waiting-reads", Uint, "65536", Own, "Maximum number of linearizable reads queued for a read index from the leader. Further reads wait for space in the queue, and time out if there is none."),
 ];
 
 #[rustfmt::skip]
 const UNSAFE: &[Flag] = &[
-    flag("force-new-cluster", Bool, "false", Used, "Make a one-member cluster of this member's data. Only when the majority is lost for good; every start with it drops all other members, so remove it afterwards."),
-    flag("unsafe-no-fsync", Bool, "false", Used, "Do not wait for the disk. A power loss then loses data."),
+    flag("force-new-cluster", Bool, "false", Used, "Force a new single-member cluster from this member's data. Use it only after permanent quorum loss. Every start with this flag removes all other members, so remove the flag afterwards."),
+    flag("unsafe-no-fsync", Bool, "false", Used, "Disable fsync. Acknowledged writes can then be lost in a power failure."),
 ];
 
 #[rustfmt::skip]
 const GENERAL: &[Flag] = &[
-    flag("config-file", Text, "", Used, "Path to a configuration file. All other flags and the environment are then ignored."),
-    flag("version", Bool, "false", Used, "Print the version."),
+    flag("config-file", Text, "", Used, "Path to a configuration file (YAML or JSON). If set, all other flags and ETCD_* environment variables are ignored."),
+    flag("version", Bool, "false", Used, "Print the version and exit."),
 ];
 
 #[rustfmt::skip]

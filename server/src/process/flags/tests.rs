@@ -1,4 +1,4 @@
-//! Arguments, environment and file in; configuration, or error and exit code, out.
+//! Tests that map arguments, environment variables and configuration files to settings, or to an error and exit code.
 
 use std::io;
 use std::time::Duration;
@@ -220,20 +220,20 @@ fn bad_configuration_exits_1() {
         ("--listen-peer-urls http://127.0.0.1:70000", "--listen-peer-urls: the port must be a number"),
         (
             "--listen-peer-urls https://127.0.0.1:1",
-            "cannot listen on TLS for https://127.0.0.1:1: give --peer-cert-file",
+            "cannot listen on TLS for https://127.0.0.1:1: set --peer-cert-file",
         ),
         ("--listen-metrics-urls unix://", "--listen-metrics-urls: the path of the socket is missing"),
         ("--initial-cluster a", "--initial-cluster: empty URL given for \"a\"; write it as a=http://HOST:PORT"),
         ("--cert-file /c", "--cert-file and --key-file must both be present"),
         ("--client-cert-auth", "--client-cert-auth and --trusted-ca-file need --cert-file"),
         ("--peer-auto-tls --peer-client-cert-auth", "--peer-client-cert-auth and --peer-trusted-ca-file need"),
-        ("--auto-tls --client-crl-file /l", "allowed names and revoked certificates mean nothing"),
+        ("--auto-tls --client-crl-file /l", "--client-crl-file and --client-cert-allowed-* require"),
         ("--auto-tls --tls-min-version TLS1.1", "--tls-min-version: unexpected TLS version"),
         ("--auto-tls --tls-min-version TLS1.3 --tls-max-version TLS1.2", "--tls-min-version is greater"),
         ("--auto-tls --tls-min-version TLS1.3 --cipher-suites A", "cipher suites cannot be configured"),
         ("--auto-tls --self-signed-cert-validity 0", "--self-signed-cert-validity must be 1 or more"),
         ("--auth-token jwt,sign-method", "invalid auth options: \"sign-method\" is not NAME=VALUE"),
-        ("--auth-token jwt,ttl=5", "invalid auth options: ttl=5 is no duration"),
+        ("--auth-token jwt,ttl=5", "invalid auth options: ttl=5 is not a duration"),
         ("--auth-token oauth", "invalid auth options: unknown token type"),
         ("--auto-compaction-mode=", "undefined auto-compaction-mode"),
         ("--auto-compaction-mode x", "unknown auto-compaction-mode \"x\""),
@@ -443,7 +443,7 @@ fn a_file_may_be_saved_by_any_editor() {
     }
     for (bytes, why) in [
         (little[2..].to_vec(), "it has zero bytes"),
-        (little[..little.len() - 1].to_vec(), "it is not whole UTF-16"),
+        (little[..little.len() - 1].to_vec(), "it is not valid UTF-16"),
         (b"a: 1\nname: \xe9\n".to_vec(), "line 2 is not UTF-8; save it as UTF-8"),
     ] {
         let (exit, found) = refused(file(bytes));
@@ -456,13 +456,19 @@ fn a_wrong_file_is_refused_with_its_place() {
     for (file, message) in [
         ("a: [", "configuration file f: "),
         ("name: a\n\tdata-dir: b", "configuration file f: "),
-        ("name: a\nname: b", "configuration file f: name is there twice, again at line 2; remove one"),
+        ("name: a\nname: b", "configuration file f: duplicate key name at line 2; remove one"),
         ("- a", "configuration file f: it must be a map"),
         ("pre-vote: 3", "configuration file f: invalid value \"3\" for pre-vote"),
         ("name: {a: b}", "configuration file f: name: expected a plain value"),
         ("peer-transport-security: {cert-file: /c}", "--peer-cert-file and --peer-key-file must both be present"),
-        ("client-transport-security: {allowed-hostnames: [a]}", "allowed names and revoked certificates mean nothing"),
-        ("client-transport-security: {crt-file: /c}", "configuration file f: unknown key crt-file about TLS"),
+        (
+            "client-transport-security: {allowed-hostnames: [a]}",
+            "--client-crl-file and --client-cert-allowed-* require",
+        ),
+        (
+            "client-transport-security: {crt-file: /c}",
+            "configuration file f: unknown key crt-file in a transport-security section",
+        ),
         ("replace: true", "--replace needs --initial-cluster-state existing"),
     ] {
         let (exit, found) = refused(run("--config-file f", &[], file));

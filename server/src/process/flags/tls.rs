@@ -1,4 +1,5 @@
-//! The flags about TLS. One that asks for a check which could not be made is refused, and what stays open is named in the log.
+//! Parses the TLS flags. A flag that requests a check which cannot be performed is an error, and each URL that is left
+//! unprotected produces a warning.
 
 use std::net::IpAddr;
 
@@ -9,19 +10,19 @@ use evenkeel::config::url::Url;
 use super::Refusal;
 use super::values::{Source, Values};
 
-/// The year in a certificate has four digits.
+/// Keeps the expiry year of a certificate within four digits.
 const YEARS_MAX: u64 = 1_000;
 
-/// The flags of one kind of port.
+/// The TLS flags of one side: client or peer.
 struct Side<'a> {
     values: &'a Values,
     /// `client` or `peer`.
     name: &'static str,
-    /// What most of its flags begin with.
+    /// The prefix that most flags of this side have.
     prefix: &'static str,
 }
 
-/// Fills in what `config` says about TLS.
+/// Fills in the TLS settings of `config`.
 pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusal> {
     let (client, peer) = (Side { values, name: "client", prefix: "" }, Side { values, name: "peer", prefix: "peer-" });
     config.client_tls = client.read(&config.data_dir, warnings)?;
@@ -37,16 +38,18 @@ pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec
             let open = match tls {
                 None if parts.is_tls => {
                     return Err(Refusal::config(format!(
-                        "cannot listen on TLS for {url}: give --{prefix}cert-file and --{prefix}key-file, or --{prefix}auto-tls"
+                        "cannot listen on TLS for {url}: set --{prefix}cert-file and --{prefix}key-file, or \
+                         --{prefix}auto-tls"
                     )));
                 }
                 None if !is_local(parts) => "is served without TLS",
-                Some(_) if !parts.is_tls => "is served without TLS, whatever the flags say about certificates",
-                Some(tls) if !tls.client_cert_auth => "asks nobody for a certificate",
+                Some(_) if !parts.is_tls => "is served without TLS, although a certificate is configured",
+                Some(tls) if !tls.client_cert_auth => "does not require client certificates",
                 _ => continue,
             };
-            warnings
-                .extend(has_data.then(|| format!("{url} {open}: whoever reaches it can read and change everything")));
+            warnings.extend(has_data.then(|| {
+                format!("{url} {open}: anyone who can connect to it may be able to read and modify all data")
+            }));
         }
     }
     Ok(())
@@ -61,12 +64,12 @@ impl Side<'_> {
         let Side { values, name, prefix } = *self;
         let is_peer = name == "peer";
         let trusted_ca_file = self.text(&format!("{prefix}trusted-ca-file"));
-        // As in etcd, a CA alone asks for certificates.
+        // As in etcd, setting a CA file is enough to require client certificates.
         let client_cert_auth = trusted_ca_file.is_some() || values.is_true(&format!("{prefix}client-cert-auth"));
         let (crl_file, allowed) = (self.text(&format!("{name}-crl-file")), self.allowed()?);
         if !client_cert_auth && (crl_file.is_some() || allowed != Allowed::Any) {
             return Err(Refusal::config(format!(
-                "allowed names and revoked certificates mean nothing while no {name} is asked for a certificate; give \
+                "--{name}-crl-file and --{name}-cert-allowed-* require certificate authentication; set \
                  --{prefix}trusted-ca-file"
             )));
         }
@@ -76,7 +79,8 @@ impl Side<'_> {
                 warnings.extend(is_auto.then(|| format!("ignoring {name} auto TLS since certs given")));
                 (files, None)
             }
-            // Members could not show each other what they ask for.
+            // A generated certificate does not help peers: it would fail the verification that they require of each
+            // other.
             None if client_cert_auth && (is_peer || !is_auto) => {
                 return Err(Refusal::config(format!(
                     "--{prefix}client-cert-auth and --{prefix}trusted-ca-file need --{prefix}cert-file and --{prefix}key-file"
@@ -90,7 +94,8 @@ impl Side<'_> {
         };
         if client_cert_auth && trusted_ca_file.is_none() {
             warnings.push(format!(
-                "without --{prefix}trusted-ca-file, a certificate of any CA that this system trusts lets a {name} in"
+                "--{prefix}trusted-ca-file is not set, so a {name} certificate from any CA in the system trust store \
+                 is accepted"
             ));
         }
         Ok(Some(TlsConfig {
@@ -167,7 +172,7 @@ mod tests {
     use super::super::{Command, parse};
     use super::*;
 
-    /// With these keys more in the sections for clients and for members.
+    /// Parses a file with these additional keys in the client and peer sections.
     fn of_file(client: &str, peer: &str) -> Result<[TlsConfig; 2], Refusal> {
         let files = "cert-file: c, key-file: k, trusted-ca-file: t";
         let text =

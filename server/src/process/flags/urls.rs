@@ -1,4 +1,4 @@
-//! Lists of URLs, and who has which.
+//! Parses URL lists and the `--initial-cluster` map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,13 +8,13 @@ use evenkeel::env::address::canonical;
 
 use super::Refusal;
 
-/// Reads a comma-separated list for `flag`. Sorted, as etcd keeps them.
+/// Parses the comma-separated URL list of `flag`. The result is sorted, as in etcd.
 pub fn list(flag: &str, text: &str) -> Result<Vec<String>, Refusal> {
     let urls = text.split(',').map(|url| read(flag, url.trim())).collect::<Result<Vec<_>, _>>()?;
     Ok(once(urls))
 }
 
-/// Each address once, in order.
+/// Sorts the URLs and removes those that are different spellings of the same address.
 fn once(mut urls: Vec<String>) -> Vec<String> {
     urls.sort_unstable();
     let mut seen = BTreeSet::new();
@@ -22,7 +22,7 @@ fn once(mut urls: Vec<String>) -> Vec<String> {
     urls
 }
 
-/// One URL as Go writes it: the scheme in lower case. A slash at its end is no path.
+/// Validates one URL and lowercases its scheme, as Go does. A trailing slash does not count as a path.
 fn read(flag: &str, url: &str) -> Result<String, Refusal> {
     let wrong = |why: &str| Err(Refusal::config(format!("--{flag}: {why} (in {url:?})")));
     let socket = || url.split_once(':').filter(|(scheme, _)| matches!(*scheme, "unix" | "unixs"));
@@ -43,7 +43,7 @@ fn read(flag: &str, url: &str) -> Result<String, Refusal> {
         return wrong("URL address does not have the form \"host:port\"; add the port");
     };
     if host.is_empty() {
-        return wrong("the host is missing; use an address, or 0.0.0.0 to listen everywhere");
+        return wrong("the host is missing; use an IP address, or 0.0.0.0 to listen on all interfaces");
     }
     if port.parse::<u16>().is_err() {
         return wrong("the port must be a number from 0 to 65535");
@@ -51,7 +51,8 @@ fn read(flag: &str, url: &str) -> Result<String, Refusal> {
     Ok(format!("{scheme}://{rest}"))
 }
 
-/// Listening needs an address, not a name: a name may have several, or another tomorrow.
+/// Checks that each listen URL has an IP address or `localhost`. A host name may resolve to several addresses, and they
+/// can change.
 pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
     for url in urls.iter().filter(|url| !Url::of(url).is_unix) {
         let host = Url::of(url).host();
@@ -64,7 +65,7 @@ pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Reads `name=URL,name=URL`. A name may stand several times.
+/// Parses `name=URL,name=URL`. A name may appear more than once.
 pub fn cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, Refusal> {
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {

@@ -1,4 +1,4 @@
-//! The values that were set, and by whom.
+//! The raw flag values that were set, each with its source.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use evenkeel::release::Release;
 use super::table::Flag;
 use super::{Refusal, go, hint};
 
-/// Who set a value.
+/// Where a value was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     CommandLine,
@@ -16,7 +16,7 @@ pub(super) enum Source {
 }
 
 impl Source {
-    /// What a flag is called there.
+    /// The name of a flag as it is written in this source.
     pub(super) fn spell(self, flag: &Flag) -> String {
         match self {
             Source::CommandLine => format!("--{}", flag.name),
@@ -26,7 +26,8 @@ impl Source {
     }
 }
 
-/// Charts hand root's password to their scripts in variables, and a user may be written as `name:password`.
+/// Whether a setting must be hidden in logs. Helm charts pass the root password to their scripts in environment
+/// variables, and the discovery user may be written as `name:password`.
 fn is_secret(name: &str) -> bool {
     let name = name.to_lowercase().replace('_', "-");
     name.contains("password") || name.ends_with("discovery-user")
@@ -34,7 +35,7 @@ fn is_secret(name: &str) -> bool {
 
 const HIDDEN: &str = "(hidden)";
 
-/// The command line as it may be logged.
+/// The command line with passwords hidden, for logging.
 pub(super) fn without_secrets(arguments: &[String]) -> Vec<String> {
     let mut is_next = false;
     let shown = |argument: &String| match argument.split_once('=') {
@@ -48,19 +49,19 @@ pub(super) fn without_secrets(arguments: &[String]) -> Vec<String> {
     arguments.iter().map(shown).collect()
 }
 
-/// Set values by flag, each of the flag's kind.
+/// The values that were set, by flag name. Each has been checked against the flag's type.
 #[derive(Debug, Default)]
 pub(super) struct Values {
     set: BTreeMap<&'static str, (String, Source)>,
-    /// To be logged once there is a log: warnings.
+    /// Warnings to log once logging has been set up.
     pub(super) warnings: Vec<String>,
     /// Environment variables used.
     pub(super) used_environment: Vec<(String, String)>,
-    /// A variable or key asks for the discovery of etcd 3.6 and before, which is no flag any more.
+    /// Whether a variable or key requests the v2 discovery of etcd 3.6 and earlier, whose flag no longer exists.
     pub(super) wants_v2_discovery: bool,
 }
 
-/// What the arguments say.
+/// The result of parsing the command line.
 pub(super) enum Parsed {
     Values(Values),
     Help,
@@ -115,7 +116,10 @@ fn stray_argument(argument: &str) -> Refusal {
         "gateway" | "grpc-proxy" | "util" => {
             format!("'{argument}' is not supported yet; start a server with flags only")
         }
-        _ => format!("'{argument}' is not a valid flag; flags begin with --, and a bool takes its value behind ="),
+        _ => format!(
+            "'{argument}' is not a valid flag; flags begin with --, and a boolean value must be written as \
+            --flag=false"
+        ),
     })
 }
 
@@ -125,7 +129,7 @@ impl Values {
         self.set.insert(name, (value, source));
     }
 
-    /// Adds what the environment says. A flag and its variable must not both be set.
+    /// Adds the values of `ETCD_*` variables. Setting both a flag and its variable is an error.
     pub(super) fn add_environment(&mut self, environment: &[(String, String)]) -> Result<(), Refusal> {
         let etcd = environment.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
         for (variable, value) in etcd {
@@ -153,19 +157,20 @@ impl Values {
         Ok(())
     }
 
-    /// Every value set, in the order of names.
+    /// Every value that was set, sorted by flag name.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&'static Flag, &str, Source)> {
         self.set
             .iter()
             .map(|(name, (value, source))| (Flag::find(name).expect("from the table"), value.as_str(), *source))
     }
 
-    /// Who has set it, if only to nothing.
+    /// Where the flag was set, even if to an empty value.
     pub(super) fn source(&self, name: &str) -> Option<Source> {
         self.set.get(name).map(|(_, source)| *source)
     }
 
-    /// Refuses `name`, but in a file only warns: a release has passed over it there, and its files must still start a member.
+    /// Rejects the setting `name`, but only warns if it comes from a configuration file. An earlier release ignored the
+    /// key there, and files that worked with that release must still start a member.
     pub(super) fn refuse(&self, name: &str, why: &str, warnings: &mut Vec<String>) -> Result<(), Refusal> {
         if self.source(name) != Some(Source::File) {
             return Err(Refusal::config(why));
@@ -178,7 +183,7 @@ impl Values {
         self.set("config-file")
     }
 
-    /// The value, if it was set to something.
+    /// The value, if it was set and is not empty.
     pub(super) fn set(&self, name: &str) -> Option<&str> {
         self.set.get(name).map(|(value, _)| value.as_str()).filter(|value| !value.is_empty())
     }
@@ -188,7 +193,7 @@ impl Values {
         self.set(name).unwrap_or_else(|| Flag::find(name).expect("in the table").default)
     }
 
-    /// What stands between the commas.
+    /// The non-empty items of a comma-separated value.
     pub(super) fn list(&self, name: &str) -> Vec<String> {
         self.text(name).split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }

@@ -1,25 +1,26 @@
-//! YAML (and JSON, which is YAML) as its author wrote it: scalars stay text, whatever else they could be read as.
+//! A YAML and JSON reader that keeps scalars as text instead of inferring their types.
 //!
-//! A name may be `007`, a token `1e3`: only who knows what a key is for can say whether `010` is ten, eight or text. So
-//! nothing is resolved here but nothing itself (`~`, `null`, or no value) and, on request, truths.
+//! A member name may be `007` and a token `1e3`. Only the caller, which knows what a key means, can decide whether
+//! `010` is ten, eight or a string. The reader therefore resolves only null (`~`, `null` or no value) and, on request,
+//! booleans.
 //!
-//! A key that stands twice is refused: which one counts would be a guess.
+//! A duplicate key is an error, because it is unclear which value was intended.
 
 use std::collections::BTreeMap;
 
 use granit_parser::{Event, Parser, ScalarStyle, ScanError, Span, StrInput, Tag};
 
-/// Nodes of one file, those that aliases repeat included.
+/// The maximum number of nodes in a file, including those that aliases repeat.
 const NODES_MAX: usize = 10_000;
 
-/// What a file says.
+/// A node of a YAML document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Node {
-    /// A scalar as it stands.
+    /// A scalar, verbatim.
     Text(Text),
     /// A list.
     List(Vec<Node>),
-    /// A map, in the file's order. No key is there twice.
+    /// A map in the order of the file. Its keys are unique.
     Map(Vec<(String, Node)>),
 }
 
@@ -28,17 +29,17 @@ pub(super) enum Node {
 pub(super) struct Text {
     /// Its characters, without quotes.
     pub(super) text: String,
-    /// It has no quotes, so that it may mean something else than text.
+    /// Whether it is unquoted, and may therefore be a null, boolean or number.
     pub(super) is_plain: bool,
 }
 
 impl Text {
-    /// It says that there is no value.
+    /// Whether the scalar is null.
     pub(super) fn is_null(&self) -> bool {
         self.is_plain && matches!(self.text.as_str(), "" | "~" | "null" | "Null" | "NULL")
     }
 
-    /// YAML 1.1's truths, which etcd takes.
+    /// The scalar as a YAML 1.1 boolean, which is the syntax that etcd accepts.
     pub(super) fn truth(&self) -> Option<bool> {
         match self.text.as_str() {
             _ if !self.is_plain => None,
@@ -48,14 +49,15 @@ impl Text {
         }
     }
 
-    /// A whole number written as a fraction or with an exponent, in plain digits: YAML has one kind of numbers.
+    /// If the scalar is an integer written with a decimal point or an exponent, returns it in plain digits. etcd does
+    /// not distinguish these notations in a file.
     pub(super) fn whole(&self) -> Option<String> {
         let number = self.text.parse::<f64>().ok().filter(|_| self.is_plain && self.text.contains(['.', 'e', 'E']))?;
         (number.fract() == 0.0 && number.abs() < 1e18).then(|| format!("{number:.0}"))
     }
 }
 
-/// Reads a file's first document; there must be no other.
+/// Parses a file, which must contain at most one document.
 pub(super) fn read(text: &str) -> Result<Node, String> {
     let mut reader = Reader { events: Parser::new_from_str(text), anchors: BTreeMap::new(), nodes: 0 };
     let mut root = None;
@@ -85,7 +87,7 @@ struct Reader<'t> {
 }
 
 impl<'t> Reader<'t> {
-    /// The next event that says something.
+    /// The next parser event.
     fn next(&mut self) -> Result<Option<(Event<'t>, Span)>, String> {
         self.events.next_event().transpose().map_err(|error| place(&error))
     }
@@ -102,7 +104,9 @@ impl<'t> Reader<'t> {
             Event::MappingStart(_, anchor, _) => (anchor, self.map()?),
             Event::Alias(anchor) => {
                 let node = self.anchors.get(&anchor).cloned();
-                let node = node.ok_or_else(|| format!("an alias of what contains it at line {}", span.start.line()))?;
+                let node = node.ok_or_else(|| {
+                    format!("an alias refers to a node that contains it at line {}", span.start.line())
+                })?;
                 self.count(size(&node))?;
                 return Ok(node);
             }
@@ -119,7 +123,7 @@ impl<'t> Reader<'t> {
         if NODES_MAX < self.nodes { Err(format!("it has more than {NODES_MAX} values")) } else { Ok(()) }
     }
 
-    /// The next node of a collection, with its place; none at the collection's end.
+    /// The next node of a collection and its line number, or `None` at the end of the collection.
     fn item(&mut self) -> Result<Option<(Node, usize)>, String> {
         loop {
             match self.next()? {
@@ -143,17 +147,17 @@ impl<'t> Reader<'t> {
     fn map(&mut self) -> Result<Node, String> {
         let (mut entries, mut merged): (Vec<(String, Node)>, _) = (Vec::new(), Vec::new());
         while let Some((key, line)) = self.item()? {
-            let Node::Text(key) = key else { return Err(format!("a key that is no text at line {line}")) };
+            let Node::Text(key) = key else { return Err(format!("a key is not a string at line {line}")) };
             let value = self.item()?.map_or(Node::Map(Vec::new()), |(value, _)| value);
             if key.is_plain && key.text == "<<" {
                 merged.push((value, line));
             } else if entries.iter().any(|(known, _)| *known == key.text) {
-                return Err(format!("{} is there twice, again at line {line}; remove one", key.text));
+                return Err(format!("duplicate key {} at line {line}; remove one", key.text));
             } else {
                 entries.push((key.text, value));
             }
         }
-        // What the map says itself counts, then what was merged first.
+        // The map's own keys take precedence, followed by the merged maps in order.
         for (value, line) in merged {
             for map in if let Node::List(maps) = value { maps } else { vec![value] } {
                 let Node::Map(more) = map else { return Err(format!("<< must name a map at line {line}")) };
@@ -256,11 +260,11 @@ mod tests {
             format!("{text}l{n}: &l{n} [{before}]\n")
         });
         for (text, why) in [
-            ("a: 1\nb: 2\na: 3\n", "a is there twice, again at line 3"),
+            ("a: 1\nb: 2\na: 3\n", "duplicate key a at line 3"),
             ("a: 1\n---\nb: 2\n", "a second document begins at line 3"),
             ("a:\n\tb: 1\n", "at line 2"),
             ("a: [", "at line 1"),
-            ("[a]: b", "a key that is no text at line 1"),
+            ("[a]: b", "a key is not a string at line 1"),
             (bomb.as_str(), "it has more than 10000 values"),
         ] {
             let found = read(text).expect_err(text);

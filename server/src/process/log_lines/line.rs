@@ -1,6 +1,6 @@
-//! One line of the log: what an event says, as zap's JSON or in columns.
+//! Formats one log line, as zap's JSON or as console columns.
 //!
-//! However much a value says, a line has a limit: the rest of a value longer than [`VALUE_BYTES_MAX`] is left out.
+//! The length of a line is bounded: a value longer than [`VALUE_BYTES_MAX`] is truncated.
 #![allow(clippy::disallowed_methods, reason = "lines carry the real time")]
 
 use std::fmt::{self, Write};
@@ -14,10 +14,10 @@ use tracing::field::{Field, Visit};
 
 use crate::process::flags::LogFormat;
 
-/// Of one value.
+/// The maximum length of one value.
 const VALUE_BYTES_MAX: usize = 32 << 10;
 
-/// Read once: who logs does not wait for files.
+/// The system time zone. It is loaded once, so that logging never waits for file I/O.
 pub(super) static ZONE: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
 
 /// The time of a line.
@@ -25,12 +25,12 @@ pub(super) fn now() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The last folder and the file.
+/// Shortens a source path to its last directory and file name.
 pub(super) fn short(file: &str) -> &str {
     file.rmatch_indices('/').nth(1).map_or(file, |(at, _)| &file[at + 1..])
 }
 
-/// Text that ends where it would become too long.
+/// A string buffer that truncates at the maximum length.
 #[derive(Default)]
 struct Limited {
     text: String,
@@ -52,7 +52,7 @@ impl Write for Limited {
 impl Limited {
     fn of(value: fmt::Arguments<'_>) -> String {
         let mut limited = Limited::default();
-        // An error of the value's own ends it as well.
+        // A formatting error from the value itself also ends the text.
         let _ = limited.write_fmt(value);
         if limited.is_full {
             limited.text.push('…');
@@ -61,7 +61,7 @@ impl Limited {
     }
 }
 
-/// What an event says.
+/// The message and fields of an event.
 #[derive(Default)]
 pub(super) struct Fields {
     pub(super) message: String,
@@ -87,7 +87,7 @@ impl Visit for Fields {
         self.add(field, json!(value));
     }
 
-    /// Nothing else has this type: a moment, in nanoseconds since 1970.
+    /// The type `i128` is used only for timestamps, in nanoseconds since the Unix epoch.
     fn record_i128(&mut self, field: &Field, value: i128) {
         self.add(field, timestamp(Duration::from_nanos(value as u64), &ZONE).into());
     }
@@ -117,7 +117,7 @@ impl Visit for Fields {
     }
 }
 
-/// An event of the log, before it is rendered.
+/// A log event before it is rendered.
 pub(super) struct Line<'a> {
     pub(super) level: &'a str,
     pub(super) since_epoch: Duration,
@@ -134,7 +134,7 @@ impl Line<'_> {
         }
     }
 
-    /// etcd's names have hyphens, which Rust's cannot.
+    /// The fields with etcd's hyphenated names, which Rust identifiers cannot express.
     fn fields(&self) -> impl Iterator<Item = (String, &serde_json::Value)> {
         self.fields.iter().map(|(name, value)| (name.replace('_', "-"), value))
     }
@@ -172,7 +172,7 @@ pub(super) fn timestamp(since_epoch: Duration, zone: &TimeZone) -> String {
     time.strftime(if time.offset().is_zero() { "%FT%T%.6fZ" } else { "%FT%T%.6f%z" }).to_string()
 }
 
-/// As Go writes a duration, where Rust writes it otherwise: for none, and from a minute on.
+/// Converts Rust's format of a duration to Go's where they differ: for zero, and for a minute or more.
 fn go_duration(text: &str) -> Option<String> {
     if text == "0ns" {
         return Some("0s".into());

@@ -1,10 +1,11 @@
-//! One place that the log goes to. It may stop taking lines at any time, and who logs does not wait for it.
+//! One log destination. It may stop accepting lines at any time, and the code that logs never waits for it.
 //!
-//! - Where a write can be refused instead of blocking (pipes, sockets, terminals) the line is written by who logs:
-//!   after a crash the last one is there. What is refused, and every line for a file, waits for a thread of its own.
-//! - At most [`QUEUE_BYTES_MAX`] wait. Then the oldest lines go, for the newest tell how it ended, and a line in their
-//!   place says how many they were.
-//! - What fails (a full disk, a closed pipe) is tried again every [`RETRY`].
+//! - Where non-blocking writes are possible (pipes, sockets, terminals), the logging thread writes the line itself, so
+//!   that the last line survives a crash. Lines that would block, and all lines for regular files, are queued for a
+//!   writer thread.
+//! - The queue holds at most [`QUEUE_BYTES_MAX`]. When it is full, the oldest lines are dropped, because the newest
+//!   ones explain how the process ended. A line in their place reports how many were dropped.
+//! - A failed write (full disk, closed pipe) is retried every [`RETRY`].
 #![allow(clippy::disallowed_methods, reason = "the thread that may have to wait")]
 
 use std::collections::VecDeque;
@@ -20,34 +21,34 @@ use rustix::net::SendFlags;
 use super::journal;
 use super::rotation::Rotor;
 
-/// Bytes of the lines that wait.
+/// The maximum total size of the queued lines.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Bytes that the thread writes at once, unless a single line has more.
 const BATCH_BYTES: usize = 64 << 10;
-/// At the end a pipe is made as large as the system lets everybody make it, and so much of the queue fits in: it outlives the
-/// process.
+/// At exit, a pipe is enlarged to the maximum that unprivileged processes may set, and the queue is trimmed to fit into
+/// it. The pipe's contents outlive the process.
 const LAST_PIPE_BYTES: usize = 1 << 20;
 const LAST_BYTES: usize = 768 << 10;
 const RETRY: Duration = Duration::from_secs(1);
-/// The same for a pipe that refuses instead of blocking, for whoever made it wanted so.
+/// The retry interval for a full pipe that its creator has made non-blocking.
 const RETRY_FULL: Duration = Duration::from_millis(10);
-/// To wake a thread costs more than to write a line. When lines for a file come within [`OFTEN`], the thread rests before it
-/// writes, unless so many bytes wait.
+/// Waking a thread costs more than writing a line. When lines for a file arrive within [`OFTEN`] of each other, the
+/// writer thread therefore delays its write to batch them, unless `REST_BYTES` are queued.
 const REST: Duration = Duration::from_millis(20);
 const REST_BYTES: usize = QUEUE_BYTES_MAX / 8;
 const OFTEN: Duration = Duration::from_millis(100);
-/// The thread calls one function.
+/// A small stack is enough, because the writer thread does little more than call `write`.
 const STACK_BYTES: usize = 128 << 10;
 
-/// One destination of the log, with the lines that wait for it.
+/// One log destination and its queue.
 pub(super) struct Output(Arc<Shared>);
 
-/// What is special about a destination.
+/// The kind of destination.
 pub(super) enum Manner {
     Plain,
     /// Each line begins with its priority.
     Journal,
-    /// This has the file that is written to.
+    /// A rotated file. The `Rotor` owns the current file.
     Rotated(Rotor),
 }
 
@@ -55,42 +56,43 @@ struct Shared {
     is_journal: bool,
     file: OwnedFd,
     at_once: Option<AtOnce>,
-    /// A line that says that so many were lost.
+    /// Formats the line that reports how many lines were dropped.
     loss: Box<dyn Fn(u64) -> String + Send + Sync>,
     queue: Mutex<Queue>,
-    /// For the thread: there is work, or haste.
+    /// Wakes the writer thread when there is work, or when it should hurry.
     called: Condvar,
-    /// For who waits for the thread.
+    /// Wakes threads that are waiting for the writer thread to flush.
     settled: Condvar,
 }
 
-/// How to write without waiting.
+/// How to write without blocking.
 enum AtOnce {
-    /// By another way to the same file: it alone does not block, whoever else has the file.
+    /// Through a second, non-blocking open of the same file, which does not affect others that share the original
+    /// descriptor.
     Reopened(OwnedFd),
     Socket,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// What is left of a line of which a part was written.
+    /// The remainder of a partially written line.
     rest: Vec<u8>,
     lines: VecDeque<Box<[u8]>>,
-    /// Of `lines`.
+    /// The total size of `lines`.
     bytes: usize,
-    /// Lines that had to go, older than `lines`.
+    /// The number of dropped lines, all older than `lines`.
     lost: u64,
-    /// The thread writes, or was called.
+    /// The writer thread is writing, or has been woken.
     is_busy: bool,
-    /// It lets lines gather.
+    /// The writer thread is waiting for more lines to batch.
     is_resting: bool,
     /// The last attempt failed.
     is_failing: bool,
-    /// The next attempt is due.
+    /// The next attempt should be made without delay.
     is_urgent: bool,
-    /// Who waits for the thread.
+    /// The number of threads that are waiting for a flush.
     waiting: usize,
-    /// It takes no more lines.
+    /// The final line has been written or queued, and no more are accepted.
     has_last_line: bool,
     is_closed: bool,
 }
@@ -102,7 +104,7 @@ impl Queue {
         self.limit(QUEUE_BYTES_MAX);
     }
 
-    /// Lets the oldest lines go until the others have no more than `bytes`.
+    /// Drops the oldest lines until the rest fit into `bytes`.
     fn limit(&mut self, bytes: usize) {
         while bytes < self.bytes && 1 < self.lines.len() {
             let oldest = self.lines.pop_front().expect("not empty");
@@ -139,7 +141,7 @@ impl Output {
         self.take(line, false);
     }
 
-    /// Writes a line that stays the last, whatever other threads still have to say.
+    /// Writes the final line. Lines that other threads log afterwards are discarded.
     pub(super) fn write_last(&self, line: &str) {
         self.take(line, true);
     }
@@ -171,11 +173,11 @@ impl Output {
         shared.called.notify_one();
     }
 
-    /// The process may end soon. What waits for a reader gets room in the pipe, what failed is tried again now.
+    /// Prepares for process exit: enlarges the pipe to fit the queued lines, and retries a failed write immediately.
     pub(super) fn hurry(&self) {
         let mut queue = self.0.queue();
         if queue.is_busy {
-            // Nothing else can be enlarged.
+            // This fails for anything but a pipe.
             if rustix::pipe::fcntl_setpipe_size(&self.0.file, LAST_PIPE_BYTES).is_ok() {
                 queue.limit(LAST_BYTES);
             }
@@ -184,7 +186,7 @@ impl Output {
         }
     }
 
-    /// Waits until everything is written or the output fails, but not for long.
+    /// Waits until everything is written, the output fails, or the timeout `patience` expires.
     pub(super) fn settle(&self, patience: Duration) {
         let mut queue = self.0.queue();
         queue.waiting += 1;
@@ -193,7 +195,7 @@ impl Output {
         waited.unwrap_or_else(PoisonError::into_inner).0.waiting -= 1;
     }
 
-    /// Another way to the same file that never blocks.
+    /// A non-blocking descriptor for the same file, if there is one.
     pub(super) fn reopened(&self) -> Option<&OwnedFd> {
         match &self.0.at_once {
             Some(AtOnce::Reopened(file)) => Some(file),
@@ -216,7 +218,8 @@ impl AtOnce {
             FileType::Fifo | FileType::CharacterDevice => {
                 let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file));
                 let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::APPEND | OFlags::CLOEXEC | OFlags::NOCTTY;
-                // Without /proc, or as another user than who opened it, the thread writes everything.
+                // This fails without /proc, or if another user opened the file. The writer thread then writes
+                // everything.
                 rustix::fs::open(path, flags, Mode::empty()).ok().map(AtOnce::Reopened)
             }
             _ => None,
@@ -229,7 +232,7 @@ impl AtOnce {
             AtOnce::Reopened(file) => rustix::io::write(file, bytes),
             AtOnce::Socket => rustix::net::send(file, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL),
         };
-        // The thread meets the same error, if it lasts.
+        // If the error persists, the writer thread will encounter it too.
         written.unwrap_or(0)
     }
 }
@@ -298,7 +301,7 @@ impl Shared {
         }
     }
 
-    /// False when that is given up.
+    /// Writes all bytes, with retries. Returns false if it gives up because the output is failing and has been closed.
     fn write_all(&self, file: BorrowedFd<'_>, mut bytes: &[u8]) -> bool {
         while !bytes.is_empty() {
             let pause = match rustix::io::write(file, bytes) {

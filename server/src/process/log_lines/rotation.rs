@@ -1,8 +1,9 @@
-//! `--enable-log-rotation`, with etcd's names: a full `etcd.log` becomes `etcd-2006-01-02T15-04-05.000.log`, perhaps with `.gz`.
+//! Log rotation (`--enable-log-rotation`) with etcd's file names: a full `etcd.log` is renamed to
+//! `etcd-2006-01-02T15-04-05.000.log`, with `.gz` appended if it is compressed.
 //!
-//! Old files are compressed and removed by a thread of their own, for lines must not wait that long. While no new file can be made,
-//! the lines go on into the old one.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "the log is no part of the member")]
+//! A separate thread compresses and removes old files, so that log lines do not wait for that. While a new file cannot
+//! be created, lines continue to go to the old one.
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "logs are not member state")]
 
 use std::fs::{self, File};
 use std::io;
@@ -22,27 +23,28 @@ use crate::process::flags::log::Rotation;
 const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const DAY_SECONDS: u64 = 86_400;
 
-/// The file that is written to.
+/// The current log file and its rotation state.
 pub(super) struct Rotor {
     file: File,
     files: Files,
-    /// Has the old files looked after.
+    /// Signals the cleanup thread to compress and remove old files.
     tidy: SyncSender<()>,
     is_failing: bool,
 }
 
-/// The names of the present file and the old ones.
+/// The names of the current file and the rotated ones.
 #[derive(Clone)]
 struct Files {
     path: PathBuf,
     directory: PathBuf,
-    /// What stands before and behind the time in an old one's name.
+    /// The text before and after the timestamp in the name of a rotated file.
     around: (String, String),
     rotation: Rotation,
 }
 
 impl Rotor {
-    /// With its directory, which stands for the files: a descriptor of the first would keep its space for ever.
+    /// Opens the file and also returns a descriptor of its directory, to represent the output. A descriptor of the
+    /// first file would keep its disk space allocated after the file is removed.
     pub(super) fn open(path: &str, rotation: Rotation) -> io::Result<(OwnedFd, Rotor)> {
         let files = Files::of(std::path::absolute(path)?, rotation);
         fs::create_dir_all(&files.directory)?;
@@ -56,11 +58,11 @@ impl Rotor {
         Ok((directory.into(), Rotor { file, files, tidy, is_failing: false }))
     }
 
-    /// Where so many more bytes go.
+    /// Returns the file to write `bytes` more bytes to, after rotating it if necessary.
     pub(super) fn file_for(&mut self, bytes: usize) -> BorrowedFd<'_> {
         let outcome = self.make_room(bytes as u64);
         if let (Err(error), false) = (&outcome, self.is_failing) {
-            tracing::warn!(%error, "cannot rotate the log file, which grows on; check its directory");
+            tracing::warn!(%error, "cannot rotate the log file, so it keeps growing; check its directory");
         }
         self.is_failing = outcome.is_err();
         self.file.as_fd()
@@ -77,12 +79,12 @@ impl Rotor {
             return Ok(());
         }
         match fs::rename(path, old) {
-            // Somebody has removed it, or the last attempt came this far.
+            // The file was removed externally, or the previous attempt already renamed it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             renamed => renamed?,
         }
         self.file = append(path, present.mode())?;
-        // One wish that waits is enough.
+        // One pending signal is enough.
         let _ = self.tidy.try_send(());
         Ok(())
     }
@@ -115,7 +117,7 @@ impl Files {
         let mut old: Vec<_> = names.filter_map(dated).collect();
         old.sort();
         old.dedup();
-        // The oldest first: they make room for compressing.
+        // Start with the oldest files, because removing them frees space for compression.
         for (newer, (time, plain)) in old.iter().rev().enumerate().rev() {
             let days = u64::try_from(self.now().duration_since(*time).as_secs()).unwrap_or(0) / DAY_SECONDS;
             let packed = &plain.with_added_extension("gz");
@@ -131,7 +133,7 @@ impl Files {
     }
 }
 
-/// The plain one goes last: while it is there, the other is made anew.
+/// Compresses a file. The original is removed last, so an interrupted compression is redone from scratch.
 fn compress(plain: &Path, packed: &Path) -> io::Result<()> {
     let mut from = File::open(plain)?;
     let to = append(packed, from.metadata()?.mode())?;

@@ -1,4 +1,4 @@
-//! `check`: what is corrupt in a data directory, what is lost by that, and what to do.
+//! `util check`: reports what is corrupt in a data directory, what data is lost as a result, and how to recover.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -78,10 +78,10 @@ async fn advice(report: &Report, directory: &Directory) -> String {
     let has_other_voters = directory.has_other_voters();
     let main = match report.verdict {
         Verdict::Intact if report.awaits_entries => "Start the member.".to_owned(),
-        Verdict::Intact => "Nothing has to be done.".to_owned(),
+        Verdict::Intact => "No action is needed.".to_owned(),
         Verdict::Harmless => "Nothing that the member needs is affected. Check the disk.".to_owned(),
         Verdict::Degraded if has_other_voters => {
-            "Start the member, which gets what it has lost from the other members. Check the disk.".to_owned()
+            "Start the member; it recovers the lost data from the other members. Check the disk.".to_owned()
         }
         Verdict::Degraded => {
             format!("The member starts, but it has no peer to repair it from. To get the data back, {RESTORE}.")
@@ -96,8 +96,8 @@ async fn advice(report: &Report, directory: &Directory) -> String {
              --force` on the original, and replace the learners."
         ),
         Verdict::Unusable => format!(
-            "To get the data back, {RESTORE}. To go on without what is lost, {COPY}, and run `evenkeel util accept-loss` on the \
-             original."
+            "To get the data back, {RESTORE}. To continue without the lost data, {COPY}, and run `evenkeel util \
+             accept-loss` on the original."
         ),
     };
     let is_unusable = report.verdict == Verdict::Unusable;
@@ -107,7 +107,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
         (true, &main),
         (
             is_unusable && !lacks_wal && report.lost_entries.is_none(),
-            "Accepting the loss keeps the entries beyond the corruption, as far as they are intact.",
+            "Accepting the loss keeps the intact entries that follow the corruption.",
         ),
         (
             report.awaits_entries && !is_unusable,
@@ -116,7 +116,7 @@ async fn advice(report: &Report, directory: &Directory) -> String {
         ),
         (
             0 < report.lost_values && !has_other_voters,
-            "To be rid of a lost value, overwrite or delete its key and then compact.",
+            "To get rid of a lost value, overwrite or delete its key and then compact.",
         ),
     ];
     sentences.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect::<Vec<_>>().join(" ")

@@ -1,4 +1,4 @@
-//! Completions for shells, made of the table of flags and of the commands of `util`.
+//! Shell completions, generated from the flag table and the `util` commands.
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, ValueHint};
@@ -6,7 +6,8 @@ use clap_complete::Shell;
 
 use crate::process::flags::table::{Flag, Kind};
 
-/// For the program as it was `called`: `etcdutl` has the commands of `util` alone.
+/// Generates the completion script for the name by which the program was `called`. As `etcdutl`, it has only the `util`
+/// commands.
 pub fn script(shell: Shell, called: &'static str, util: Command) -> String {
     let (program, mut command) = match called.split_once(' ') {
         Some((program, _)) => {

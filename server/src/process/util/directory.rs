@@ -1,4 +1,4 @@
-//! `status` and `accept-loss`, and how all commands on a data directory open it.
+//! `util status` and `util accept-loss`, and the code with which all commands open a data directory.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ use super::table::{Align, printable, table};
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 pub struct DataDir {
-    /// The data directory.
+    /// Path to the data directory.
     dir: Option<PathBuf>,
-    /// The data directory, as the member's flag of this name gives it.
+    /// Path to the data directory, as an alternative to the positional argument.
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }
@@ -92,7 +92,7 @@ async fn describe(dir: &Path, directory: &Directory) -> Value {
     let problem = directory.refusal().or(loss).or(replayed.as_ref().err().cloned());
     let state = replayed.as_ref().unwrap_or(&directory.checkpoint.state);
     let members = if replayed.is_ok() { &state.cluster().members } else { &cluster.members };
-    // The revision of entries beyond a corruption is not known.
+    // The revision is unknown if there are entries after a corrupt region.
     let is_replayed = survey.is_some_and(|survey| survey.last() == last);
     let revision = replayed.as_ref().ok().filter(|_| is_replayed).map(|state| state.store.revision().0);
     json!({
@@ -164,7 +164,7 @@ fn side_by_side(all: &[Value]) -> String {
     lines.join("\n")
 }
 
-/// Gives up what is lost, and says what that was.
+/// Discards the unreadable entries and reports which ones were lost.
 pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), String> {
     let named = |why: String| format!("{}: {}", dir.display(), without_advice(&why));
     let directory = Directory::read(open(dir, true)?).await.map_err(named)?;
@@ -181,15 +181,15 @@ pub async fn accept_loss(dir: &Path, force: bool, format: Format) -> Result<(), 
         "revision": revision,
     });
     let given_up = match lost {
-        Some((first, last)) if first == last => format!("Entry {first} and any later ones were given up."),
-        Some((first, last)) => format!("Entries {first} to {last} and any later ones were given up."),
-        None => "The unreadable part of the WAL was given up. No entry is known to be lost.".to_owned(),
+        Some((first, last)) if first == last => format!("Entry {first} and any later ones were discarded."),
+        Some((first, last)) => format!("Entries {first} to {last} and any later ones were discarded."),
+        None => "The unreadable part of the WAL was discarded. No entry is known to be lost.".to_owned(),
     };
     let revision = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
     print(&match format {
         Format::Json => outcome.to_string(),
         Format::Fields => fields(&outcome),
-        _ if accepted.is_none() => "The member starts from this directory as it is. Nothing was changed.".to_owned(),
+        _ if accepted.is_none() => "The member can start from this directory as it is. Nothing was changed.".to_owned(),
         _ => format!(
             "{given_up} The member can now start{revision}.\nRun `evenkeel util check` to see whether values are lost too. \
              Restart clients that cache or watch, such as kube-apiserver, because they may have seen later revisions."

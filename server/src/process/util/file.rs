@@ -1,4 +1,4 @@
-//! A backup in the file system, which says how far it has been read.
+//! Reads a snapshot file from the file system and reports progress.
 
 use std::fs::File;
 use std::io;
@@ -12,23 +12,23 @@ use evenkeel_storage::bbolt::Source;
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(3);
 
-/// An open backup.
+/// An open snapshot file.
 pub struct BackupFile {
     file: File,
     size: u64,
     passes: u64,
-    /// Bytes read, and when that was told last.
+    /// The number of bytes read, and the time of the last progress report.
     progress: Mutex<(u64, Instant)>,
 }
 
 impl BackupFile {
-    /// One that will be read so many times.
+    /// Opens a file that will be read `passes` times. The count is used to compute the progress.
     pub fn open(path: &Path, passes: u64) -> Result<BackupFile, String> {
         let open = || {
-            // Before it is opened: that would wait for whoever writes a pipe.
+            // Check the file type first, because opening a named pipe would block until it has a writer.
             let metadata = path.metadata()?;
             if !metadata.is_file() {
-                return Err(io::Error::other("it is no plain file"));
+                return Err(io::Error::other("it is not a regular file"));
             }
             let file = File::open(path)?;
             if let Err(std::fs::TryLockError::WouldBlock) = file.try_lock_shared() {

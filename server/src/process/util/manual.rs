@@ -1,4 +1,5 @@
-//! The manual pages, made of what `--help` is made of. They have no date, so that a package can be built again bit for bit.
+//! The man pages, generated from the same definitions as `--help`. They contain no date, so that package builds are
+//! reproducible.
 
 use std::path::Path;
 
@@ -8,13 +9,18 @@ use roff::{Roff, bold, italic, roman};
 
 use crate::process::flags::table::{FLAGS, Kind};
 
-const SERVER: &str = "Runs one member of a cluster, with the flags of etcd 3.7. A flag that is true or false takes its value \
-    only behind an equals sign. Durations are written as 100ms, 5s or 1h30m, lists with commas.";
-const ENVIRONMENT: &str = "Every flag is a variable too: --data-dir is ETCD_DATA_DIR. Only one of the two may be set. \
-    Beside --config-file neither counts. NOTIFY_SOCKET and WATCHDOG_USEC are used as systemd sets them.";
-const SIGNALS: &str = "On SIGTERM or SIGINT a member hands over its leadership, answers the requests that it has taken, \
-    and dies by the signal. A second signal ends it at once.";
-const EXITS: &str = "0 after --help and --version, and for a member that was removed; 2 for wrong usage; otherwise 1.";
+const SERVER: &str = "Runs one member of an Evenkeel cluster. The flags are those of etcd 3.7. A boolean flag takes \
+    a value only after an equals sign, as in --pre-vote=false. Durations are written as 100ms, 5s or 1h30m, and \
+    lists are comma-separated.";
+const ENVIRONMENT: &str = "Every flag can also be set with an environment variable, such as ETCD_DATA_DIR for \
+    --data-dir. Setting both a flag and its variable is an error. If --config-file is set, other flags and their \
+    variables are ignored. NOTIFY_SOCKET and WATCHDOG_USEC are used for systemd's readiness notification and \
+    watchdog.";
+const SIGNALS: &str = "SIGTERM or SIGINT starts a graceful shutdown: the member transfers leadership if it is the \
+    leader, completes the requests that it has accepted, and then terminates with the same signal. A second signal \
+    terminates it immediately.";
+const EXITS: &str = "0 after --help or --version, and when the member has been removed from the cluster; 2 for a \
+    usage error; 1 for any other error.";
 
 /// Writes both pages.
 pub fn write(dir: &Path, util: Command) -> Result<(), String> {
@@ -43,8 +49,7 @@ fn sections(page: &mut Roff, sections: &[(&str, &str)]) {
 }
 
 fn of_server() -> Roff {
-    let mut page =
-        begin("evenkeel", "replicated key-value store that speaks etcd's protocol", "evenkeel [FLAG]...", SERVER);
+    let mut page = begin("evenkeel", "etcd-compatible replicated key-value store", "evenkeel [FLAG]...", SERVER);
     page.control("SH", ["OPTIONS"]);
     for &(section, flags) in FLAGS {
         page.control("SS", [section]);
@@ -71,10 +76,11 @@ fn of_server() -> Roff {
 }
 
 fn of_util(util: Command) -> Roff {
-    let description = "Called by the name etcdutl, the program takes these commands without the word util.";
+    let description = "Offline tools for snapshot files and for the data directories of stopped members. When the \
+        program is invoked under the name etcdutl, it accepts these commands without the word util.";
     let mut page = begin(
         "evenkeel-util",
-        "work on backups and data directories, without a running member",
+        "offline tools for snapshot files and data directories",
         "evenkeel util COMMAND [OPTION]...",
         description,
     );
@@ -82,7 +88,7 @@ fn of_util(util: Command) -> Roff {
     arguments(&mut page, &util);
     page.control("SH", ["COMMANDS"]);
     commands(&mut page, "", &util);
-    let exits = "0 on success, 128 for wrong usage, otherwise 1.";
+    let exits = "0 on success, 128 for a usage error, 1 for any other error.";
     sections(&mut page, &[("EXIT STATUS", exits), ("SEE ALSO", "evenkeel(1), etcdctl(1)")]);
     page
 }

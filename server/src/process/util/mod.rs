@@ -1,5 +1,10 @@
-//! `evenkeel util`: work on files, without a running member. The commands on backups are `etcdutl`'s.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "an operator's files, and no member runs")]
+//! `evenkeel util`: offline tools that work on files and need no running member. The commands for snapshot files are
+//! compatible with `etcdutl`.
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "these commands work on an operator's files while no member runs"
+)]
 
 mod check;
 mod completion;
@@ -23,78 +28,83 @@ pub use restore::UNFINISHED;
 
 const EXIT_BAD_ARGUMENTS: u8 = 128;
 const MIGRATE_INSTEAD: &str =
-    "members migrate their data while they run; to go down a release, use `etcdctl downgrade enable`";
+    "members migrate their data automatically while they run; to downgrade, use `etcdctl downgrade enable`";
 const BBOLT_INSTEAD: &str =
-    "a data directory has no bbolt file; `etcdctl snapshot save` makes one, which etcd's tools read";
+    "an Evenkeel data directory has no bbolt file; `etcdctl snapshot save` creates one that etcd's tools can read";
 
-/// Work on backups and data directories, without a running member.
+/// Offline tools for snapshot files and the data directories of stopped members.
 #[derive(Parser)]
 #[command(name = "util", infer_subcommands = true, args_override_self = true)]
 struct Util {
     #[command(subcommand)]
     command: Command,
-    /// The output format.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     write_out: status::Format,
-    /// Accepted, no effect: no lock is waited for.
+    /// Accepted for compatibility with etcdutl. No effect: these commands never wait for a lock.
     #[arg(long, global = true, hide = true)]
     timeout: Option<String>,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Backups of Evenkeel or etcd, as `etcdctl snapshot save` makes them.
+    /// Inspect or restore a snapshot file that `etcdctl snapshot save` took from Evenkeel or etcd.
     // The aliases keep abbreviations working that were unique before other commands began with the same letter.
     #[command(subcommand, alias = "s")]
     Snapshot(Snapshot),
-    /// Print the IDs, term, last index, revision, members and format of data directories, and say which one is the newest.
+    /// Print the IDs, term, last index, revision, members and data format of data directories, and report which one is
+    /// the most up to date.
     #[command(group = clap::ArgGroup::new("directories").required(true).multiple(true))]
     Status {
-        /// The data directories.
+        /// Paths to the data directories.
         #[arg(group = "directories")]
         dirs: Vec<PathBuf>,
-        /// A data directory, as the member's flag of this name gives it. It may be repeated.
+        /// Path to a data directory, as an alternative to the positional arguments. Can be repeated.
         #[arg(long, group = "directories")]
         data_dir: Vec<PathBuf>,
     },
-    /// Verify every checksum of a data directory, and say what is lost and what to do. Exits with 1 if anything is corrupt.
+    /// Verify every checksum in a data directory, and report what is lost and how to recover. Exits with status 1 if
+    /// anything is corrupt.
     Check(directory::DataDir),
-    /// The write-ahead log of a data directory.
+    /// Inspect the write-ahead log (WAL) of a data directory.
     #[command(subcommand)]
     Wal(Wal),
-    /// Give up the entries that a corrupt WAL has lost, so that the member starts without them. Copy the directory first.
+    /// Discard the entries that cannot be read from a corrupt WAL, so that the member can start without them. Copy the
+    /// directory first.
     AcceptLoss {
         #[command(flatten)]
         dir: directory::DataDir,
-        /// Do it even if the cluster has other members, or the whole WAL is missing. That can lose writes which still exist.
+        /// Proceed even if the cluster has other members or the entire WAL is missing. This can discard writes that
+        /// could still be recovered.
         #[arg(long)]
         force: bool,
     },
-    /// Print the hash of a backup's history, as `etcdctl endpoint hashkv` does of a member's. Needs the backup's size in memory.
+    /// Print the hash of a snapshot file's key-value history, as `etcdctl endpoint hashkv` does for a member. Needs
+    /// about as much memory as the size of the file.
     Hashkv {
-        /// The backup.
+        /// Path to the snapshot file.
         file: PathBuf,
-        /// Up to this revision; 0 is the newest.
+        /// Hash the history up to this revision. 0 means the latest revision.
         #[arg(long, default_value_t, value_parser = clap::value_parser!(i64).range(0..))]
         rev: i64,
     },
-    /// Does nothing, and succeeds: a member gives space back by itself.
+    /// Do nothing and succeed, for compatibility with etcdutl. A member reclaims disk space automatically.
     Defrag {
-        /// The data directory.
+        /// Path to the data directory.
         #[arg(long)]
         data_dir: PathBuf,
     },
     /// Print the version.
     Version,
-    /// Print completions for a shell.
+    /// Print a shell completion script.
     #[command(alias = "c")]
     Completion {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages evenkeel.1 and evenkeel-util.1.
+    /// Write the man pages evenkeel.1 and evenkeel-util.1.
     Manual {
-        /// Where to.
+        /// Directory to write the pages to.
         dir: PathBuf,
     },
     #[command(hide = true)]
@@ -103,7 +113,7 @@ enum Command {
     Backup(Anything),
 }
 
-/// The arguments of a command that is only answered with advice.
+/// The arguments of an unsupported command, which only prints what to use instead.
 #[derive(clap::Args)]
 struct Anything {
     #[arg(allow_hyphen_values = true, trailing_var_arg = true, hide = true)]
@@ -112,22 +122,24 @@ struct Anything {
 
 #[derive(Subcommand)]
 enum Wal {
-    /// Print one line for each record, with keys but without values. Exits with 1 if a record is corrupt.
+    /// Print one line for each WAL record, with keys but without values. Exits with status 1 if a record is corrupt.
     Dump(wal::DumpArgs),
 }
 
 #[derive(Subcommand)]
 enum Snapshot {
-    /// Check a backup; print its hash, revision, number of keys, size and version.
+    /// Verify a snapshot file and print its hash, revision, number of keys, size and storage version.
     Status {
-        /// The backup.
+        /// Path to the snapshot file.
         file: PathBuf,
     },
-    /// Make the data directory of one member of a new cluster. Run it for each member, with the same file.
+    /// Restore a snapshot file to the data directory of one member of a new cluster. Run it once for each member, with
+    /// the same file.
     Restore(Box<restore::Restore>),
 }
 
-/// Runs the command that follows the first of `arguments`. `called` is what was typed before it.
+/// Runs a `util` command. The first of `arguments` is skipped, and `called` is the command prefix shown in usage
+/// messages.
 pub fn main(called: &'static str, arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let matches = Util::command().bin_name(called).try_get_matches_from(arguments);
     let Util { command, write_out, .. } = match matches.and_then(|matches| Util::from_arg_matches(&matches)) {
@@ -168,9 +180,9 @@ async fn run(command: Command, called: &'static str, format: status::Format) -> 
         Command::Defrag { data_dir } => {
             let shown = data_dir.display();
             if data_dir.join("member/snap/db").exists() || !data_dir.join("member").is_dir() {
-                return Err(format!("{shown} is no data directory of Evenkeel; check --data-dir"));
+                return Err(format!("{shown} is not an Evenkeel data directory; check --data-dir"));
             }
-            print(&format!("nothing to do for {shown}: a member gives space back by itself after a compaction"))
+            print(&format!("nothing to do for {shown}: a member reclaims disk space automatically after a compaction"))
         }
         Command::Version => {
             let (server, api) = (Release::NEWEST.server(), Release::NEWEST);
@@ -187,7 +199,7 @@ fn print(text: &str) -> Result<(), String> {
     writeln!(std::io::stdout(), "{text}").map_err(|error| format!("cannot print: {error}"))
 }
 
-/// Work goes on when nobody listens.
+/// Prints a line to standard error. A write error is ignored, so that the command continues if the stream is closed.
 fn tell(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

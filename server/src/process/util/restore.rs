@@ -1,4 +1,5 @@
-//! `snapshot restore`: the data are made beside their place, and get their name when they are whole.
+//! `util snapshot restore`. The data is written to a temporary directory, which is renamed to `member` once it is
+//! complete.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,43 +17,49 @@ use super::file::BackupFile;
 use super::tell;
 use crate::process::flags::{go, urls};
 
-/// In a data directory, until it is restored. No member starts beside it: it would found an empty cluster.
+/// The name of the temporary directory inside the data directory. A member does not start while it exists, because the
+/// member would bootstrap an empty cluster.
 pub const UNFINISHED: &str = "member.restoring";
 
 #[derive(clap::Args)]
 pub struct Restore {
-    /// The backup.
+    /// Path to the snapshot file.
     file: PathBuf,
-    /// Where the data go; empty or absent [default: NAME.etcd]
+    /// Path to the data directory to create; must be empty or not exist [default: NAME.etcd]
     #[arg(long)]
     data_dir: Option<String>,
-    /// This member's name.
+    /// Human-readable name of this member.
     #[arg(long, default_value = "default")]
     name: String,
-    /// All members of the new cluster, as NAME=URL,... [default: this member alone]
+    /// All members of the new cluster, as NAME=URL,... [default: only this member]
     #[arg(long)]
     initial_cluster: Option<String>,
-    /// Tells clusters with equal URLs apart.
+    /// Token from which the new cluster ID and member IDs are derived. It distinguishes clusters that have the same
+    /// URLs.
     #[arg(long, default_value = "etcd-cluster")]
     initial_cluster_token: String,
-    /// Where the others reach this member [default: as in --initial-cluster, else port 2380 of localhost]
+    /// Comma-separated peer URLs of this member [default: as in --initial-cluster, otherwise port 2380 on localhost]
     #[arg(long)]
     initial_advertise_peer_urls: Option<String>,
-    /// Go on so many revisions later, so that no client sees a revision twice. For Kubernetes: 1000000000.
+    /// Add this number to the restored revision, so that clients never see a revision reused. Requires
+    /// --mark-compacted. For Kubernetes, use 1000000000.
     #[arg(long, default_value_t)]
     bump_revision: u64,
-    /// Compact all history, so that watchers list anew. Goes with --bump-revision.
+    /// Mark all history as compacted, so that watchers have to list again. Required with --bump-revision, and allowed
+    /// only with it.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t)]
     #[arg(default_missing_value = "true", value_parser = boolean, value_name = "BOOL")]
     mark_compacted: bool,
-    /// Take a file without a SHA-256, such as member/snap/db of a stopped etcd.
+    /// Do not verify the file's SHA-256 hash. Required for a file that has none, such as member/snap/db of a stopped
+    /// etcd.
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_value_t)]
     #[arg(default_missing_value = "true", value_parser = boolean, value_name = "BOOL")]
     skip_hash_check: bool,
-    /// Where the log goes, as the member will be told; empty or absent [default: in the data directory]
+    /// Path to a separate WAL directory; must be empty or not exist. Start the member with the same --wal-dir [default:
+    /// inside the data directory]
     #[arg(long)]
     wal_dir: Option<String>,
-    /// Accepted, no effect.
+    /// Accepted for compatibility with etcdutl. No effect.
     #[arg(long, hide = true)]
     initial_memory_map_size: Option<u64>,
 }
@@ -62,19 +69,19 @@ fn boolean(text: &str) -> Result<bool, &'static str> {
 }
 
 impl Restore {
-    /// What is wrong with the flags alone.
+    /// The error message if the flags conflict with each other.
     pub fn contradiction(&self) -> Option<&'static str> {
         ((0 < self.bump_revision) != self.mark_compacted)
             .then_some("--mark-compacted required if --bump-revision > 0, and allowed only then")
     }
 
-    /// `--wal-dir`, unless the log comes to lie there anyway.
+    /// `--wal-dir` as an absolute path, unless it names the default location of the WAL.
     fn log_apart(&self, directory: &Path) -> Option<PathBuf> {
         let usual = std::path::absolute(directory.join("member").join(WAL_DIR)).ok();
         std::path::absolute(self.wal_dir.as_ref()?).ok().filter(|dir| Some(dir) != usual.as_ref())
     }
 
-    /// Leaves nothing in `log` when it fails.
+    /// Restores the snapshot to `disk`. On failure, it removes the files that it wrote to the WAL directory `log`.
     async fn fill(
         &self,
         config: &Config,
@@ -88,7 +95,7 @@ impl Restore {
         let options = Options { skip_hash_check: self.skip_hash_check, bump_revision: self.bump_revision };
         let restored = restore(config, &disk, file, options).await;
         drop(disk);
-        // It had no files before.
+        // The directory had no files before the restore, so all of them can be removed.
         if let (Err(_), Some(log)) = (&restored, log) {
             fs::read_dir(log).into_iter().flatten().flatten().for_each(|file| drop(fs::remove_file(file.path())));
             if !existed {
@@ -114,9 +121,10 @@ impl Restore {
         if let Some(told) = &self.initial_advertise_peer_urls
             && initial_cluster.iter().any(|(name, urls)| *name == self.name && !address::same(urls, &own))
         {
-            // No error: one may be a name for the other.
+            // This is only a warning, because one URL may be a DNS name for the other.
             tell(&format!(
-                "Warning: the others will seek this member where --initial-cluster says, which is not {told}"
+                "Warning: other members will connect to this member at its URL in --initial-cluster, which differs \
+                 from {told}"
             ));
         }
         Ok(Config {
@@ -132,14 +140,14 @@ impl Restore {
         })
     }
 
-    /// Leaves whole data, or none.
+    /// Restores the snapshot. The result is either a complete data directory or none.
     pub async fn run(&self) -> Result<(), String> {
         let config = self.config()?;
         let file = BackupFile::open(&self.file, if self.skip_hash_check { 2 } else { 3 })?;
         let (shown, directory) = (&config.data_dir, Path::new(&config.data_dir));
         let existed = match fs::read_dir(directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => false,
-            // A volume of its own is as empty as it gets.
+            // The root of a dedicated volume contains `lost+found`, and still counts as empty.
             Ok(mut names) => names
                 .all(|it| it.is_ok_and(|it| it.file_name() == "lost+found"))
                 .then_some(true)

@@ -1,4 +1,5 @@
-//! `snapshot status` and `hashkv`. Unlike `etcdutl` the first checks the SHA-256: people run it to learn whether a backup is good.
+//! `util snapshot status` and `util hashkv`. Unlike in `etcdutl`, `snapshot status` verifies the SHA-256 hash, because
+//! operators run it to find out whether a backup is valid.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,7 +11,7 @@ use evenkeel_mvcc::{Key, VersionKind, VersionRow};
 use super::file::BackupFile;
 use super::table::{Align, table};
 
-/// How a status is printed.
+/// The output format.
 #[derive(Clone, Copy, Default, clap::ValueEnum)]
 pub enum Format {
     #[default]
@@ -20,7 +21,7 @@ pub enum Format {
     Fields,
 }
 
-/// The keys that live.
+/// The keys that exist at the latest revision.
 #[derive(Default)]
 struct Live(BTreeSet<Key>);
 
@@ -36,12 +37,14 @@ impl Versions for Live {
     }
 }
 
-/// Prints the status of a backup that has no fault.
+/// Verifies a snapshot file and prints its status.
 pub async fn print(path: &Path, format: Format) -> Result<(), String> {
     let (file, mut live) = (BackupFile::open(path, 2)?, Live::default());
     let named = |fault: Fault| format!("{}: {fault}", path.display());
     match read::verify(&file) {
-        Err(Fault::NoChecksum) => super::tell("Warning: the file has no sha256; to restore it takes --skip-hash-check"),
+        Err(Fault::NoChecksum) => {
+            super::tell("Warning: the file has no sha256 hash; restoring it requires --skip-hash-check")
+        }
         verified => verified.map_err(named)?,
     }
     let Contents { hash, revision, bytes, version, .. } = read::read(&file, &mut live).await.map_err(named)?;
@@ -65,7 +68,7 @@ pub async fn print(path: &Path, format: Format) -> Result<(), String> {
     super::print(&text)
 }
 
-/// Prints the hash of a backup's history.
+/// Prints the hash of a snapshot file's key-value history.
 pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<(), String> {
     let found = evenkeel::restore::hash::of_backup(&BackupFile::open(path, 1)?, revision).await;
     let (hash, revision, compacted) = found.map_err(|why| format!("{}: {why}", path.display()))?;
@@ -80,7 +83,7 @@ pub async fn print_hash(path: &Path, revision: i64, format: Format) -> Result<()
     })
 }
 
-/// Rounded as `etcdutl` rounds it.
+/// Formats a size with the same rounding as `etcdutl`.
 fn size(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1_000);
     let number = (bytes as f64 / 1_000_u64.pow(power) as f64 * 10.0).round() / 10.0;

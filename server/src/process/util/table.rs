@@ -1,13 +1,13 @@
 //! Tables in the style of `etcdutl`.
 
-/// Where a cell's text stands in its column.
+/// The alignment of a cell's text in its column.
 #[derive(Clone, Copy)]
 pub enum Align {
     Left,
     Right,
 }
 
-/// Draws a table. Every row has a cell for each head.
+/// Renders a table. Every row must have one cell for each heading.
 pub fn table(heads: &[impl AsRef<str>], rows: &[Vec<String>], align: Align) -> String {
     let width = |column: usize| {
         let cells = rows.iter().map(|row| row[column].as_str()).chain([heads[column].as_ref()]);

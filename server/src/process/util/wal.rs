@@ -1,4 +1,5 @@
-//! `wal dump`: one line for each record. It shows keys and sizes, but no values, password hashes or tokens.
+//! `util wal dump`: prints one line for each WAL record. It shows keys and sizes, but no values, password hashes or
+//! tokens.
 
 use std::io::{self, BufWriter, Write};
 
@@ -18,10 +19,10 @@ use super::table::printable;
 pub struct DumpArgs {
     #[command(flatten)]
     dir: DataDir,
-    /// Print only entries, from this index on.
+    /// Print only Raft entries, starting at this index.
     #[arg(long, value_name = "INDEX")]
     start_index: Option<u64>,
-    /// Print only entries, up to and including this index.
+    /// Print only Raft entries, up to and including this index.
     #[arg(long, value_name = "INDEX")]
     end_index: Option<u64>,
 }
@@ -35,7 +36,7 @@ struct Line {
 }
 
 impl DumpArgs {
-    /// Prints as it reads, because a WAL may be larger than the memory. Fails if a batch is corrupt.
+    /// Prints records as it reads them, because a WAL may not fit in memory. Fails if a batch is corrupt.
     pub async fn run(&self, format: Format) -> Result<(), String> {
         let dir = self.dir.path();
         let named = |why: &dyn std::fmt::Display| format!("{}: {why}", dir.display());
