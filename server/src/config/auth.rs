@@ -1,44 +1,44 @@
-//! How callers prove their names. Who exists, and may do what, is no configuration: it is in the state.
+//! Authentication settings. Users, roles and permissions are not configuration; they are part of the replicated state.
 
 use std::time::Duration;
 
-/// etcd's cost of a hash: 2^10 rounds.
+/// etcd's default bcrypt cost: 2^10 rounds.
 pub const BCRYPT_COST: u32 = 10;
-/// etcd's life of a token, of both kinds.
+/// etcd's default TTL for both simple tokens and JWTs.
 pub const TOKEN_TTL: Duration = Duration::from_secs(300);
 
-/// How callers prove their names.
+/// How clients authenticate.
 #[derive(Clone, Debug)]
 pub struct AuthConfig {
-    /// What a login gives.
+    /// The type of token that a login returns.
     pub tokens: Tokens,
-    /// A simple token lives so long after its last use, a signed one after the login.
+    /// A simple token expires this long after its last use, and a JWT this long after the login.
     pub token_ttl: Duration,
-    /// Of new passwords' hashes.
+    /// The bcrypt cost for hashing new passwords.
     pub bcrypt_cost: u32,
-    /// Who has no token is the user that the common name of its certificate says.
+    /// Whether a request without a token runs as the user named by the common name of the client's certificate.
     pub by_certificate: bool,
 }
 
 /// `--auth-token`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tokens {
-    /// Nobody logs in.
+    /// No tokens are issued.
     None,
-    /// Random ones, which members remember.
+    /// Random tokens that the members keep in memory.
     Simple,
-    /// Signed ones.
+    /// Signed JSON Web Tokens.
     Jwt(JwtKeys),
 }
 
-/// What tokens are signed with.
+/// The signing method and keys for JWTs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct JwtKeys {
-    /// Such as `RS256`.
+    /// The signing method, such as `RS256`.
     pub method: String,
-    /// The file; without one, tokens are verified and none is given.
+    /// Path to the private key. Without it, tokens are verified but not issued.
     pub private: Option<String>,
-    /// The file; it follows from the private one.
+    /// Path to the public key. Without it, the key is derived from the private key.
     pub public: Option<String>,
 }
 

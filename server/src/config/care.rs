@@ -1,24 +1,25 @@
-//! How a member looks after its data, and how much it takes on.
+//! Settings for corruption checks and repair, and the resource limits for clients.
 
 use std::time::Duration;
 
-/// When data are checked, and what follows when they are damaged.
+/// When a member checks its data, and what it does about corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checks {
-    /// Compare with the others before the first client is served (gate `InitialCorruptCheck`).
+    /// Compare data hashes with the other members before serving clients (feature gate `InitialCorruptCheck`).
     pub at_start: bool,
-    /// Compare with the others, and read every value back, this often (`--corrupt-check-time`).
+    /// The interval at which to compare hashes and read back every value (`--corrupt-check-time`).
     pub every: Option<Duration>,
-    /// Compare this often, so also after each compaction (gate `CompactHashCheck`, `--compact-hash-check-time`).
+    /// The interval at which to compare hashes, whether or not there has been a compaction (feature gate
+    /// `CompactHashCheck`, `--compact-hash-check-time`).
     pub after_compaction: Option<Duration>,
-    /// A damaged member gets the data of the others (`--auto-repair`).
+    /// Repair corrupt data from the other members (`--auto-repair`).
     pub repair: bool,
-    /// With `repair`: one that is too damaged to start comes back as a new member.
+    /// Together with `repair`: a member whose data is too corrupt to start from rejoins as a new member.
     pub rejoin: bool,
 }
 
 impl Checks {
-    /// Of a server as it ships. Comparing costs a message, for the hash of the state is always at hand.
+    /// The defaults. A comparison costs only one message per member, because the state hash is always up to date.
     pub const USUAL: Checks = Checks {
         at_start: true,
         every: None,
@@ -26,12 +27,12 @@ impl Checks {
         repair: true,
         rejoin: true,
     };
-    /// Nothing is checked but the checksums of what is read.
+    /// No checks other than the checksums of the data that is read.
     pub const NONE: Checks =
         Checks { at_start: false, every: None, after_compaction: None, repair: false, rejoin: false };
 }
 
-/// How much clients may have of one member. Each is at least 1.
+/// Limits on the resources that clients can use on one member. Each is at least 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
     /// `--max-watchers`
@@ -40,24 +41,26 @@ pub struct Capacity {
     pub watchers_per_stream: usize,
     /// `--max-watch-streams`
     pub watch_streams: usize,
-    /// Leases of the cluster, beyond which this member proposes no further one (`--max-leases`).
+    /// The number of leases in the cluster at which this member stops granting new ones (`--max-leases`).
     pub leases: usize,
-    /// Reads of many keys that are worked on at a time; the others wait (`--max-long-reads`).
+    /// Large range requests that are processed concurrently; further ones wait (`--max-long-reads`).
     pub long_reads: usize,
-    /// Fewer if the limit of open files says so (`--max-client-connections`).
+    /// Client connections. The open-file limit can lower this (`--max-client-connections`).
     pub client_connections: usize,
-    /// Unary calls that are worked on, beyond which each connection has a sixteenth of its share (`--max-calls-in-flight`).
+    /// Concurrent unary requests at which each connection is limited to 1/16 of `calls_per_connection`
+    /// (`--max-calls-in-flight`).
     pub calls_in_flight: usize,
-    /// Unary calls of one connection that are worked on; the others wait (`--max-calls-per-connection`).
+    /// Unary requests of one connection that are processed concurrently; further ones wait
+    /// (`--max-calls-per-connection`).
     pub calls_per_connection: usize,
-    /// The memory that clients can make the member hold, for requests, responses and buffers (`--max-bytes-in-flight`).
+    /// The memory budget, in bytes, for client requests, responses and buffers (`--max-bytes-in-flight`).
     pub bytes_in_flight: usize,
-    /// Bytes of requests that one connection may have under way (`--max-bytes-per-connection`).
+    /// Total bytes of the in-flight requests of one connection (`--max-bytes-per-connection`).
     pub bytes_per_connection: usize,
 }
 
 impl Capacity {
-    /// Of a server as it ships.
+    /// The defaults.
     pub const USUAL: Capacity = Capacity {
         watchers: 1 << 20,
         watchers_per_stream: 1 << 17,

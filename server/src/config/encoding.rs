@@ -1,11 +1,11 @@
-//! The encodings in which people save text files.
+//! Decodes text files in the encodings that editors commonly use.
 
-/// The text of a file: UTF-8, or the UTF-16 that some editors and shells save, which begins with a mark.
+/// Decodes a file that is in UTF-8, or in UTF-16 with a byte-order mark, as some editors and shells write it.
 pub fn decoded(bytes: Vec<u8>) -> Result<String, String> {
     let sixteen = |unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes[2..].as_chunks::<2>();
         let units: Vec<u16> = units.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or_else(|| "it is not whole UTF-16".to_owned())
+        String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or_else(|| "it is not valid UTF-16".to_owned())
     };
     match &bytes[..] {
         [0xff, 0xfe, ..] => return sixteen(u16::from_le_bytes),

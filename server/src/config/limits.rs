@@ -1,29 +1,30 @@
-//! The limits that shape what a member does under load: how much waits, how much goes at once, how often it looks.
+//! Internal limits that determine how a member behaves under load: queue sizes, batch sizes and polling intervals.
 //!
-//! Nobody sets them in a server: each has one value that serves. They stand here together because each hides code that
-//! runs only when it is reached, and a simulation that reaches none of them finds no bug there: it draws them, down to
-//! the least that is legal ([`Limits::check`]). Where that is more than one, a member with less would not only be slow: it
-//! would refuse or lose what a healthy cluster is asked for.
+//! In production they keep their defaults, except for the few that a `--max-*` flag sets or scales. They are collected
+//! here because each guards code that runs only when the limit is reached, and a simulation that never reaches a limit
+//! cannot find bugs in that code. The simulator therefore picks random values, down to each limit's minimum
+//! ([`Limits::check`]). Where the minimum is above 1, a lower value would not just be slow: the member would reject or
+//! lose requests that a healthy cluster must serve.
 //!
-//! Not here: what refuses bad input (sizes of requests, watchers per stream), and how long something is worked on before
-//! others have a turn. A simulation cannot tell those values apart.
+//! Limits that reject bad input (request sizes, watchers per stream) and time slices for fairness are not listed here,
+//! because a simulation cannot distinguish their values.
 
 use std::time::Duration;
 
-/// One limit, as a table shows it. Times are in milliseconds.
+/// The description of one limit, for display in a table. Durations are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limit {
     /// Its name.
     pub name: &'static str,
-    /// What it bounds.
+    /// What it limits.
     pub about: String,
-    /// Its value in a server.
+    /// Its default value.
     pub usual: u64,
-    /// The least that is legal.
+    /// Its minimum value.
     pub least: u64,
 }
 
-/// What a limit is made of.
+/// The type of a limit's value, convertible to and from a number.
 trait Quantity: Copy {
     fn number(self) -> u64;
     fn of(number: u64) -> Self;
@@ -56,10 +57,10 @@ macro_rules! limits {
         }
 
         impl Limits {
-            /// Of a server as it ships.
+            /// The defaults.
             pub const USUAL: Limits = Limits { $($name: $usual,)+ };
 
-            /// All of them.
+            /// Describes every limit.
             pub fn all() -> Vec<Limit> {
                 vec![$(Limit {
                     name: stringify!($name),
@@ -69,7 +70,7 @@ macro_rules! limits {
                 },)+]
             }
 
-            /// Sets one by its name; false when there is none of this name.
+            /// Sets a limit by name. Returns false if there is no such limit.
             pub fn set(&mut self, name: &str, value: u64) -> bool {
                 match name {
                     $(stringify!($name) => self.$name = Quantity::of(value),)+
@@ -78,11 +79,11 @@ macro_rules! limits {
                 true
             }
 
-            /// Panics when one is less than is legal.
+            /// Panics if a limit is below its minimum.
             pub fn check(&self) {
                 let values = [$(Quantity::number(self.$name)),+];
                 for (Limit { name, least, .. }, value) in Limits::all().iter().zip(values) {
-                    assert!(*least <= value, "the limit {name} is {value}: {least} is the least that is legal");
+                    assert!(*least <= value, "the limit {name} is {value}, which is below its minimum of {least}");
                 }
             }
         }
@@ -90,100 +91,107 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Payload bytes in one append to a follower; one entry always goes. With this and the window at their least a follower
-    /// gets one entry in a round trip.
+    /// Payload bytes in one append message to a follower; at least one entry is always sent. With this limit and the
+    /// in-flight limits at their minimums, a follower gets one entry per round trip.
     append_bytes: usize = 1 << 20, least 1;
-    /// Appends under way to one follower.
+    /// In-flight append messages to one follower.
     inflight_appends: usize = 512, least 1;
-    /// Their payload bytes. They must fit several times into what waits for a connection (`ports/peers/link.rs`), or one
-    /// break makes a follower with a long way to go be sent the same entries again and again.
+    /// Payload bytes in flight to one follower. They must fit several times into the send queue of a connection
+    /// (`ports/peers/link.rs`); otherwise one disconnect causes a follower that is far behind to be sent the same
+    /// entries repeatedly.
     inflight_bytes: usize = 16 << 20, least 1;
-    /// Payload bytes that a leader holds uncommitted before it refuses more; one proposal is always taken. What followers
-    /// forward beyond that is lost without a word, so there must be room for all that clients have under way.
+    /// Uncommitted payload bytes above which a leader rejects proposals; one proposal is always accepted. Forwarded
+    /// proposals above the limit are dropped silently, so it must cover all in-flight client requests.
     uncommitted_bytes: usize = 256 << 20, least 1 << 20;
-    /// Payload bytes of committed entries that are applied together; one entry always goes.
+    /// Payload bytes of committed entries that are applied in one batch; a batch has at least one entry.
     committed_bytes: usize = 4 << 20, least 1;
-    /// Questions for a read index that wait at a leader, or at a follower for its leader. Each member has one.
+    /// Read index requests waiting at a leader, or at a follower for its leader. Each member has one in flight.
     read_indexes: usize = 4_096, least 16;
 
-    /// Requests and completions waiting for the driver; more are refused. They come while it waits for the log task.
+    /// Requests and completions queued for the driver; further ones are rejected. They accumulate while the driver
+    /// waits for the WAL task.
     inputs: usize = 16_384, least 64;
-    /// Their bytes: as many as the core takes in before it refuses. One always fits.
+    /// Bytes queued for the driver, as many as Raft accepts before it rejects proposals. One item always fits.
     input_bytes: usize = 256 << 20, least 1 << 20;
-    /// Messages from other members waiting for the driver; more are lost.
+    /// Peer messages queued for the driver; further ones are dropped.
     inbox: usize = 4_096, least 16;
-    /// Their bytes: several times what a leader has under way to one follower. One always fits.
+    /// Bytes of queued peer messages: several times what a leader has in flight to one follower. One message always
+    /// fits.
     inbox_bytes: usize = 128 << 20, least 64 << 10;
-    /// Inputs taken before the core is asked what it owes.
+    /// Inputs that the driver processes before it collects Raft's pending output.
     burst: usize = 1_024, least 1;
-    /// Hand-overs waiting for the log task. The driver waits when this is full: back-pressure, bounded by
-    /// `uncommitted_bytes`.
+    /// Pending writes queued for the WAL task. When the queue is full, the driver waits (backpressure). The bytes are
+    /// bounded by `uncommitted_bytes`.
     log_queue: usize = 4_096, least 1;
-    /// Hand-overs in one group commit. The core has 64 under way: with much fewer, each waits for many syncs.
+    /// Pending writes in one group commit. Raft keeps up to 64 in flight, so with a much lower limit each would wait
+    /// for many fsyncs.
     group_commit: usize = 4_096, least 16;
-    /// Bytes of entries in one group commit, unless a single hand-over has more.
+    /// Bytes of entries in one group commit, unless a single pending write is larger.
     group_commit_bytes: usize = 16 << 20, least 64 << 10;
     /// Batches of committed entries waiting to be applied.
     apply_queue: usize = 1_024, least 1;
-    /// Bytes of committed entries that the apply task has no room for; beyond, further entries are left to be sent again.
+    /// Bytes of committed entries that do not fit into the apply queue. Above this, new entries are dropped and the
+    /// leader has to resend them.
     unapplied_bytes: usize = 64 << 20, least 1;
-    /// Entries between what is committed and what is applied, beyond which requests are refused (etcd's).
+    /// Entries that are committed but not yet applied, above which writes are rejected (as in etcd).
     apply_backlog: usize = 5_000, least 1;
-    /// Dead versions dropped in one step after a compaction, beside two for each new one. Entries and reads wait for it.
+    /// Compacted key versions removed in one sweep step, in addition to two for each new version. Applying and reads
+    /// wait for the step.
     swept_versions: usize = 1_024, least 4;
 
-    /// Bytes of a list that is made at once. A larger one is made in parts, as its client takes them.
+    /// Bytes of a range response that is built in one piece. A larger one is built in parts as the client reads it.
     whole_list_bytes: usize = 4 << 20, least 1;
-    /// Linearizable reads waiting for an index; more are refused.
+    /// Linearizable reads queued for a read index. Further reads wait for space in the queue, and then time out.
     waiting_reads: usize = 65_536, least 64;
     /// Requests waiting for a leader.
     parked: usize = 4_096, least 1;
-    /// Their bytes; one request may always wait.
+    /// Bytes of the requests waiting for a leader; one request can always wait.
     parked_bytes: usize = 16 << 20, least 1;
-    /// Questions to other members without an answer yet. A leader asks all of them at once.
+    /// Peer RPCs that have no response yet. A leader calls all other members at once.
     open_asks: usize = 16_384, least 16;
-    /// Renewals of one stream that wait together.
+    /// Lease keep-alives of one stream that are in flight at the same time.
     stream_renewals: usize = 1_024, least 1;
 
-    /// Between two looks for leases that are due.
+    /// Interval between checks for expired leases.
     lease_look: Duration = Duration::from_millis(500), least 10;
-    /// Leases revoked after one look. With fewer, leases outlive their time where many end.
+    /// Leases revoked after one check. With a lower limit, leases outlive their TTL when many expire at once.
     revoked_per_look: usize = 500, least 100;
-    /// Revocations under way at once: each takes as long as a write.
+    /// Concurrent lease revocations. Each takes as long as a write.
     revoking: usize = 16, least 8;
-    /// Leases whose remaining time goes into the log together (etcd's).
+    /// Leases whose remaining TTL is checkpointed in one Raft entry (as in etcd).
     lease_checkpoints: usize = 1_000, least 1;
 
-    /// Pieces of a snapshot under way to one receiver, and held by it behind a gap.
+    /// Chunks of a Raft snapshot in flight to one receiver, and chunks that the receiver buffers after a gap.
     snapshot_pieces: usize = 16, least 1;
-    /// Their bytes; one piece always goes. In a round trip a snapshot gets no further.
+    /// Bytes of snapshot chunks in flight; at least one chunk is always sent. This bounds the progress per round trip.
     snapshot_bytes: usize = 4 << 20, least 64 << 10;
-    /// Bytes of a received snapshot whose values are stored together.
+    /// Bytes of a received Raft snapshot whose values are stored in one batch.
     snapshot_store_bytes: usize = 1 << 20, least 1;
-    /// Bytes of entries that stay for receivers of snapshots; beyond, they have to start over. They must hold what is
-    /// written while a snapshot travels, or it is followed by another one for ever.
+    /// Bytes of entries retained for members that are receiving a Raft snapshot; above this, they need a new snapshot.
+    /// It must cover the writes made during a transfer, or snapshots repeat forever.
     retained_bytes: usize = 256 << 20, least 4 << 20;
 
-    /// Between two looks for log segments that are mostly garbage.
+    /// Interval between checks for WAL segments that are mostly garbage.
     collect_look: Duration = Duration::from_secs(5), least 10;
-    /// The log may always be this many segments larger than twice its live bytes.
+    /// Number of segments by which the WAL may exceed twice its live bytes before garbage collection starts.
     collect_slack: usize = 4, least 0;
-    /// Segments emptied in one round.
+    /// Segments emptied in one round of garbage collection.
     collect_segments: usize = 8, least 1;
-    /// Values moved together.
+    /// Values that garbage collection moves in one batch.
     collect_values: usize = 1_024, least 1;
-    /// Damaged values that are fetched in one round; with 0, the whole state is fetched instead.
+    /// Corrupt values fetched from other members in one round of repair. With 0, the entire state is fetched instead.
     mended_values: usize = 65_536, least 0;
 
-    /// A member counts as connected when it was heard without a break for this long (etcd's).
+    /// How long a member must have been continuously reachable to count as connected (as in etcd).
     healthy_for: Duration = Duration::from_secs(5), least 0;
-    /// Between two looks for learners that can be promoted.
+    /// Interval between checks for learners that can be promoted.
     promote_look: Duration = Duration::from_secs(1), least 10;
-    /// Between two looks at the members' releases (etcd's).
+    /// Interval between checks of the members' versions (as in etcd).
     version_look: Duration = Duration::from_secs(4), least 10;
-    /// A leader whose disk has confirmed nothing for so long, although it was asked to, gives its leadership away.
+    /// A leader transfers its leadership when its disk has completed no pending write for this long.
     disk_patience: Duration = Duration::from_secs(10), least 1_000;
-    /// A leader that hears the others, but whose entries none of them gets for so long, does the same.
+    /// A leader transfers its leadership when it hears from its followers but none has received its entries for this
+    /// long.
     following_patience: Duration = Duration::from_secs(5), least 1_000;
 }
 

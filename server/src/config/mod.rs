@@ -1,4 +1,7 @@
-//! What a member is told at its start: checked values, no text left to parse.
+//! A member's startup configuration, already parsed and validated.
+//!
+//! Start with [`Config`]. The submodules hold its parts: authentication, TLS, corruption checks and client limits, and
+//! internal limits.
 
 pub mod auth;
 pub mod care;
@@ -19,128 +22,130 @@ use care::{Capacity, Checks};
 use limits::Limits;
 use tls::TlsConfig;
 
-/// A member's configuration. The flags have checked every value before [`crate::serve`] sees it.
+/// A member's configuration. The flag parser validates every value before [`crate::serve`] receives it.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// What this member can do and says it is.
+    /// The etcd version that this member behaves as and reports.
     pub release: Release,
-    /// As the leader, look this often whether an enabled downgrade is complete.
+    /// The interval at which the leader checks whether a downgrade has completed.
     pub downgrade_check_time: Duration,
     /// Human-readable name, unique in the cluster.
     pub name: String,
-    /// Where the data lives (for messages; the files themselves are reached through the disk seam).
+    /// The path of the data directory, for messages. The files themselves are accessed through the `Disk` trait.
     pub data_dir: String,
-    /// Listen for clients here: see [`url::Url`].
+    /// URLs to listen on for clients; see [`url::Url`].
     pub listen_client_urls: Vec<String>,
-    /// Serve plain HTTP here, and then only gRPC there.
+    /// URLs to listen on for HTTP only. If there are any, `listen_client_urls` serves only gRPC.
     pub listen_client_http_urls: Vec<String>,
-    /// The origins whose pages may read HTTP answers; `None` is all.
+    /// The origins allowed for CORS; `None` allows all.
     pub cors: Option<Vec<String>>,
-    /// The names by which HTTP clients may call this member without TLS; `None` is all.
+    /// The host names accepted in HTTP requests without TLS; `None` allows all.
     pub host_whitelist: Option<Vec<String>>,
-    /// Listen for members here.
+    /// URLs to listen on for peers.
     pub listen_peer_urls: Vec<String>,
-    /// Serve `/metrics`, `/health`, `/livez` and `/readyz` here too.
+    /// Additional URLs that serve `/metrics`, `/health`, `/livez` and `/readyz`.
     pub listen_metrics_urls: Vec<String>,
-    /// For those URLs of clients and metrics that ask for TLS,
+    /// TLS settings for the client and metrics URLs that use TLS.
     pub client_tls: Option<TlsConfig>,
-    /// and for those of members.
+    /// TLS settings for the peer URLs that use TLS.
     pub peer_tls: Option<TlsConfig>,
     /// Passwords and tokens.
     pub auth: AuthConfig,
-    /// Told to clients.
+    /// The client URLs that this member advertises.
     pub advertise_client_urls: Vec<String>,
-    /// Told to members; must equal this member's URLs in `initial_cluster`.
+    /// The peer URLs that this member advertises. They must equal its URLs in `initial_cluster`.
     pub initial_advertise_peer_urls: Vec<String>,
-    /// The first members: name and peer URLs, sorted by name.
+    /// The initial members, as names and peer URLs, sorted by name.
     pub initial_cluster: Vec<(String, Vec<String>)>,
-    /// Tells clusters with equal URLs apart.
+    /// Distinguishes clusters that have the same URLs.
     pub initial_cluster_token: String,
-    /// Whether this member founds a cluster or joins one.
+    /// Whether this member bootstraps a cluster or joins one.
     pub initial_cluster_state: ClusterState,
-    /// One tick. Election timeouts are counted in ticks, as with etcd, so that its two flags keep their meaning and ratio.
+    /// The length of one Raft tick. As in etcd, election timeouts are counted in ticks, so that the two flags keep
+    /// their meaning and ratio.
     pub heartbeat_interval: Duration,
-    /// A follower waits between one and two of these before it campaigns.
+    /// A follower waits between one and two times this long before it starts an election.
     pub election_timeout: Duration,
-    /// Ask before campaigning.
+    /// Whether to use Raft pre-vote.
     pub pre_vote: bool,
-    /// A leader that hears no quorum steps down (always on from the command line).
+    /// Whether a leader that does not hear from a quorum steps down. No flag turns this off.
     pub check_quorum: bool,
-    /// Fast-forward the first election clock.
+    /// Whether to shorten the first election timeout after startup.
     pub initial_election_tick_advance: bool,
     /// Applied entries between two checkpoints; more in a large store.
     pub snapshot_count: u64,
-    /// Entries kept in memory behind a checkpoint for slow followers.
+    /// Entries kept in memory after a checkpoint, so that slow followers can catch up.
     pub snapshot_catchup_entries: u64,
     /// Payload bytes of applied entries kept in memory.
     pub raft_log_bytes: usize,
-    /// Payload bytes applied, after which a checkpoint is due whatever their number.
+    /// Applied payload bytes after which a checkpoint is due, regardless of the number of entries.
     pub checkpoint_log_bytes: u64,
-    /// Bytes per second of all snapshots sent to members; 0 is no limit.
+    /// Total bytes per second of the Raft snapshots sent to other members; 0 means no limit.
     pub snapshot_transfer_rate: u64,
-    /// Bytes of one piece of a snapshot.
+    /// Bytes in one chunk of a Raft snapshot.
     pub snapshot_piece_bytes: usize,
-    /// Versions that a backup puts in order at a time, unless the store is many times larger. Each takes 80 bytes.
+    /// Key versions that a backup sorts at a time, unless the store is many times larger. Each takes 80 bytes.
     pub backup_slice_versions: usize,
     /// Largest request, in bytes.
     pub max_request_bytes: usize,
-    /// Watch responses of this size are split for clients that ask for that; `None` is a request's limit with what the
-    /// transport adds.
+    /// The size at which watch responses are fragmented for clients that request it. `None` means the maximum request
+    /// size plus the transport overhead.
     pub watch_fragment_bytes: Option<usize>,
-    /// How much is kept and looked at to serve watches.
+    /// Buffer and batch sizes for serving watches.
     pub watch_limits: WatchLimits,
-    /// Most operations in one list of a transaction.
+    /// The maximum number of operations in each list of a transaction.
     pub max_txn_ops: usize,
-    /// Store size at which writes stop; `None` is no limit.
+    /// The store size at which writes are rejected; `None` means no limit.
     pub quota_backend_bytes: Option<u64>,
-    /// How much history stays when the leader compacts by itself; none when it does not.
+    /// How much history auto-compaction keeps; `None` disables auto-compaction.
     pub auto_compaction: Option<Keep>,
-    /// Between two progress notifications of a quiet watch.
+    /// The interval between progress notifications to an idle watcher.
     pub watch_progress_notify_interval: Duration,
     /// Share listening ports with other processes (SO_REUSEPORT).
     pub socket_reuse_port: bool,
     /// HTTP/2 streams per client connection.
     pub max_concurrent_streams: u32,
-    /// The server pings idle clients this often; zero leaves it at two hours.
+    /// The interval at which the server pings idle clients; zero means two hours.
     pub grpc_keepalive_interval: Duration,
-    /// A ping unanswered for this long closes the connection.
+    /// The connection is closed if a ping gets no response within this time.
     pub grpc_keepalive_timeout: Duration,
-    /// Bytes of one log segment.
+    /// Bytes in one WAL segment.
     pub wal_segment_bytes: u32,
     /// Bytes of recently read and written values kept in memory.
     pub value_cache_bytes: usize,
-    /// Slower applies are logged.
+    /// Applies that take longer are logged.
     pub warning_apply_duration: Duration,
-    /// Between two checkpoints of how long a lease has left; none when leases begin anew with each leader.
+    /// The interval between checkpoints of the remaining lease TTLs. With `None`, each new leader resets leases to
+    /// their full TTL.
     pub lease_checkpoint_interval: Option<Duration>,
-    /// Refuse changes of membership that could lose the quorum.
+    /// Reject membership changes that could cause quorum loss.
     pub strict_reconfig_check: bool,
-    /// Learners at one time.
+    /// The maximum number of learners.
     pub max_learners: usize,
-    /// Begin anew with this member's data, as a cluster of one.
+    /// Start a new single-member cluster from this member's data.
     pub force_new_cluster: bool,
-    /// With an empty disk, take the place of the member with these peer URLs.
+    /// If the data directory is empty, join as a replacement for the member with the same peer URLs.
     pub replace: bool,
     /// As the leader, promote every learner as soon as it has caught up.
     pub auto_promote_learners: bool,
-    /// When data are checked.
+    /// Corruption checks and repair.
     pub checks: Checks,
-    /// How much clients may have.
+    /// Resource limits for clients.
     pub capacity: Capacity,
-    /// Slower calls are logged.
+    /// Unary requests that take longer are logged.
     pub warning_unary_request_duration: Duration,
-    /// Keep a histogram of the time of calls for each method (`--metrics=extensive`).
+    /// Keep a latency histogram for each gRPC method (`--metrics=extensive`).
     pub extensive_metrics: bool,
-    /// For the metrics: name, etcd's stage, and whether it is on.
+    /// The feature gates, for the metrics: name, stage in etcd, and whether it is enabled.
     pub feature_gates: Vec<(&'static str, &'static str, bool)>,
-    /// What no flag sets.
+    /// Internal limits. Most of them have no flag.
     pub limits: Limits,
-    /// Planted bugs (testbed builds only).
+    /// The enabled mutants (test builds only).
     pub mutants: Mutants,
 }
 
 impl Config {
-    /// Watch responses of this size are split for clients that ask for that.
+    /// The size at which watch responses are fragmented for clients that request it.
     pub fn watch_fragment_limit(&self) -> usize {
         self.watch_fragment_bytes.unwrap_or(self.max_request_bytes + REQUEST_OVERHEAD_BYTES)
     }
@@ -155,19 +160,19 @@ impl Config {
 /// `--initial-cluster-state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// Found a new cluster.
+    /// Bootstrap a new cluster.
     New,
-    /// Join one that exists.
+    /// Join an existing cluster.
     Existing,
 }
 
-/// Where members are unless they are told something else.
+/// The default peer URL.
 pub const DEFAULT_PEER_URL: &str = "http://localhost:2380";
-/// etcd's limit on a request.
+/// etcd's default maximum request size.
 pub const MAX_REQUEST_BYTES: usize = 1_572_864;
-/// What etcd adds to it for the transport.
+/// The allowance for transport overhead that etcd adds to the maximum request size.
 pub const REQUEST_OVERHEAD_BYTES: usize = 512 * 1024;
-/// etcd's interval between checkpoints of how long leases have left.
+/// etcd's interval between checkpoints of the remaining lease TTLs.
 pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 /// Half of a gigabit link: ten gigabytes in under three minutes.
 pub const DEFAULT_SNAPSHOT_TRANSFER_RATE: u64 = 64 * 1024 * 1024;
@@ -238,23 +243,23 @@ impl Default for Config {
     }
 }
 
-/// How much is kept and looked at to serve watches. Tests have less, to come to the paths of slow watchers soon.
+/// Buffer and batch sizes for serving watches. Tests use smaller values to reach the code for slow watchers quickly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchLimits {
-    /// Events kept for quick reading, in all.
+    /// The total number of recent events kept in memory for fast delivery.
     pub log_events: usize,
-    /// What one response may carry, as far as a revision is not split for it.
+    /// The size limit of one response. A single revision is never split to meet it.
     pub batch: PullLimit,
-    /// Events in a large slice of history, unless one revision has more.
+    /// Events in a large slice of history that is read for a lagging watcher, unless one revision has more.
     pub slice_events: usize,
-    /// Keys of the history looked at in one turn.
+    /// Keys of the history that are scanned before yielding to other tasks.
     pub keys_per_turn: usize,
     /// Large slices that one member keeps at a time.
     pub large_slices: usize,
 }
 
 impl WatchLimits {
-    /// Of a server as it ships.
+    /// The defaults.
     pub const USUAL: WatchLimits = WatchLimits {
         log_events: 1 << 15,
         batch: PullLimit { events: 1_000, bytes: 1 << 20 },
@@ -264,19 +269,19 @@ impl WatchLimits {
     };
 }
 
-/// Between two compactions by revisions.
+/// The interval between auto-compactions in revision mode.
 pub const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
-/// How much history stays.
+/// How much history auto-compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
-    /// What was there so long ago, and everything since.
+    /// The state as of this long ago, and all later changes.
     Time(Duration),
     /// The newest revisions.
     Revisions {
-        /// So many.
+        /// The number of revisions to keep.
         count: i64,
-        /// Older ones go this often.
+        /// The interval at which older revisions are compacted.
         every: Duration,
     },
 }

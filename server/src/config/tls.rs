@@ -1,32 +1,33 @@
-//! What a member is told about TLS. The files are read by the ports, and again whenever they change.
+//! TLS settings. The listeners read the files at startup and reload them whenever they change.
 
-/// TLS on one kind of port: those for clients (and metrics), or those for members.
+/// The TLS settings of one side: the client and metrics listeners, or the peer connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// What it shows to who connects.
+    /// The certificate that the member presents on incoming connections.
     pub identity: KeyFiles,
-    /// It makes those files itself, to hold for so many years; and takes any certificate where it connects.
+    /// If set, the member generates a self-signed `identity` that is valid for this many years, and does not verify
+    /// certificates on outgoing connections.
     pub self_signed_years: Option<u32>,
-    /// What it shows where it connects, if not the same.
+    /// The certificate that the member presents on outgoing connections, if it differs from `identity`.
     pub client_identity: Option<KeyFiles>,
-    /// Whose certificates it trusts; without, those that the system trusts.
+    /// Path to the trusted CA certificates. Without it, the system trust store is used.
     pub trusted_ca_file: Option<String>,
-    /// Who connects must show a certificate.
+    /// Whether incoming connections must present a certificate.
     pub client_cert_auth: bool,
-    /// Certificates that were revoked.
+    /// Path to the certificate revocation list.
     pub crl_file: Option<String>,
-    /// Which of the trusted ones are let in.
+    /// Which of the trusted certificates are accepted.
     pub allowed: Allowed,
-    /// A certificate must be made out to the address from which it comes.
+    /// Whether a certificate's SANs must match the address that the connection comes from.
     pub checks_address: bool,
-    /// The oldest and the newest version that are spoken.
+    /// The minimum and maximum TLS version.
     pub versions: std::ops::RangeInclusive<TlsVersion>,
-    /// For TLS 1.2, by Go's names; empty is all.
+    /// The allowed TLS 1.2 cipher suites, by their Go names. Empty allows all.
     pub cipher_suites: Vec<String>,
 }
 
 impl TlsConfig {
-    /// With this certificate, and otherwise as without flags.
+    /// Default settings with this certificate.
     pub fn of(identity: KeyFiles) -> TlsConfig {
         TlsConfig {
             identity,
@@ -43,27 +44,27 @@ impl TlsConfig {
     }
 }
 
-/// A certificate, with those that lead from it to its CA, and its key; both PEM.
+/// Paths to a certificate chain and its private key, both in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyFiles {
-    /// The certificates.
+    /// Path to the certificate, followed by any intermediate certificates.
     pub cert: String,
-    /// The key.
+    /// Path to the private key.
     pub key: String,
 }
 
-/// Names of which a certificate must have one.
+/// The names that a certificate must match.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Allowed {
-    /// It needs none.
+    /// Any name is accepted.
     Any,
-    /// As its subject's common name.
+    /// The subject's common name must be one of these.
     CommonNames(Vec<String>),
-    /// Among the hosts and addresses for which it holds.
+    /// The certificate must be valid for one of these host names or IP addresses.
     Hosts(Vec<String>),
 }
 
-/// Older ones are not spoken.
+/// The supported TLS versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TlsVersion {
     /// TLS 1.2.

@@ -1,24 +1,25 @@
-//! What a URL of a member says: which kind of socket, where, and whether with TLS.
+//! Splits a member's URL into its socket type, its address and whether it uses TLS.
 
 /// The parts of a URL whose scheme is `http`, `https`, `unix` or `unixs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Url<'a> {
-    /// TLS is spoken there.
+    /// Whether the URL uses TLS.
     pub is_tls: bool,
-    /// It is a socket in the file system.
+    /// Whether the URL names a Unix domain socket.
     pub is_unix: bool,
     /// `HOST:PORT`, or the socket's path.
     pub place: &'a str,
 }
 
 impl<'a> Url<'a> {
-    /// Of one that the flags or the cluster have checked.
+    /// Splits a URL that the flag parser or the cluster has already validated.
     pub fn of(url: &'a str) -> Url<'a> {
         let (scheme, place) = url.split_once("://").unwrap_or(("http", url));
         Url { is_tls: scheme.ends_with('s'), is_unix: scheme.starts_with("unix"), place: place.trim_end_matches('/') }
     }
 
-    /// To whom a certificate there is made out. A socket may be called `HOST:PORT`, too; otherwise it is on `localhost`.
+    /// The host that a certificate for this URL must be issued for. A Unix socket may be named `HOST:PORT` too;
+    /// otherwise its host is `localhost`.
     pub fn host(self) -> &'a str {
         let name = self.place.rsplit('/').next().unwrap_or_default();
         name.rsplit_once(':').map_or("localhost", |(host, _)| host.trim_matches(['[', ']']))
