@@ -1,9 +1,10 @@
-//! Peer URLs as addresses: which ones lead to the same place, however they are written.
+//! Canonicalizes and compares peer URLs, which can spell the same address in different ways.
 //!
-//! [`canonical`] is the one way to write an address, and what a founding member's id is made of: so members that write it
-//! differently found the same cluster, and the usual spellings give etcd's ids. What only a resolver can tell, that a name
-//! stands for a number, is asked where somebody waits for it anyway: when a cluster is founded or joined. Never when an
-//! entry is applied: there all members must say the same.
+//! An initial member's ID is derived from the [`canonical`] form. Members that spell an address differently therefore
+//! bootstrap the same cluster, and the usual spellings produce the same IDs as in etcd.
+//!
+//! Host names are resolved only while bootstrapping or joining a cluster, when waiting is acceptable. They are never
+//! resolved while applying an entry, because all members must get the same result there.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use super::Env;
 use crate::config::{Config, DEFAULT_PEER_URL};
 
-/// A resolver that says nothing for this long is not waited for.
+/// The timeout for resolving a host name.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Scheme, host and port of an address.
@@ -30,7 +31,7 @@ enum Host {
 }
 
 impl Place {
-    /// None when it is no address: a socket in the file system has a path.
+    /// Returns `None` unless it is an HTTP or HTTPS URL. A Unix socket has a path instead of an address.
     fn of(url: &str) -> Option<Place> {
         let (scheme, rest) = url.trim().split_once("://")?;
         let scheme = scheme.to_ascii_lowercase();
@@ -41,7 +42,7 @@ impl Place {
         };
         let place = rest.strip_suffix('/').unwrap_or(rest);
         let (host, port) = match place.rsplit_once(':') {
-            // The last part of a number in brackets is no port.
+            // The last group of a bracketed IPv6 address is not a port.
             Some((host, port)) if !port.ends_with(']') => (host, port),
             _ => (place, usual_port),
         };
@@ -64,17 +65,17 @@ impl Place {
     }
 }
 
-/// The one way to write this address.
+/// The canonical form of a URL.
 pub fn canonical(url: &str) -> String {
     Place::of(url).map_or_else(|| url.to_owned(), |place| place.text())
 }
 
-/// A member's addresses, each once, in order.
+/// The canonical forms of a member's URLs, sorted and without duplicates.
 pub fn canonical_all(urls: &[String]) -> Vec<String> {
     urls.iter().map(|url| canonical(url)).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-/// Whether both lists have the same addresses, as far as their text tells.
+/// Whether both lists have the same addresses, without resolving names.
 pub fn same(one: &[String], other: &[String]) -> bool {
     canonical_all(one) == canonical_all(other)
 }
@@ -85,12 +86,12 @@ pub fn overlap(one: &[String], other: &[String]) -> bool {
     one.iter().any(|url| other.contains(&canonical(url)))
 }
 
-/// Whether every host is a number, or a name that leads to one.
+/// Whether every host is an IP address or a name that resolves.
 pub async fn are_known(env: &Env, urls: &[String]) -> bool {
     places(env, urls).await.iter().all(|(_, numbers)| !numbers.is_empty())
 }
 
-/// Where the flags say that a member is; nothing when they leave it at the default.
+/// The advertised peer URLs, or none if they are the default.
 pub fn told(config: &Config) -> &[String] {
     let urls = &config.initial_advertise_peer_urls;
     if *urls == [DEFAULT_PEER_URL] { &[] } else { urls }
@@ -110,7 +111,7 @@ pub async fn lead_to_the_same(env: &Env, one: &[String], other: &[String]) -> bo
     one.iter().all(|a| other.iter().any(|b| meet(a, b))) && other.iter().all(|b| one.iter().any(|a| meet(a, b)))
 }
 
-/// Scheme and port, and the numbers that a host has.
+/// A scheme and port, and the IP addresses of the host.
 type Reached = ((String, String), BTreeSet<IpAddr>);
 
 async fn places(env: &Env, urls: &[String]) -> Vec<Reached> {

@@ -1,4 +1,4 @@
-//! The memory that clients can make a member hold (`--max-bytes-in-flight`).
+//! The memory budget, which limits the memory that a member uses for its clients (`--max-bytes-in-flight`).
 //!
 //! Bytes are counted in two ways. Anything large is *reserved* in a [`Pool`] before it is allocated, and waits while the pool is
 //! full. Anything small is *charged* after it was allocated, and is limited by the [share](Budget::share) of its connection,
@@ -156,7 +156,7 @@ impl Budget {
     }
 }
 
-/// What one connection has of the budget.
+/// One connection's account in the budget.
 pub struct Account {
     budget: Arc<Budget>,
     /// Bytes that it has reserved or waits for, by pool.
@@ -181,7 +181,8 @@ impl Account {
         0 < self.claimed[pool as usize].load(Relaxed) && self.budget.has_waiters(pool)
     }
 
-    /// Reserves bytes if that takes no wait. Small responses within the connection's fair share never wait.
+    /// Reserves bytes if that is possible without waiting. Small responses within the connection's fair share never
+    /// wait.
     pub fn try_reserve(self: &Arc<Account>, pool: Pool, bytes: usize) -> Option<Reservation> {
         let (mut queue, claimed) = (self.budget.queue(pool), self.claimed[pool as usize].load(Relaxed));
         let is_modest = pool == Pool::Small && (claimed == 0 || claimed + bytes <= self.budget.fair_share());
@@ -191,7 +192,7 @@ impl Account {
         })
     }
 
-    /// Waits until the bytes are reserved. Dropping the future gives up its place.
+    /// Waits until the bytes are reserved. Dropping the future gives up its position in the queue.
     pub async fn reserve(self: Arc<Account>, pool: Pool, bytes: usize) -> Reservation {
         if let Some(reservation) = self.try_reserve(pool, bytes) {
             return reservation;
@@ -210,7 +211,7 @@ impl Account {
         reservation
     }
 
-    /// Counts bytes that something else limits.
+    /// Counts bytes that are limited elsewhere.
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Reservation {
         self.budget.adjust(0, bytes);
         self.reservation(None, bytes, None)

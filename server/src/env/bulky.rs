@@ -1,22 +1,23 @@
-//! A value that may take long to drop, wherever and however its owner ends.
+//! A wrapper for values that are slow to drop, so that dropping them does not stall other tasks.
 //!
-//! A pinned copy of a large store is such: it has become the only owner of every node that was changed meanwhile. Freeing those
-//! takes a tenth of a second, and the task that its thread has woken last cannot be taken by another one.
+//! An example is a pinned copy of a large store, which has become the only owner of every node that has changed since
+//! it was pinned. Freeing those nodes takes about 100 ms. During that time, other worker threads cannot steal the task
+//! that this thread woke last.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use super::Clock;
 
-/// Drops its value while other tasks go on.
+/// Drops its value in `block_in_place`, so that other tasks keep running.
 pub struct Bulky<T> {
     value: Option<T>,
-    /// None when the value is small after all.
+    /// `None` if the value is small.
     clock: Option<Arc<dyn Clock>>,
 }
 
 impl<T> Bulky<T> {
-    /// If it is not `large`, it is dropped as any other.
+    /// Wraps a value. Unless `is_large` is set, it is dropped normally.
     pub fn new(clock: &Arc<dyn Clock>, is_large: bool, value: T) -> Bulky<T> {
         Bulky { value: Some(value), clock: is_large.then(|| clock.clone()) }
     }
@@ -26,13 +27,13 @@ impl<T> Deref for Bulky<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        self.value.as_ref().expect("it is there until the drop")
+        self.value.as_ref().expect("the value is present until the drop")
     }
 }
 
 impl<T> DerefMut for Bulky<T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.value.as_mut().expect("it is there until the drop")
+        self.value.as_mut().expect("the value is present until the drop")
     }
 }
 
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
     use crate::env::clock::RealClock;
 
-    /// Its drop lasts until it hears from another task.
+    /// Its drop blocks until another task sends a message.
     struct Slow(mpsc::Receiver<()>);
 
     impl Drop for Slow {

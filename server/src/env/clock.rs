@@ -1,4 +1,4 @@
-//! The real world: the system's clocks, sockets and files.
+//! The production implementation of [`Clock`], which uses the system's clocks.
 #![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
 use std::future::Future;
@@ -32,7 +32,7 @@ impl Clock for RealClock {
     }
 
     fn wall(&self) -> Duration {
-        // A clock set before 1970 is as good as 1970.
+        // A clock that is set before 1970 reads as 1970.
         SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
     }
 
@@ -45,7 +45,7 @@ impl Clock for RealClock {
         match flavor {
             Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(|| {
                 wait();
-                // This thread may be no worker any more, and only those give back when they are idle.
+                // This thread may no longer be a worker, and only workers return their free memory when they are idle.
                 evenkeel_allocator::give_back();
             }),
             _ => wait(),

@@ -1,4 +1,4 @@
-//! What every part of a member has: who it is, what it was told, its world, and whether it still runs.
+//! The context that all components of a member share: its IDs, configuration, environment and lifecycle.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,35 +15,35 @@ use crate::config::Config;
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);
 
-/// Who we are.
+/// The identity of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ids {
-    /// The cluster.
+    /// The cluster ID.
     pub cluster: u64,
-    /// This member.
+    /// The member ID.
     pub member: u64,
 }
 
-/// The same for all parts of one member, for one process life. Nothing replicated is in it.
+/// The state that all components of a member share during one process incarnation. None of it is replicated.
 pub struct Context {
-    /// Who it is.
+    /// The cluster ID and member ID.
     pub ids: Ids,
-    /// What it was told at its start.
+    /// The startup configuration.
     pub config: Config,
-    /// Its world.
+    /// The disk, network, clocks and other I/O interfaces.
     pub env: Env,
-    /// Its counters.
+    /// The Prometheus metrics.
     pub metrics: Metrics,
-    /// How far it has come from start to stop.
+    /// The lifecycle phase: starting, ready, draining or stopped.
     pub life: Life,
-    /// Room on its disk.
+    /// Whether the disk has free space.
     pub space: Space,
-    /// Damage to its data.
+    /// Known corruption of this member's data.
     pub damage: Damage,
 }
 
 impl Context {
-    /// Of a member that starts.
+    /// Creates the context of a starting member.
     pub fn new(ids: Ids, config: Config, env: Env) -> Arc<Context> {
         let metrics = Metrics::of(&config);
         Arc::new(Context {
@@ -67,7 +67,7 @@ impl Context {
         self.now().saturating_sub(then)
     }
 
-    /// How long a request may take: 5 s and two election timeouts.
+    /// The request timeout: 5 s plus two election timeouts.
     pub fn request_timeout(&self) -> Duration {
         REQUEST_TIMEOUT_BASE + 2 * self.config.election_timeout
     }
@@ -86,23 +86,23 @@ impl Context {
         }
     }
 
-    /// Tells who looks on.
+    /// Reports an event to the observer.
     pub fn observe(&self, event: Event<'_>) {
         self.env.observer.observe(event);
     }
 
-    /// Stops the member because it cannot go on: its disk or its state cannot be trusted.
+    /// Stops the member after a fatal error, such as a disk or state that cannot be trusted.
     pub fn fail(&self, reason: String) {
-        // First: who hears of the stop may end the process.
+        // Log first, because a task that sees the stop may exit the process.
         if self.life.outcome().is_none() {
-            tracing::error!(%reason, "the member stops");
+            tracing::error!(%reason, "stopping the member after a fatal error");
         }
         if self.life.stop(Err(reason.clone())) {
             self.observe(Event::Fatal { reason: &reason });
         }
     }
 
-    /// Runs a task. When it panics the member stops, so that whoever supervises the process notices.
+    /// Runs a task. If it panics, the member stops, so that the process supervisor notices.
     pub async fn fail_on_panic(self: Arc<Self>, name: &'static str, task: impl Future<Output = ()>) {
         struct Guard(Arc<Context>, &'static str);
         impl Drop for Guard {

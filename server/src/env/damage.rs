@@ -1,15 +1,16 @@
-//! What a member knows of damage to its own data, for all parts that act on it. `integrity` finds it out.
+//! Tracks known corruption of this member's data. The `integrity` module detects it, and other components act on it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-/// Nothing, at first.
+/// The corruption status of a member. The default is no corruption.
 #[derive(Default)]
 pub struct Damage {
     known: watch::Sender<Known>,
     awaits_state: AtomicBool,
-    /// How often it has begun to withhold its data. Outside the lock: every call and every event asks.
+    /// How many times the member has begun to withhold its data. It is outside the lock because every request and every
+    /// watch event checks it.
     times: AtomicU64,
     state_bytes: AtomicU64,
 }
@@ -20,15 +21,15 @@ struct Known {
     differs: bool,
 }
 
-/// The values on a member's disk.
+/// The condition of the values on a member's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Values {
-    /// As far as they were read.
+    /// All values that have been read so far are intact.
     #[default]
     Whole,
     /// Some cannot be read. The others are served.
     Damaged,
-    /// They could not be mended, and clients are better off with another member.
+    /// They could not be repaired, so clients are sent to other members.
     Withheld,
 }
 
@@ -39,62 +40,63 @@ impl Known {
 }
 
 impl Damage {
-    /// There is some.
+    /// Whether any corruption is known.
     pub fn exists(&self) -> bool {
         self.differs() || self.values() != Values::Whole
     }
 
-    /// Its state is not that of the others.
+    /// Whether this member's state differs from that of the other members.
     pub fn differs(&self) -> bool {
         self.known.borrow().differs
     }
 
-    /// How its values are.
+    /// The condition of this member's values.
     pub fn values(&self) -> Values {
         self.known.borrow().values
     }
 
-    /// Clients get none of its data, and it leads only if nobody else can.
+    /// Whether the member withholds its data from clients. It then leads only if no other member can.
     pub fn withholds(&self) -> bool {
         0 < self.times() && self.known.borrow().withholds()
     }
 
-    /// Another number whenever it begins to withhold: a stream from before must not go on after a repair.
+    /// A counter that increases whenever the member begins to withhold its data. A stream that was opened before must
+    /// not continue after a repair.
     pub fn times(&self) -> u64 {
         self.times.load(Ordering::Acquire)
     }
 
-    /// Resolves when [`Damage::times`] is another number than this.
+    /// Resolves when [`Damage::times`] differs from `times`.
     pub async fn found_since(&self, times: u64) {
         let _ = self.known.subscribe().wait_for(|_| self.times() != times).await;
     }
 
-    /// Says whether its state differs.
+    /// Records whether this member's state differs from that of the other members.
     pub fn set_differs(&self, differs: bool) {
         self.change(|known| known.differs = differs);
     }
 
-    /// Says how its values are.
+    /// Records the condition of this member's values.
     pub fn set_values(&self, values: Values) {
         self.change(|known| known.values = values);
     }
 
-    /// It takes a snapshot although it does not lag.
+    /// Whether the member accepts a Raft snapshot, for repair, even though it is not lagging.
     pub fn awaits_state(&self) -> bool {
         self.awaits_state.load(Ordering::Acquire)
     }
 
-    /// The driver says so.
+    /// Sets [`Damage::awaits_state`]. The Raft driver calls this.
     pub fn set_awaits_state(&self, awaits: bool) {
         self.awaits_state.store(awaits, Ordering::Release);
     }
 
-    /// A snapshot has come so far.
+    /// Records how many bytes of a Raft snapshot have arrived.
     pub fn state_arrives(&self, bytes: u64) {
         self.state_bytes.fetch_max(bytes, Ordering::Relaxed);
     }
 
-    /// The farthest that one has come since the last call.
+    /// The highest byte count that a Raft snapshot has reached since the last call.
     pub fn take_state_bytes(&self) -> u64 {
         self.state_bytes.swap(0, Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! What a member tells who looks on: the simulator's oracles, and nobody in production.
+//! The events that a member reports to an observer. The simulator's checkers use them; production ignores them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,52 +7,52 @@ use evenkeel_raft::{Index, NodeId, Standing, Term};
 
 use crate::release::{Release, Version};
 
-/// Looks on. Sees what no client can see; changes nothing.
+/// Receives internal events that clients cannot see. It does not change the member's state.
 pub trait Observer: Send + Sync {
-    /// Told of `event` the moment it happens, on the member's own task.
+    /// Called synchronously, on the member's own task, when `event` happens.
     fn observe(&self, event: Event<'_>);
-    /// Told that a task has come to a [point](crate::env::points); the task waits for what is returned.
+    /// Called when a task reaches a [failpoint](crate::env::points). The task awaits the returned future, if there is
+    /// one.
     fn point(&self, _name: &'static str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         None
     }
 }
 
-/// What an observer is told.
+/// An event that is reported to an observer.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
     /// The member starts, having read its disk.
     Booted {
         /// Its durable term and vote.
         hard_state: evenkeel_raft::HardState,
-        /// The end of its log.
+        /// The last index of its Raft log.
         last_index: Index,
-        /// The term there.
+        /// The term of that entry.
         last_term: Term,
-        /// Its state as of its newest checkpoint.
+        /// The applied index of its newest checkpoint.
         applied: Index,
         /// That state's revision.
         revision: i64,
         /// Its hash.
         state_hash: u128,
-        /// The level of that checkpoint.
+        /// The storage version of that checkpoint.
         storage: Release,
         /// The release it runs at.
         release: Release,
-        /// The entries of its log, by place and term. The first is the one before the log, and stands for a snapshot
-        /// of all up to it.
+        /// The index and term of each entry in its Raft log. The first item is the entry just before the log, and
+        /// represents a snapshot of everything up to that index.
         log: &'a [(Index, Term)],
     },
     /// The member is starting, and drops an unreadable last batch that it may have acknowledged.
     LastBatchDropped,
-    /// What was read or received is not what it must be. The member goes on without it, but somebody's disk or program is
-    /// at fault.
+    /// Data that was read or received is invalid. The member continues without it, but a disk or a program is faulty.
     Distrusted {
-        /// What it was.
+        /// What was invalid.
         reason: &'a str,
     },
     /// The member's role, term or leader changed.
     Standing(Standing),
-    /// A batch was written to the log and synced, or so the disk says.
+    /// A batch was written to the WAL, and the disk reported it as synced.
     Placed {
         /// The segment.
         segment: u32,
@@ -64,7 +64,7 @@ pub enum Event<'a> {
         hard_state: Option<evenkeel_raft::HardState>,
         /// The entries in the batch.
         entries: &'a [evenkeel_raft::Entry],
-        /// The batch replaces the whole log by a snapshot.
+        /// Set if the batch replaces the entire Raft log with a snapshot.
         snapshot: Option<(Index, Term)>,
     },
     /// An entry was applied.
@@ -77,26 +77,27 @@ pub enum Event<'a> {
         revision: i64,
         /// The state hash afterwards.
         state_hash: u128,
-        /// The request it carried (0 when none): member-unique id chosen by the member that proposed it.
+        /// The ID of its request, or 0 if it has none. The proposing member chose the ID, which is unique on that
+        /// member.
         request: u64,
-        /// The lease it ended, if any.
+        /// The lease that it revoked, if any.
         lease_revoked: Option<i64>,
-        /// What it changed, when the revision moved.
+        /// Its changes, if it created a new revision.
         changes: Option<&'a evenkeel_mvcc::RevisionEvents>,
     },
-    /// Entries entered the log in memory. The first may replace older ones.
+    /// Entries were appended to the in-memory Raft log. They may replace older entries from their first index onward.
     Appended {
         /// The entries.
         entries: &'a [evenkeel_raft::Entry],
     },
-    /// The commit index moved.
+    /// The commit index advanced.
     Committed {
-        /// To here.
+        /// The new commit index.
         index: Index,
     },
-    /// What the log in memory holds.
+    /// The size of the in-memory Raft log.
     LogHeld {
-        /// Entries.
+        /// The number of entries.
         entries: u64,
         /// Their payload bytes.
         bytes: u64,
@@ -105,25 +106,25 @@ pub enum Event<'a> {
     Checkpoint {
         /// It holds the state after this entry.
         index: Index,
-        /// The level of the newest checkpoint.
+        /// The storage version of the newest checkpoint.
         storage: Release,
     },
-    /// A transfer of a snapshot began, at the beginning.
+    /// The transfer of a Raft snapshot started from its first chunk.
     SnapshotBegun {
         /// The receiver.
         to: NodeId,
         /// The state after this entry.
         index: Index,
     },
-    /// A snapshot was sent to a member and taken.
+    /// A Raft snapshot was sent to a member, which accepted it.
     SnapshotSent {
         /// The receiver.
         to: NodeId,
         /// The state after this entry.
         index: Index,
     },
-    /// A snapshot replaces this member's log, and will replace its state once what was handed to it before is applied:
-    /// see [`Event::StateReplaced`].
+    /// A Raft snapshot has replaced this member's Raft log. It replaces the state once the entries that are already
+    /// queued have been applied; see [`Event::StateReplaced`].
     SnapshotInstalled {
         /// The state after this entry.
         index: Index,
@@ -132,7 +133,7 @@ pub enum Event<'a> {
         /// Its revision.
         revision: i64,
     },
-    /// A snapshot's state has taken the place of this member's.
+    /// The state from a Raft snapshot has replaced this member's state.
     StateReplaced {
         /// The last entry it contains.
         index: Index,
@@ -141,7 +142,7 @@ pub enum Event<'a> {
         /// The state hash.
         state_hash: u128,
     },
-    /// The leader's state took the place of a damaged one, after the same entry. The log stays.
+    /// The leader's state has replaced this member's corrupt state at the same index. The Raft log is unchanged.
     StateRepaired {
         /// The entry.
         index: Index,
@@ -150,15 +151,15 @@ pub enum Event<'a> {
         /// The hash of the state.
         state_hash: u128,
     },
-    /// A repair has come to its end, and is durable.
+    /// A repair has completed and is durable.
     Repaired,
-    /// An entry about users or roles was applied, and not refused.
+    /// An entry that changes users or roles was applied successfully.
     UsersChanged {
         /// The entry.
         index: Index,
         /// The store's revision.
         revision: i64,
-        /// What it asked for.
+        /// The request in the entry.
         request: &'a evenkeel_proto::etcdserverpb::InternalRaftRequest,
     },
     /// This member, as leader, found a lease past its deadline and proposes to revoke it.
@@ -166,52 +167,52 @@ pub enum Event<'a> {
         /// The lease.
         lease: i64,
     },
-    /// This member, as leader, was asked to renew a lease.
+    /// This member, as leader, received a keep-alive for a lease.
     RenewalAsked {
         /// The lease.
         lease: i64,
     },
-    /// It has answered, or nobody waits for that any more.
+    /// It has responded to the keep-alive, or the caller is no longer waiting.
     RenewalAnswered {
         /// The lease.
         lease: i64,
     },
-    /// This member, as leader, is about to propose a compaction that nobody asked for.
+    /// This member, as leader, is about to propose an auto-compaction.
     Compacting {
-        /// Up to here.
+        /// The compact revision.
         revision: i64,
-        /// The rule by which it goes.
+        /// The retention policy.
         keep: crate::config::Keep,
     },
-    /// What the cluster has agreed on was decided anew, as this member applied it.
+    /// This member applied a change to the cluster version or the downgrade state.
     ClusterVersion {
         /// The cluster version.
         version: Option<Version>,
-        /// Where an enabled downgrade goes.
+        /// The target version of an enabled downgrade.
         downgrade: Option<Version>,
     },
     /// A migration of the stored data begins.
     Migrating {
-        /// The level of the newest checkpoint.
+        /// The storage version of the newest checkpoint.
         from: Release,
-        /// The level of the one to be written.
+        /// The storage version of the checkpoint to be written.
         to: Release,
     },
-    /// It is durable.
+    /// The migration is durable.
     Migrated {
-        /// The level of the newest checkpoint.
+        /// The storage version of the newest checkpoint.
         to: Release,
     },
     /// The member serves clients.
     Ready,
-    /// The member stopped because it cannot go on.
+    /// The member stopped because of a fatal error.
     Fatal {
-        /// Why.
+        /// The error.
         reason: &'a str,
     },
 }
 
-/// Watches nothing.
+/// An observer that ignores all events.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Nobody;
 

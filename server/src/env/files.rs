@@ -1,19 +1,19 @@
-//! File descriptors: one count for all that this process needs them for.
+//! Divides the process's file descriptors among their uses.
 //!
-//! The limit is the process's, so it is shared out once, whatever the number of ports:
+//! The open-file limit applies to the whole process, so it is divided once, regardless of the number of ports:
 //!
-//! | for | how many |
+//! | Use | Descriptors |
 //! |---|---|
-//! | clients | what the others leave, at least a quarter |
-//! | operators: probes and scrapes on a port of their own | `OPERATORS`, then some of the clients' |
-//! | members: what comes in on the port for them | `MEMBERS`, then some of the clients' |
-//! | the log, checkpoints, connections to members, the process itself | `OWN`, which nobody can take |
+//! | client connections | the remainder, but at least a quarter |
+//! | health probes and scrapes on a separate port | `OPERATORS`, then some of the clients' share |
+//! | incoming peer connections | `MEMBERS`, then some of the clients' share |
+//! | the WAL, checkpoints, outgoing peer connections, the process itself | `OWN`, which is reserved |
 //!
-//! So a member keeps its disk and its cluster when clients fill the limit, and its probes are answered. Who finds no seat
-//! waits for one. Nobody asks here for two connections to each member, `QUESTIONS` to others at once, and the storage's
-//! files, of which it keeps few open.
+//! When clients use up their share, a member can therefore still reach its disk and its peers, and respond to probes. A
+//! connection that gets no permit waits for one. No permit is needed for the two connections to each member, for up to
+//! `QUESTIONS` concurrent peer RPCs by URL, or for the few files that the storage layer keeps open.
 //!
-//! Another process may still use up the system's files: see [`OutOfFiles`].
+//! Another process can still exhaust the system-wide limit; see [`OutOfFiles`].
 
 use std::io;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -26,23 +26,23 @@ use tokio::time::Instant;
 
 use super::metrics::limits::LimitMetrics;
 
-/// Seats for probes and scrapes that clients cannot take.
+/// Connection permits reserved for probes and scrapes.
 const OPERATORS: usize = 16;
-/// Seats for other members that clients cannot take.
+/// Connection permits reserved for peers.
 const MEMBERS: usize = 64;
-/// For everything that has no seat: 32 log segments and some 16 other files, two connections to each of 16 members,
-/// `QUESTIONS`, listeners, standard streams, and what libraries open for a moment.
+/// Descriptors for everything that needs no permit: 32 WAL segments and about 16 other files, two connections to each
+/// of 16 members, `QUESTIONS`, listeners, the standard streams, and files that libraries open briefly.
 const OWN: usize = 160;
-/// Questions to others under way at once. Each has a connection.
+/// The maximum number of concurrent peer RPCs by URL. Each uses its own connection.
 const QUESTIONS: usize = 16;
-/// With a lower limit than this, the shares are smaller than they should be.
+/// Below this open-file limit, the reserved shares are scaled down.
 const LIMIT_MIN: usize = (OWN + MEMBERS + OPERATORS) * 4 / 3;
-/// How often it is said that clients wait for seats.
+/// The minimum interval between warnings that connections are waiting for a permit.
 const TELL_FULL: Duration = Duration::from_secs(3600);
-/// And that the system refuses a file, which may hold up the member itself.
+/// The minimum interval between warnings that a file cannot be opened, which can stall the member itself.
 const TELL_REFUSED: Duration = Duration::from_secs(60);
 
-/// Who is on a port.
+/// The class of the connections on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guests {
     /// Users of the store.
@@ -53,10 +53,10 @@ pub enum Guests {
     Members,
 }
 
-/// The right to one connection, for as long as it lives.
+/// A permit for one connection, held for the lifetime of the connection.
 pub type Seat = OwnedSemaphorePermit;
 
-/// How a limit is shared out.
+/// How the open-file limit is divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shares {
     clients: usize,
@@ -73,13 +73,13 @@ impl Shares {
     }
 }
 
-/// The count.
+/// The connection permits of the process.
 #[derive(Debug)]
 pub struct Files {
     limit: usize,
-    /// Seats for clients, taken or not.
+    /// The total number of client permits, used or not.
     clients_max: AtomicUsize,
-    /// How often somebody found none.
+    /// How many times a connection had to wait for a permit.
     waited: AtomicU64,
     clients: Arc<Semaphore>,
     operators: Arc<Semaphore>,
@@ -89,12 +89,12 @@ pub struct Files {
     told_refused: Told,
 }
 
-/// When something was said last.
+/// The time at which a rate-limited warning was last logged.
 #[derive(Debug, Default)]
 struct Told(Mutex<Option<Instant>>);
 
 impl Told {
-    /// Whether it is to be said again.
+    /// Whether the warning should be logged again.
     fn is_due(&self, interval: Duration) -> bool {
         let mut told = self.0.lock().expect("not poisoned");
         let due = told.is_none_or(|at| interval <= at.elapsed());
@@ -105,38 +105,38 @@ impl Told {
     }
 }
 
-/// That of this process: its limit is one for all that runs in it.
+/// A single instance, because the open-file limit applies to the whole process.
 static OF_THIS_PROCESS: LazyLock<Arc<Files>> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Arc::new(Files::new(usize::try_from(limit).unwrap_or(usize::MAX)))
 });
 
-/// Allows this process as many open files as it may allow itself. The usual limit, 1,024, is for programs that use `select`.
-/// To be called before the first port is served.
+/// Raises the soft open-file limit to the hard limit. The usual soft limit of 1,024 exists for programs that use
+/// `select`. Call this before serving the first port.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     if current != maximum
         && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
     {
-        tracing::warn!(?current, ?maximum, %error, "cannot raise the limit of open files");
+        tracing::warn!(?current, ?maximum, %error, "cannot raise the open-file limit");
     }
     let limit = of_this_process().limit;
     if limit < LIMIT_MIN {
         tracing::warn!(
             limit,
             recommended = LIMIT_MIN,
-            "the limit of open files is low: few clients will be served at a time; next: raise it (ulimit -n, LimitNOFILE=)"
+            "the open-file limit is low, so few clients can connect at a time; raise it (ulimit -n, LimitNOFILE=)"
         );
     }
 }
 
-/// The count of this process.
+/// The connection permits of this process.
 pub fn of_this_process() -> Arc<Files> {
     Arc::clone(&OF_THIS_PROCESS)
 }
 
 impl Files {
-    /// Shares out a limit.
+    /// Divides an open-file limit into shares.
     pub fn new(limit: usize) -> Files {
         let Shares { clients, operators, members } = Shares::of(limit);
         Files {
@@ -152,13 +152,13 @@ impl Files {
         }
     }
 
-    /// Takes the seats for clients beyond `most` away. To be called before the first port is served.
+    /// Reduces the number of client permits to at most `most`. Call this before serving the first port.
     pub fn allow_clients(&self, most: usize) {
         let before = self.clients_max.fetch_min(most, Ordering::Relaxed);
         self.clients.forget_permits(before.saturating_sub(most));
     }
 
-    /// Brings the figures of clients' seats up to date.
+    /// Updates the metrics for client connections.
     pub fn show(&self, counted: &LimitMetrics) {
         let most = self.clients_max.load(Ordering::Relaxed);
         counted.set(most);
@@ -174,13 +174,13 @@ impl Files {
         }
     }
 
-    /// A seat, if there is one.
+    /// Takes a permit if one is free.
     pub fn free_seat(&self, guests: Guests) -> Option<Seat> {
         let take = |seats: &Arc<Semaphore>| Arc::clone(seats).try_acquire_owned().ok();
         take(self.own(guests)).or_else(|| take(&self.clients))
     }
 
-    /// Waits for a seat, after those who came earlier.
+    /// Waits for a permit. Waiters are served in order of arrival.
     pub async fn seat(&self, guests: Guests) -> Seat {
         let take = |seats: &Arc<Semaphore>| Arc::clone(seats).acquire_owned();
         let seat = tokio::select! {
@@ -188,15 +188,15 @@ impl Files {
             seat = take(self.own(guests)) => seat,
             seat = take(&self.clients), if guests != Guests::Clients => seat,
         };
-        seat.expect("the count is never closed")
+        seat.expect("the semaphore is never closed")
     }
 
-    /// Waits until few questions are under way.
+    /// Waits for a permit to make a peer RPC by URL.
     pub async fn question(&self) -> SemaphorePermit<'_> {
-        self.questions.acquire().await.expect("the count is never closed")
+        self.questions.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Somebody has to wait for a seat. Says so, now and then.
+    /// Records that a connection has to wait for a permit, and logs a rate-limited warning.
     pub fn tell_full(&self, guests: Guests) {
         self.waited.fetch_add(1, Ordering::Relaxed);
         if self.told_full.is_due(TELL_FULL) {
@@ -206,38 +206,38 @@ impl Files {
                 limit,
                 connections,
                 ?guests,
-                "all connections that the limit of open files leaves room for are taken; others wait until one ends; \
-                 next: raise the limit (ulimit -n, LimitNOFILE=) or --max-client-connections"
+                "connection limit reached, so new connections wait until one closes; raise the open-file limit \
+                 (ulimit -n, LimitNOFILE=) or --max-client-connections"
             );
         }
     }
 
-    /// The system gave no file, or no connection. Says so, now and then.
+    /// Logs a rate-limited warning that a file or connection could not be opened.
     pub fn tell_refused(&self, error: &io::Error) {
         if self.told_refused.is_due(TELL_REFUSED) {
             let remedy = match OutOfFiles::of(error) {
                 Some(OutOfFiles::System) => {
-                    "; next: raise the system's limit (sysctl fs.file-max), or end what uses it up"
+                    "; raise the system-wide limit (sysctl fs.file-max), or stop the process that exhausts it"
                 }
-                Some(OutOfFiles::Process) => "; next: raise the limit (ulimit -n, LimitNOFILE=)",
+                Some(OutOfFiles::Process) => "; raise the open-file limit (ulimit -n, LimitNOFILE=)",
                 None => "",
             };
-            tracing::warn!(limit = self.limit, %error, "no file or connection can be opened; trying again{remedy}");
+            tracing::warn!(limit = self.limit, %error, "cannot open a file or connection; retrying{remedy}");
         }
     }
 }
 
-/// There is no file descriptor at present. Nothing has happened, and the same call may succeed later.
+/// No file descriptor is available. The failed call had no effect and may succeed later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutOfFiles {
-    /// This process has as many as it may have.
+    /// The process has reached its limit (`EMFILE`).
     Process,
-    /// The system has, whoever uses them.
+    /// The system has reached its limit (`ENFILE`).
     System,
 }
 
 impl OutOfFiles {
-    /// Whether this is what an error says.
+    /// Classifies an error. Returns `None` if it is not about file descriptors.
     pub fn of(error: &io::Error) -> Option<OutOfFiles> {
         match rustix::io::Errno::from_io_error(error)? {
             rustix::io::Errno::MFILE => Some(OutOfFiles::Process),
@@ -284,7 +284,7 @@ mod tests {
             assert_eq!(held.len(), seats, "{guests:?}");
             taken.extend(held);
         }
-        // Whoever waits gets the next seat that is free.
+        // A waiter gets the next permit that becomes free.
         let waiting = files.seat(Guests::Clients);
         let freed = async { drop(taken.swap_remove(0)) };
         let (_seat, ()) = tokio::join!(biased; waiting, freed);

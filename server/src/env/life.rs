@@ -1,8 +1,9 @@
-//! The life of a member's process: starting, ready, draining, stopped.
+//! The lifecycle of a member: starting, ready, draining, stopped.
 //!
-//! It is *ready* once the cluster knows it, and serves clients from then on. While it *drains*, the ports take no new
-//! connections and tell clients to go elsewhere: streams end, and requests in flight get their answers, for driver, log, state
-//! and network still run. When it has *stopped*, in good order or not, all tasks end. It may stop at any moment.
+//! A member is *ready* once it has published its attributes to the cluster, and it serves clients from then on. While
+//! it is *draining*, its listeners accept no new connections and tell clients to go elsewhere. Streams end, but
+//! in-flight requests still get their responses, because the Raft driver, the WAL, the state and the network keep
+//! running. Once it has *stopped*, gracefully or not, all tasks end. It can stop in any phase.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,7 +11,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::error::RequestError;
 
-/// How far a member has come, for all who wait for the next step.
+/// The current lifecycle phase, which tasks can wait on.
 #[derive(Default)]
 pub struct Life {
     phase: watch::Sender<Phase>,
@@ -18,7 +19,7 @@ pub struct Life {
     answered: Notify,
 }
 
-/// In their order. Some may be left out, and none comes back.
+/// The phases in order. A phase can be skipped, but never revisited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     #[default]
@@ -34,7 +35,7 @@ const DRAINING: Phase = Phase::Draining { ports_closed: false };
 const PORTS_CLOSED: Phase = Phase::Draining { ports_closed: true };
 const STOPPED: Phase = Phase::Stopped(Ok(()));
 
-/// The member stopped while somebody waited.
+/// The member stopped while the caller was waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped;
 
@@ -44,7 +45,7 @@ impl From<Stopped> for RequestError {
     }
 }
 
-/// A request that wants its answer before the member ends.
+/// A guard for an in-flight request. Draining waits until it is dropped.
 pub struct InFlight<'a>(&'a Life);
 
 impl Drop for InFlight<'_> {
@@ -56,28 +57,28 @@ impl Drop for InFlight<'_> {
 }
 
 impl Life {
-    /// It serves clients from now on.
+    /// Marks the member as ready to serve clients.
     pub fn became_ready(&self) {
         self.enter(Phase::Ready);
     }
 
-    /// It has not served clients yet.
+    /// Whether the member is still starting.
     pub fn is_starting(&self) -> bool {
         *self.phase.borrow() == Phase::Starting
     }
 
-    /// Resolves when it serves clients, or never will.
+    /// Resolves when the member is ready, or has passed that phase.
     pub async fn ready(&self) {
         self.reached(Phase::Ready).await;
     }
 
-    /// A request has arrived.
+    /// Registers an in-flight request.
     pub fn request(&self) -> InFlight<'_> {
         self.in_flight.fetch_add(1, Ordering::AcqRel);
         InFlight(self)
     }
 
-    /// Sends clients elsewhere. Resolves when the ports are closed and all requests are answered.
+    /// Starts draining. Resolves when the listeners are closed and all in-flight requests have completed.
     pub async fn drain(&self) {
         self.enter(DRAINING);
         self.reached(PORTS_CLOSED).await;
@@ -86,17 +87,18 @@ impl Life {
         }
     }
 
-    /// Resolves when clients are to go elsewhere: the member drains, or has stopped without that.
+    /// Resolves when the member starts draining, or stops without draining.
     pub async fn draining(&self) {
         self.reached(DRAINING).await;
     }
 
-    /// The ports serve nobody any more.
+    /// Records that the listeners are closed.
     pub fn ports_closed(&self) {
         self.enter(PORTS_CLOSED);
     }
 
-    /// Stops the member, in good order or for a reason. False when it had stopped before: the first outcome stays.
+    /// Stops the member, gracefully (`Ok`) or with an error. Returns false if it had already stopped, in which case the
+    /// first outcome is kept.
     pub fn stop(&self, outcome: Result<(), String>) -> bool {
         self.enter(Phase::Stopped(outcome))
     }
@@ -114,7 +116,7 @@ impl Life {
         }
     }
 
-    /// False when it is there already, or further.
+    /// Advances to `next`. Returns false if the member is already in that phase or a later one.
     fn enter(&self, next: Phase) -> bool {
         self.phase.send_if_modified(|phase| {
             let moves = *phase < STOPPED && *phase < next;

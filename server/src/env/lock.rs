@@ -1,17 +1,17 @@
-//! Waiting for a lock without keeping other tasks from their thread.
+//! Acquires a blocking lock without starving other tasks of their worker thread.
 
 use std::sync::{LockResult, TryLockError, TryLockResult};
 
 use super::Clock;
 
-/// Looks at a lock before somebody waits for it: longer than most entries take to apply.
+/// The number of times to spin on the lock. That takes longer than applying most entries.
 const SPINS: usize = 1_000;
-/// Then its core is given away so often, for who holds the lock may be without one.
+/// The number of times to yield the CPU after spinning, in case the lock holder is waiting for one.
 const YIELDS: usize = 100;
 
-/// Takes a lock which an entry that takes long may hold for seconds. Whoever waits that long must not keep the
-/// driver, which sends heartbeats, from a thread. But a thread of its own is the last resort: threads that come and go leave
-/// memory behind in the allocator.
+/// Acquires a lock that may be held for seconds while a slow entry is applied. Such a long wait must not take a thread
+/// away from the Raft driver, which sends heartbeats. `block_in_place` is only the last resort, however, because
+/// short-lived threads leave memory behind in the allocator.
 pub fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl Fn() -> LockResult<G>) -> G {
     for turn in 0..SPINS + YIELDS {
         match look() {
@@ -23,5 +23,5 @@ pub fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: im
     }
     let mut guard = None;
     clock.block_in_place(&mut || guard = Some(wait().expect("not poisoned")));
-    guard.expect("it was waited for")
+    guard.expect("the closure has acquired the lock")
 }

@@ -1,11 +1,12 @@
-//! The world a member lives in: one seam per effect, handed to [`crate::serve`].
+//! A member's environment: one trait for each kind of I/O, passed to [`crate::serve`].
 //!
-//! `main` fills it with real files, sockets and clocks; the simulator with its own. Tasks and timers
-//! switch by Cargo (the name `tokio`), so they are not here.
+//! `main` provides real files, sockets and clocks, and the simulator provides simulated ones. Tasks and timers have no
+//! trait here, because Cargo selects their implementation (the dependency named `tokio`).
 //!
-//! Begin with [`Context`], which every part has: the seams, the [`metrics`], and the [`life`] of the process.
+//! Start with [`Context`], which every component has. It holds the environment, the [`metrics`] and the member's
+//! lifecycle ([`life`]).
 //!
-//! Imports no other folder but `config`.
+//! This module imports no other folder except `config`.
 
 pub mod address;
 pub mod budget;
@@ -44,44 +45,45 @@ pub use event::{Event, Nobody, Observer};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 pub(crate) use points::point;
 
-/// Everything a member may touch outside its own memory.
+/// Everything that a member can access outside its own memory.
 #[derive(Clone)]
 pub struct Env {
     /// Its data directory.
     pub disk: Arc<dyn Disk>,
-    /// The way to the other members.
+    /// The network to the other members.
     pub network: Arc<dyn Network>,
     /// Its clocks.
     pub clock: Arc<dyn Clock>,
-    /// Where its randomness starts.
+    /// The seed of its pseudo-random number generators.
     pub seed: u64,
-    /// What must not be guessed.
+    /// Cryptographic randomness, password hashing and token signatures.
     pub secrets: Arc<dyn secrets::Secrets>,
-    /// Who watches. [`Nobody`] in production.
+    /// The observer of its events. [`Nobody`] in production.
     pub observer: Arc<dyn Observer>,
 }
 
 /// A member's clocks. Both may run too fast or too slow in simulation, and the wall clock may jump.
 pub trait Clock: Send + Sync {
-    /// Time since an arbitrary start. Never goes back.
+    /// Time since an arbitrary start. It never goes backwards.
     fn monotonic(&self) -> Duration;
-    /// Time since 1970. May jump.
+    /// Time since the Unix epoch. It may jump.
     fn wall(&self) -> Duration;
     /// Resolves after `duration` of this member's monotonic time.
     fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>>;
-    /// Calls `wait`, which blocks this thread until another one is done with something. In production, tasks that were
-    /// to run on this thread run on another one meanwhile; in simulation there is no other one to wait for.
+    /// Calls `wait`, which may block this thread. In production, the thread's other tasks move to another thread in the
+    /// meantime. The simulator has only one thread, so it just calls `wait`.
     fn block_in_place(&self, wait: &mut dyn FnMut()) {
         wait();
     }
 }
 
-/// What `work` comes to. If it may take long, other tasks do not wait for this thread meanwhile: see [`Clock::block_in_place`].
+/// Runs `work` and returns its result. If `takes_long` is set, other tasks do not wait for this thread in the meantime;
+/// see [`Clock::block_in_place`].
 pub fn block_in_place<A>(clock: &dyn Clock, takes_long: bool, work: impl FnOnce() -> A) -> A {
     if !takes_long {
         return work();
     }
     let (mut work, mut done) = (Some(work), None);
     clock.block_in_place(&mut || done = work.take().map(|work| work()));
-    done.expect("it was called")
+    done.expect("the closure was called")
 }

@@ -1,4 +1,4 @@
-//! The seam for messages between members, and for the connections of clients where there are no sockets.
+//! The network interface for messages between members, and for client connections where there are no real sockets.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -13,23 +13,23 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::queue::{Sender, Weigh};
 
-/// What a message between members is about. Lets the network keep heartbeats out of the queue behind bulk
-/// data, and lets a scenario act on one kind only.
+/// The category of a peer message. It lets the network keep heartbeats from queuing behind bulk data, and lets a
+/// scenario target one category.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MessageKind {
-    /// Votes, pre-votes and their answers.
+    /// Votes, pre-votes and their responses.
     Vote,
-    /// Heartbeats and their answers.
+    /// Heartbeats and their responses.
     Heartbeat,
-    /// Entries and their answers.
+    /// Appended entries and their responses.
     Append,
-    /// Read index requests and answers.
+    /// Read index requests and responses.
     Read,
     /// Proposals forwarded to the leader.
     Propose,
-    /// Pieces of a snapshot and their answers.
+    /// Chunks of a Raft snapshot and their responses.
     Snapshot,
-    /// Questions between members outside Raft, such as lease renewals.
+    /// Peer RPCs outside Raft, such as forwarded lease keep-alives.
     Ask,
 }
 
@@ -51,27 +51,27 @@ impl MessageKind {
 /// A member to talk to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Its id.
+    /// Its member ID.
     pub id: NodeId,
-    /// Where it listens for members.
+    /// Its peer URLs.
     pub urls: Vec<String>,
 }
 
-/// What the network hands in.
+/// What the network delivers to the member.
 #[derive(Debug)]
 pub enum Inbound {
-    /// A message, still encoded. The sender's id is claimed by the connection and checked against the message.
+    /// An encoded message. The connection claims the sender's ID, which is checked against the message.
     Message {
         /// The member it came from.
         from: NodeId,
         /// The encoded envelope.
         bytes: Bytes,
     },
-    /// A question of somebody who may not be a member.
+    /// A peer RPC from a caller that may not be a member.
     Query {
-        /// The encoded question.
+        /// The encoded request.
         bytes: Bytes,
-        /// Takes the encoded answer; dropped when there is none.
+        /// Receives the encoded response. It is dropped if there is none.
         reply: oneshot::Sender<Bytes>,
     },
     /// Messages to this member cannot be delivered at present.
@@ -79,16 +79,16 @@ pub enum Inbound {
         /// The member.
         peer: NodeId,
     },
-    /// The connection to this member was refused after it had been up: its process is gone. Never said of a member
-    /// that is only silent, nor after a break that a new connection has mended.
+    /// A connection to this member was refused after it had been up, which means that its process is gone. This is
+    /// never reported for a member that is merely silent, or for a broken connection that was re-established.
     Reset {
         /// The member.
         peer: NodeId,
     },
 }
 
-/// Smaller messages (heartbeats, votes, acknowledgements) weigh nothing in the inbox, so that large ones do not crowd
-/// them out; a full queue of them is 16 MiB.
+/// Smaller messages (heartbeats, votes, acknowledgements) do not count toward the inbox's byte limit, so that large
+/// messages cannot crowd them out. A queue full of them takes at most 16 MiB.
 const SMALL_BYTES: usize = 4 << 10;
 
 impl Weigh for Inbound {
@@ -100,34 +100,35 @@ impl Weigh for Inbound {
     }
 }
 
-/// Fire-and-forget messages between members. May lose, delay and reorder any message, and repeat any but
-/// [`MessageKind::Propose`]: a forwarded proposal that arrived twice would be two proposals, and the second could
-/// overwrite a newer value long after the first was answered.
+/// Fire-and-forget messages between members. The network may lose, delay and reorder any message, and may duplicate any
+/// except [`MessageKind::Propose`]. A forwarded proposal that arrived twice would be applied twice, and the second copy
+/// could overwrite a newer value long after the first was acknowledged.
 pub trait Network: Send + Sync {
-    /// Begins to receive as `me`; everything that arrives goes to `inbox` (dropped when that is full).
+    /// Starts receiving as `me`. Everything that arrives goes to `inbox`, or is dropped if that is full.
     fn start(&self, me: NodeId, cluster: u64, inbox: Sender<Inbound>);
-    /// Sets whom [`Network::send`] can reach.
+    /// Sets the peers that [`Network::send`] can reach.
     fn set_peers(&self, peers: Vec<Peer>);
-    /// How many other members a connection is up to at present.
+    /// The number of peers that are currently connected.
     fn active_peers(&self) -> usize;
-    /// Whether a connection to this member is up at present. A network that cannot tell says no.
+    /// Whether this peer is currently connected. An implementation that cannot tell returns false.
     fn is_connected(&self, _peer: NodeId) -> bool {
         false
     }
     /// Queues one encoded message. Never blocks; drops it when the queue to `to` is full.
     fn send(&self, to: NodeId, kind: MessageKind, bytes: Bytes);
-    /// Asks whoever listens at `url`, member or not. Works before [`Network::start`]. Ends within [`QUERY_TIMEOUT`];
-    /// the error says why there is no answer. The question may arrive although it failed, but never twice.
+    /// Sends a request to `url`, whether or not a member listens there. It works before [`Network::start`], and
+    /// completes within [`QUERY_TIMEOUT`] with the response or the reason for the failure. A failed request may still
+    /// have been delivered, but no request is delivered twice.
     fn query(&self, url: String, bytes: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
-    /// The numbers that the name of a host stands for; none when nobody knows.
+    /// Resolves a host name to IP addresses. The result is empty if resolution fails.
     fn resolve(&self, _host: String) -> Pin<Box<dyn Future<Output = Vec<IpAddr>> + Send>> {
         Box::pin(std::future::ready(Vec::new()))
     }
-    /// The connections of clients to `url`, until the receiver is dropped. None where ports are sockets.
+    /// Accepts client connections to `url` until the receiver is dropped. Returns `None` if the ports are real sockets.
     fn listen(&self, _url: &str) -> Option<mpsc::Receiver<Accepted>> {
         None
     }
-    /// How this member reaches another one's port for clients. None where that is by sockets.
+    /// The connector for reaching another member's client port. Returns `None` if real sockets are used.
     fn connector(&self) -> Option<Arc<dyn Connector>> {
         None
     }
@@ -135,11 +136,11 @@ pub trait Network: Send + Sync {
 
 /// A client's connection.
 pub struct Accepted {
-    /// Its bytes.
+    /// The byte stream.
     pub io: Box<dyn Duplex>,
-    /// Who the network vouches that it is, as a certificate would.
+    /// The client's name as authenticated by the network, like the common name of a certificate.
     pub name: Option<Arc<str>>,
 }
 
-/// A question without an answer for this long has failed. Longer than a change of membership may take.
+/// The timeout for [`Network::query`]. It is longer than a membership change may take.
 pub const QUERY_TIMEOUT: Duration = Duration::from_secs(8);

@@ -1,7 +1,7 @@
-//! A rate for work in the background, such as snapshots that leave: so many bytes per second for all who share it.
+//! A rate limiter, in bytes per second, for background work such as sending Raft snapshots.
 //!
-//! Whoever sends books its bytes and is told when it may send them. Nothing is saved up while nobody sends, so there
-//! are no bursts beyond one piece per transfer.
+//! A sender books its bytes and gets the time at which it may send them. Unused capacity does not accumulate, so a
+//! burst is at most one chunk per transfer.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -13,7 +13,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Books `bytes` at `rate` bytes per second (0: no limit), and says when they may be sent.
+    /// Books `bytes` at `rate` bytes per second (0 means no limit), and returns the time at which they may be sent.
     pub fn book(&self, bytes: usize, rate: u64, now: Duration) -> Duration {
         if rate == 0 {
             return now;

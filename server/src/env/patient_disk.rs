@@ -1,7 +1,7 @@
-//! The real disk for a process that may run out of file descriptors, by its own fault or another's.
+//! A disk wrapper that retries when the process or the system has run out of file descriptors.
 //!
-//! An error of the disk ends a member, for nobody knows what it has stored. But a file that could not be opened has changed
-//! nothing: the call is made again until it is.
+//! A disk error normally stops the member, because it is unknown what was stored. A failure to open a file changes
+//! nothing, however, so the call is retried until it succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use evenkeel_storage::{Disk, File, OpenMode, Pending};
 
 use super::files::{self, Files, OutOfFiles};
 
-/// Between two attempts.
+/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// A disk whose calls wait for a file descriptor instead of failing.
@@ -20,7 +20,7 @@ pub struct PatientDisk {
 }
 
 impl PatientDisk {
-    /// Makes `disk` patient.
+    /// Wraps `disk`.
     pub fn new(disk: Arc<dyn Disk>) -> PatientDisk {
         PatientDisk { disk, files: files::of_this_process() }
     }
@@ -64,7 +64,7 @@ impl Disk for PatientDisk {
         self.disk.remove(path)
     }
 
-    /// Of its errors only that of opening the directory is one of these.
+    /// Retrying is safe, because only opening the directory can run out of descriptors, never the sync itself.
     fn sync_dir(&self, dir: &str) -> Pending {
         let dir = dir.to_owned();
         self.insist(move |disk| disk.sync_dir(&dir))
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// Has no descriptor for the first calls, and never a file.
+    /// A disk whose first calls fail for lack of descriptors, and whose later calls fail with `NotFound`.
     struct Poor {
         refusals: AtomicU32,
     }

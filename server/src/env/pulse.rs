@@ -1,7 +1,7 @@
-//! Signs of life of a task, for who watches the member from outside: how often the runtime has run it, which thread runs
+//! A liveness probe for a task, which the watchdog reads: how often the task has been polled, which thread is polling
 //! it now, and whether it has work.
 //!
-//! Counts, and never looks at a clock: what a silence means is decided where it is measured.
+//! The probe only counts and never reads a clock. The watchdog decides what a lack of progress means.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -14,33 +14,33 @@ thread_local! {
     static THREAD: u32 = rustix::thread::gettid().as_raw_nonzero().get().unsigned_abs();
 }
 
-/// The signs of life of one task.
+/// The liveness probe of one task.
 pub struct Pulse {
     name: &'static str,
     turns: AtomicU64,
-    /// 0 between two turns.
+    /// The ID of the polling thread, or 0 between polls.
     thread: AtomicU32,
     has_work: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// What is seen of a task.
+/// One sample of a task's probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sign {
-    /// How often it was run.
+    /// How many times the task has been polled.
     pub turns: u64,
-    /// The system's id of the thread that runs it.
+    /// The kernel's ID of the thread that is polling it now.
     pub thread: Option<u32>,
-    /// Something waits for it.
+    /// Whether work is waiting for it.
     pub has_work: bool,
 }
 
 impl Pulse {
-    /// Of a task that always has something to do.
+    /// A probe for a task that always has work.
     pub fn steady(name: &'static str) -> Arc<Pulse> {
         Pulse::new(name, || true)
     }
 
-    /// Of a task that takes its work from a queue.
+    /// A probe for a task that takes its work from a queue.
     pub fn of_queue<T: Send + 'static>(name: &'static str, queue: &mpsc::Sender<T>) -> Arc<Pulse> {
         let queue = queue.downgrade();
         Pulse::new(name, move || queue.upgrade().is_some_and(|queue| queue.capacity() < queue.max_capacity()))
@@ -55,15 +55,15 @@ impl Pulse {
         self.name
     }
 
-    /// How it is now.
+    /// Takes a sample.
     pub fn look(&self) -> Sign {
-        // In this order: a thread that is seen belongs to this turn or to a later one.
+        // Load in this order, so that the thread belongs to the counted poll or a later one.
         let turns = self.turns.load(Ordering::Acquire);
         let thread = Some(self.thread.load(Ordering::Acquire)).filter(|thread| *thread != 0);
         Sign { turns, thread, has_work: (self.has_work)() }
     }
 
-    /// Runs `task` under this pulse.
+    /// Runs `task` and records its polls in this probe.
     pub async fn follow<T>(self: Arc<Self>, task: impl Future<Output = T>) -> T {
         let mut task: Pin<&mut _> = pin!(task);
         poll_fn(|context| {

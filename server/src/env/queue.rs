@@ -1,7 +1,8 @@
-//! Queues that are bounded in number and in bytes: a few large messages fill them as well as many small ones.
+//! Queues that are bounded both by the number of items and by their total size in bytes.
 //!
-//! What weighs more than the whole queue goes alone, so that nothing waits for ever. What weighs nothing is bounded in
-//! number only. Bytes are given back when an item is taken out, or when the queue goes with its receiver.
+//! An item that is larger than the byte limit is accepted when the queue holds no other bytes, so that it does not wait
+//! forever. Items of weight zero are bounded only by their number. An item's bytes are released when it is received, or
+//! when the receiver is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,35 +10,36 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::mpsc::error::{SendError, TryRecvError, TrySendError};
 use tokio::sync::mpsc::{self, channel};
 
-/// What an item adds to its queue.
+/// The size of a queue item.
 pub trait Weigh {
-    /// The bytes it holds on to.
+    /// The number of bytes that the item counts toward the queue's limit.
     fn weight_bytes(&self) -> usize;
 }
 
 /// How much a queue holds.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Items.
+    /// The maximum number of items.
     pub items: usize,
-    /// Their bytes.
+    /// The maximum total weight of the items.
     pub bytes: usize,
 }
 
 impl Limits {
-    /// Whether one more item, of `bytes`, has room beside so many that hold so much. One alone always has.
+    /// Whether an item of `bytes` fits into a queue that has `items` items with `held_bytes` in total. An empty queue
+    /// accepts an item of any size.
     pub fn has_room(self, items: usize, held_bytes: usize, bytes: usize) -> bool {
         items < self.items && (items == 0 || held_bytes.saturating_add(bytes) <= self.bytes)
     }
 }
 
-/// A queue that is empty.
+/// Creates an empty queue.
 pub fn queue<T: Weigh>(limits: Limits) -> (Sender<T>, Receiver<T>) {
     let (sender, receiver) = channel(limits.items);
     (Sender { queue: sender, held: Arc::default(), bytes_max: limits.bytes }, Receiver(receiver))
 }
 
-/// Puts in.
+/// The sending half of a queue.
 pub struct Sender<T> {
     queue: mpsc::Sender<Held<T>>,
     held: Arc<AtomicUsize>,
@@ -57,7 +59,7 @@ impl<T> std::fmt::Debug for Sender<T> {
 }
 
 impl<T: Weigh> Sender<T> {
-    /// Puts it in if there is room.
+    /// Enqueues the item if it fits.
     pub fn try_send(&self, item: T) -> Result<(), TrySendError<T>> {
         let Some(weight) = Weight::take(&self.held, item.weight_bytes(), self.bytes_max) else {
             return Err(TrySendError::Full(item));
@@ -68,31 +70,31 @@ impl<T: Weigh> Sender<T> {
         })
     }
 
-    /// Puts it in as soon as there is a place. For what weighs nothing.
+    /// Waits for a free slot and enqueues the item, which must have weight zero.
     pub async fn send(&self, item: T) -> Result<(), SendError<T>> {
-        assert_eq!(item.weight_bytes(), 0, "who waits for a place does not wait for bytes");
+        assert_eq!(item.weight_bytes(), 0, "send waits only for a slot, so the item must have weight zero");
         let weight = Weight { held: Arc::clone(&self.held), bytes: 0 };
         self.queue.send(Held { item, _weight: weight }).await.map_err(|SendError(held)| SendError(held.item))
     }
 }
 
 impl<T> Sender<T> {
-    /// The bytes in it.
+    /// The total weight of the queued items.
     pub fn held_bytes(&self) -> usize {
         self.held.load(Ordering::Relaxed)
     }
 }
 
-/// Takes out, oldest first.
+/// The receiving half of a queue. Items are received in FIFO order.
 pub struct Receiver<T>(mpsc::Receiver<Held<T>>);
 
 impl<T> Receiver<T> {
-    /// The oldest item, once there is one; none when all senders are gone.
+    /// Waits for the oldest item. Returns `None` once the queue is empty and all senders have been dropped.
     pub async fn recv(&mut self) -> Option<T> {
         self.0.recv().await.map(|held| held.item)
     }
 
-    /// Nothing is in it.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -108,7 +110,7 @@ struct Held<T> {
     _weight: Weight,
 }
 
-/// Bytes taken, until it is dropped.
+/// Bytes that count toward the queue's limit until this is dropped.
 struct Weight {
     held: Arc<AtomicUsize>,
     bytes: usize,

@@ -1,46 +1,46 @@
-//! Numbers that follow from the seed of a process life ([`super::Env::seed`]).
+//! Pseudo-random numbers derived from the seed of a process incarnation ([`super::Env::seed`]).
 //!
-//! Each purpose has a generator of its own, so that drawing more for one changes nothing for the others. None is fit for
-//! secrets.
+//! Each purpose has its own generator, so that using more numbers for one purpose does not affect the others. None of
+//! them is suitable for secrets.
 //!
-//! The numbers of a seed must stay as they are: the first tick decides who is elected, and with another one
-//! repro files may no longer show their failure.
+//! The numbers that a seed produces must not change. The time of the first tick decides which member is elected, so
+//! with different numbers, repro files might no longer reproduce their failures.
 
 use rand::{RngExt, SeedableRng};
 
-/// What numbers are drawn for.
+/// The purpose of a stream of random numbers.
 #[derive(Clone, Copy, Debug)]
 pub enum Drawn {
-    /// Where the ids of requests begin,
+    /// The first request ID.
     Requests,
-    /// the contexts of reads,
+    /// The first read index context.
     Reads,
-    /// the numbers of questions to other members.
+    /// The first ID of peer RPCs.
     Asks,
-    /// Ids of leases.
+    /// Lease IDs.
     Leases,
-    /// When the first tick comes.
+    /// The time of the first tick.
     FirstTick,
-    /// How much later than others a watch stream tells its progress.
+    /// The jitter of a watch stream's progress notifications.
     Progress,
 }
 
-/// By name, for the same seed must give the same run with the next release of `rand`.
+/// A named algorithm, so that a seed produces the same run with future releases of `rand`.
 pub type Generator = rand_xoshiro::SplitMix64;
 
 impl Drawn {
-    /// The numbers for this purpose.
+    /// The generator for this purpose.
     pub fn generator(self, seed: u64) -> Generator {
         Generator::seed_from_u64(match self {
             Drawn::Requests | Drawn::Progress => seed,
             Drawn::Reads => seed ^ 0x7265_6164,
             Drawn::Asks => seed ^ 0x6173_6b73,
             Drawn::FirstTick => seed ^ 0x7068_6173,
-            Drawn::Leases => Drawn::Requests.generator(seed).random_iter().nth(1).expect("it has no end"),
+            Drawn::Leases => Drawn::Requests.generator(seed).random_iter().nth(1).expect("the iterator is infinite"),
         })
     }
 
-    /// The first of them.
+    /// The first number for this purpose.
     pub fn number(self, seed: u64) -> u64 {
         self.generator(seed).random()
     }

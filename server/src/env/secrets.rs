@@ -1,7 +1,7 @@
-//! The seam for what must not be guessed: tokens, hashes of passwords, signatures.
+//! The interface for cryptographic operations: random tokens, password hashes and signatures.
 //!
-//! Not from the seed, which has 64 bits and shows in ids. And a hash takes a tenth of a second of a core, on purpose: in
-//! production on threads of its own, in simulation as time that passes.
+//! These do not use the seed, which has only 64 bits and can be inferred from IDs. Hashing a password deliberately
+//! takes about 100 ms of CPU time. Production runs it on separate threads, and the simulator models it as elapsed time.
 
 #[cfg(not(madsim))]
 mod keys;
@@ -16,17 +16,17 @@ pub use real::RealSecrets;
 /// A password, wiped when it is dropped.
 pub type Password = zeroize::Zeroizing<String>;
 
-/// Chance, hashes and keys.
+/// Cryptographic randomness, password hashing and token signing.
 pub trait Secrets: Send + Sync {
-    /// Bits that nobody can foresee.
+    /// Unpredictable random bits.
     fn random(&self) -> u128;
     /// The salted hash of a new password.
     fn hash(&self, password: Password) -> BoxFuture<'_, Vec<u8>>;
-    /// Whether this is the password's hash. Takes as long with bytes that are no hash at all.
+    /// Whether `hash` is the hash of this password. It takes just as long if `hash` is not a valid hash.
     fn matches(&self, password: Password, hash: Vec<u8>) -> BoxFuture<'_, bool>;
-    /// So many hashes are worked on at a time. Others wait.
+    /// The number of hashes that are computed concurrently. Further ones wait.
     fn hashes_at_once(&self) -> usize;
-    /// The signature of a token; none without a private key.
+    /// Signs a token. Returns `None` if there is no private key.
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     /// Whether the configured key and method made this signature.
     fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool;

@@ -1,4 +1,5 @@
-//! A future that is asked often and has news seldom, such as the end of a stream that carries millions of events.
+//! A wrapper for a future that is polled often but rarely ready, such as the end of a stream that carries millions of
+//! events.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_core::future::BoxFuture;
 
-/// Polls its future only when that has asked for it, or when somebody else waits now.
+/// Polls the inner future only if it has been woken, or if the waker has changed.
 pub struct Seldom<T> {
     future: BoxFuture<'static, T>,
     bell: Option<Arc<Bell>>,
@@ -26,12 +27,12 @@ impl Wake for Bell {
 }
 
 impl<T> Seldom<T> {
-    /// Resolves as `future` does.
+    /// Wraps `future`.
     pub fn new(future: impl Future<Output = T> + Send + 'static) -> Seldom<T> {
         Seldom::boxed(Box::pin(future))
     }
 
-    /// The same for one that is on the heap already.
+    /// Wraps a future that is already boxed.
     pub fn boxed(future: BoxFuture<'static, T>) -> Seldom<T> {
         Seldom { future, bell: None }
     }

@@ -1,19 +1,17 @@
-//! Room on this member's disk: who finds out that there is none, who acts on it, and what its operator is told.
+//! Tracks whether this member's disk is full, and logs each change once.
 //!
-//! The log task knows it first, for it prepares the next segment long before it needs it; whoever writes a checkpoint may
-//! find out, too. Nothing is lost by it, and nothing ends:
+//! The WAL task usually notices first, because it preallocates the next segment long before it is needed. Writing a
+//! checkpoint can also reveal it. A full disk loses no data and does not stop the member:
 //!
-//! | Room | This member |
+//! | State | Behavior of the member |
 //! |---|---|
-//! | [`Room::Short`] | goes on, but gives its leadership away and seeks none (`pipeline/driver/space.rs`) |
-//! | [`Room::Low`] | the same; if it leads, since nobody has room, it takes nothing that makes the store larger |
-//! | [`Room::None`] | stores no entries and applies none; it votes, and answers serializable reads |
-//! | [`Room::Enough`] | catches up by itself |
+//! | [`Room::Short`] | continues, but transfers its leadership and does not campaign (`pipeline/driver/space.rs`) |
+//! | [`Room::Low`] | the same; if it leads because no member has space, it rejects writes that grow the store |
+//! | [`Room::None`] | neither stores nor applies entries; still votes and serves serializable reads |
+//! | [`Room::Enough`] | catches up automatically |
 //!
-//! So a store that has filled its disk itself can be compacted, which makes room. Without enough room, and until it has
-//! caught up, a follower has the leader do what else its clients ask for (`service/relay.rs`).
-//!
-//! The operator hears of each change once.
+//! A store that has filled its own disk can therefore still be compacted, which frees space. While a follower lacks
+//! space, and until it has caught up, it forwards its clients' other requests to the leader (`service/relay.rs`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,17 +23,17 @@ use tokio::sync::watch;
 
 use super::Clock;
 
-/// How much room there is.
+/// How much disk space is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Room {
-    /// As far as is known.
+    /// No shortage is known.
     #[default]
     Enough,
-    /// The disk is full. The log goes on until its present segment ends.
+    /// The disk is full. The WAL can continue until the end of its current segment.
     Short,
-    /// That is near.
+    /// The current segment is nearly full too.
     Low,
-    /// It has ended.
+    /// The current segment is full, so the WAL accepts no more entries.
     None,
 }
 
@@ -46,48 +44,48 @@ struct Known {
     checkpoint: bool,
 }
 
-/// What is known of the room on the disk.
+/// The known state of the disk's free space.
 #[derive(Default)]
 pub struct Space {
     known: Mutex<Known>,
     room: watch::Sender<Room>,
     refuses: AtomicBool,
-    /// There was no room, and this member may lack what was stored meanwhile.
+    /// The disk was full, so this member may be missing entries from that time.
     behind: AtomicBool,
 }
 
 impl Space {
-    /// How much there is.
+    /// The current state.
     pub fn room(&self) -> Room {
         *self.room.borrow()
     }
 
-    /// Whether this member may lack what was stored while it had no room.
+    /// Whether this member may be missing entries from the time when its disk was full.
     pub(crate) fn is_behind(&self) -> bool {
         self.behind.load(Ordering::Relaxed)
     }
 
-    /// It has all that there is, unless it has no room again.
+    /// Records that the member has caught up, unless its disk is full again.
     pub(crate) fn has_caught_up(&self) {
         self.behind.store(self.room() != Room::Enough, Ordering::Relaxed);
     }
 
-    /// Whether writes are refused, here or everywhere, since they could not be stored.
+    /// Whether writes are rejected, on this member or in the whole cluster, because they could not be stored.
     pub fn refuses_writes(&self) -> bool {
         self.refuses.load(Ordering::Relaxed) || self.room() == Room::None
     }
 
-    /// Whether it was so before.
+    /// Sets whether writes are rejected, and returns the previous value.
     pub(crate) fn refuses(&self, refuses: bool) -> bool {
         self.refuses.swap(refuses, Ordering::Relaxed)
     }
 
-    /// Resolves when the log takes no more entries.
+    /// Resolves when the WAL accepts no more entries.
     pub async fn ended(&self) {
         let _ = self.room.subscribe().wait_for(|room| *room == Room::None).await.is_ok();
     }
 
-    /// Resolves when the log has taken no entries for as long as `patience`.
+    /// Resolves when the WAL has accepted no entries for the duration `patience`.
     pub(crate) async fn ended_for(&self, clock: &dyn Clock, patience: Duration) {
         let mut room = self.room.subscribe();
         loop {
@@ -100,12 +98,13 @@ impl Space {
         }
     }
 
-    /// What the log finds; `reason` says why, when there is none. True when that is news.
+    /// Records the state that the WAL task found. `reason` describes a shortage. Returns true if the WAL's state
+    /// changed.
     pub(crate) fn log_has(&self, room: Room, reason: impl FnOnce() -> String) -> bool {
         self.learn(|known| std::mem::replace(&mut known.log, room) != room, reason)
     }
 
-    /// Why a checkpoint does not fit on the disk; none when it does.
+    /// Records why a checkpoint does not fit on the disk, or `None` if it fits.
     pub(crate) fn checkpoint_lacks(&self, reason: Option<&CheckpointError>) {
         self.learn(
             |known| known.checkpoint = reason.is_some(),
@@ -124,9 +123,9 @@ impl Space {
         self.behind.store(true, Ordering::Relaxed);
         self.room.send_replace(now);
         match now {
-            Room::Enough => tracing::info!("the disk has room again; this member goes on as before"),
+            Room::Enough => tracing::info!("the disk has free space again; this member resumes normal operation"),
             Room::Short | Room::Low if before == Room::None => {
-                tracing::warn!("the log goes on, but the disk is still full");
+                tracing::warn!("the WAL accepts entries again, but the disk is still full");
             }
             Room::Low if before == Room::Short => {}
             Room::Short if before == Room::Low => {}
@@ -137,19 +136,19 @@ impl Space {
     }
 }
 
-const FULL: &str = "the disk is full: this member does not lead any more, and its log will soon have no room. Compact the \
-                    store's history, make room on the file system of the data directory, or enlarge it; no restart is \
-                    needed";
-const ENDED: &str = "the disk is full and the log has come to its end: this member stores nothing more, answers \
-                     serializable reads, and leaves the rest to the leader. Make room on the file system of its data \
-                     directory, or enlarge it; no restart is needed";
+const FULL: &str = "the disk is full: this member gives up leadership, and its WAL will soon run out of space. \
+    Compact the store's history, or free up or enlarge the file system of the data directory; no restart is needed";
+const ENDED: &str = "the disk is full and the WAL has run out of space: this member stores no more entries, serves \
+    serializable reads, and forwards other requests to the leader. Free up or enlarge the file system of the data \
+    directory; no restart is needed";
 
-/// Whether a checkpoint was not written for lack of room, and may be later.
+/// Whether a checkpoint failed for lack of disk space, so that it can be retried later.
 pub fn lacks_room(error: &CheckpointError) -> bool {
     matches!(error, CheckpointError::Io { source, .. } if is_out_of_space(source))
 }
 
-/// For a checkpoint whose name may or may not be durable: whatever the reason, that does not end with more room.
+/// Converts an error for a checkpoint whose rename may or may not be durable. Whatever its cause, freeing space does
+/// not resolve it, so it must not count as a lack of space.
 pub(crate) fn in_doubt(error: CheckpointError) -> CheckpointError {
     match error {
         CheckpointError::Io { file, doing, source } => {

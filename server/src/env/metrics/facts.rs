@@ -1,14 +1,14 @@
-//! What probes and scrapes are shown of a member, as of the moment at which they ask.
+//! A point-in-time view of a member, for health probes and metrics scrapes.
 
 use crate::env::space::Room;
 use crate::release::Release;
 
-/// What is looked up when asked for, instead of counted.
+/// Values that are read on demand instead of being counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct Facts {
     pub member_id: u64,
-    /// 0 is none.
+    /// 0 if there is no leader.
     pub leader: u64,
     pub raft_term: u64,
     pub committed: u64,
@@ -17,23 +17,24 @@ pub struct Facts {
     pub release: Release,
     /// As `major.minor.patch`; `None` until the cluster has agreed on one.
     pub cluster_version: Option<String>,
-    /// `None` for storage that does not say.
+    /// `None` if the storage has no version.
     pub storage_version: Option<&'static str>,
     pub downgrade_enabled: bool,
-    /// Those that are active.
+    /// The active alarms.
     pub alarms: Vec<evenkeel_proto::etcdserverpb::AlarmMember>,
-    /// It knows of damage to its own data.
+    /// Whether the member knows that its data is corrupt.
     pub damaged: bool,
     pub leases: u64,
     pub watchers_of_largest_stream: u64,
     pub quota_bytes: Option<u64>,
-    /// What lives, as the quota counts it, and a little more: never 0. Clients and monitoring are told this as the database's
-    /// size, used and in all: they compare it with the quota, and defragment when much of it is not in use.
+    /// The size of the live data as the quota counts it, plus a little so that it is never 0. It is reported as both
+    /// the total and the in-use database size, because tools compare the total with the quota, and defragment when much
+    /// of it is not in use.
     pub used_bytes: u64,
     pub log_disk_bytes: u64,
-    /// Memory of the index, of the newest events, of cached values, of entries that are kept for others, and of free buffers.
+    /// The memory used by the key index, recent events, cached values, retained Raft entries and free buffers.
     pub memory_bytes: [u64; 5],
-    /// Room on this member's disk.
+    /// The free space on this member's disk.
     pub room: Room,
     pub data_format: u32,
     pub auth_revision: u64,

@@ -1,4 +1,4 @@
-//! The limits that clients can reach: how high each is, how much of it is used, and how often it was reached.
+//! Metrics for the limits that clients can reach: each limit's value, its current usage, and how often it was reached.
 
 use prometheus::{IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
@@ -10,12 +10,12 @@ pub struct LimitMetrics {
     most: IntGauge,
     /// How much is used now.
     pub used: IntGauge,
-    /// How often somebody was refused, or had to wait.
+    /// How often a request was rejected or had to wait.
     pub reached: IntCounter,
 }
 
 impl LimitMetrics {
-    /// Says how high it is.
+    /// Sets the value of the limit.
     pub fn set(&self, most: usize) {
         self.most.set(as_gauge(most as u64));
     }
@@ -23,7 +23,8 @@ impl LimitMetrics {
 
 macro_rules! limits {
     ($($name:ident),*) => {
-        /// All of them, by their labels. The flag of each is `--max-LABEL`.
+        /// The metrics of all limits. Each field name is a label value, and the limit's flag is `--max-` followed by
+        /// that name with hyphens.
         #[derive(Clone, Debug)]
         #[allow(missing_docs)]
         pub struct Limits { $(pub $name: LimitMetrics,)* }
@@ -59,9 +60,13 @@ limits!(
 impl Limits {
     pub(super) fn new(make: &Maker<'_>) -> Limits {
         Limits::of(
-            &make.gauges("evenkeel_limit", "How high a limit is.", &["limit"]),
-            &make.gauges("evenkeel_limit_used", "How much of a limit is used.", &["limit"]),
-            &make.counters("evenkeel_limit_reached_total", "Refusals and waits on account of a limit.", &["limit"]),
+            &make.gauges("evenkeel_limit", "The configured value of each limit.", &["limit"]),
+            &make.gauges("evenkeel_limit_used", "The current usage of each limit.", &["limit"]),
+            &make.counters(
+                "evenkeel_limit_reached_total",
+                "The total number of times that a request was rejected or had to wait because of each limit.",
+                &["limit"],
+            ),
         )
     }
 }

@@ -1,9 +1,9 @@
-//! What is counted, under etcd's names.
+//! Prometheus metrics, with etcd's names.
 //!
-//! Dashboards and alerts know these names, so they are kept even where they are odd: `proposals_committed_total`
-//! is a gauge. One [`Metrics`] per member, handed around; nothing is global, since many members run in one process
-//! in simulation. Counting is one or two atomic operations. Figures that somebody else already holds (sizes,
-//! revisions, watchers) are not counted here: they are pulled at each scrape, as [`facts::Facts`].
+//! Dashboards and alerts depend on these names, so they are kept even where they are odd: `proposals_committed_total`
+//! is a gauge. Each member has its own [`Metrics`]. Nothing is global, because the simulator runs many members in one
+//! process. Updating a metric costs one or two atomic operations. Values that other components already hold (sizes,
+//! revisions, watchers) are not counted here, but read at each scrape as [`facts::Facts`].
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub use requests::{Durations, RequestKind};
 pub use rpc::RpcGuard;
 pub use snapshots::{SnapshotUnderWay, Snapshots};
 
-/// Registers families; every name appears once, so registering cannot fail.
+/// Registers metric families. Every name appears once, so registration cannot fail.
 struct Maker<'a>(&'a Registry);
 
 impl Maker<'_> {
@@ -91,14 +91,14 @@ fn doubling(first: f64, count: usize) -> Vec<f64> {
 
 macro_rules! families {
     ($($help:literal $field:ident: $type:ty = $make:ident($name:literal $(, $more:expr)*);)*) => {
-        /// All that one member counts. Cheap to clone: a clone counts into the same figures.
+        /// All metrics of one member. Cloning is cheap, and a clone updates the same metrics.
         #[derive(Clone)]
         pub struct Metrics {
             registry: Registry,
             rpc: rpc::Methods,
             /// Locked during a scrape.
             before_scrape: Arc<Mutex<Vec<Box<dyn Fn() + Send>>>>,
-            /// What clients can reach.
+            /// The limits that clients can reach.
             pub limits: limits::Limits,
             $(#[doc = $help] pub $field: $type,)*
         }
@@ -130,7 +130,7 @@ families! {
         proposals_applied: IntGauge = gauge("etcd_server_proposals_applied_total");
     "The current number of pending proposals to commit."
         proposals_pending: IntGauge = gauge("etcd_server_proposals_pending");
-    "Connections of clients that this member has ended, by the reason."
+    "The total number of client connections closed by this member, by reason."
         connections_closed: IntCounterVec = counters("evenkeel_connections_closed_total", &["reason"]);
     "The total number of failed proposals seen."
         proposals_failed: IntCounter = counter("etcd_server_proposals_failed_total");
@@ -152,22 +152,25 @@ families! {
         alarms: IntGaugeVec = gauges("etcd_debugging_server_alarms", &["server_id", "alarm_type"]);
     "Promotions that this member refused as the leader."
         learner_refusals: IntCounterVec = counters("etcd_server_learner_promote_failures", &["Reason"]);
-    "1 while this member knows its data to be damaged." damaged: IntGauge = gauge("evenkeel_damaged");
-    "Comparisons with the other members, and what they said of this one."
+    "1 while this member knows that its data is corrupt. 0 otherwise." damaged: IntGauge = gauge("evenkeel_damaged");
+    "The total number of corruption checks of this member's data, by type of check and result."
         corruption_checks: IntCounterVec = counters("evenkeel_corruption_checks_total", &["check", "result"]);
-    "How often this member has repaired its data from the others." repairs: IntCounter = counter("evenkeel_repairs_total");
+    "The total number of times that this member has repaired its data from other members."
+        repairs: IntCounter = counter("evenkeel_repairs_total");
     "1 while this member lacks entries that it may have acknowledged, and votes only for members that have them."
         missing_entries: IntGauge = gauge("evenkeel_log_missing_entries");
     "The current Raft term of this member." raft_term: IntGauge = gauge("evenkeel_raft_term");
     "The term of the last entry in this member's Raft log." log_last_term: IntGauge = gauge("evenkeel_log_last_term");
-    "The index of the last entry in this member's Raft log." log_last_index: IntGauge = gauge("evenkeel_log_last_index");
+    "The index of the last entry in this member's Raft log."
+        log_last_index: IntGauge = gauge("evenkeel_log_last_index");
     "While this member has no quorum: the revision after all entries in its Raft log, committed or not. 0 otherwise."
         log_last_revision: IntGauge = gauge("evenkeel_log_last_revision");
     "1 for the 'cluster_id' label with the ID of this member's cluster, in hexadecimal."
         cluster_id: IntGaugeVec = gauges("evenkeel_cluster_id", &["cluster_id"]);
-    "Time to write a checkpoint. Nobody waits for it."
+    "The time taken to write a checkpoint, in seconds. Checkpoints are written in the background."
         checkpoint_duration: Histogram = histogram("evenkeel_checkpoint_duration_seconds", 0.001, 18);
-    "Bytes of memory, by what they are for. The rest of what is resident is the program, and what the allocator keeps."
+    "Memory usage in bytes, by component. The remaining resident memory is the program itself and memory retained by \
+     the allocator."
         memory: IntGaugeVec = gauges("evenkeel_memory_bytes", &["part"]);
     "The total number of successful health checks" health_success: IntCounter = counter("etcd_server_health_success");
     "The total number of failed health checks" health_failures: IntCounter = counter("etcd_server_health_failures");
@@ -192,22 +195,26 @@ families! {
     "Total number of deletes seen by this member." deletes: IntCounter = counter("etcd_mvcc_delete_total");
     "Total number of txns seen by this member." txns: IntCounter = counter("etcd_mvcc_txn_total");
     "Total number of ranges seen by this member." ranges: IntCounter = counter("etcd_mvcc_range_total");
-    "Bytes on disk of the log, which holds the values too. It keeps itself below about twice what lives and four segments."
+    "Size of the WAL on disk in bytes, including values. Garbage collection keeps it below about twice the live data \
+     plus four segments."
         log_disk_bytes: IntGauge = gauge("evenkeel_log_disk_bytes");
-    "1 while this member's disk is full, and it does not lead for that reason. 0 otherwise."
+    "1 while this member's disk is full, which makes it avoid leadership. 0 otherwise."
         disk_full: IntGauge = gauge("evenkeel_disk_full");
-    "1 while this member's log takes no more entries, since its disk is full. 0 otherwise."
+    "1 while this member's WAL accepts no more entries because its disk is full. 0 otherwise."
         log_full: IntGauge = gauge("evenkeel_log_full");
     "Total size of the database in bytes, as compared with the quota."
         db_total_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes");
     "Total size of the underlying database logically in use in bytes."
         db_in_use_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_use_in_bytes");
-    "The data format: which builds can read this member's files." data_format: IntGauge = gauge("evenkeel_data_format");
+    "The data format version, which determines the builds that can read this member's files."
+        data_format: IntGauge = gauge("evenkeel_data_format");
     "The revision of users and roles." auth_revision: IntGauge = gauge("etcd_debugging_auth_revision");
-    "Logins with a wrong name or password." logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");
-    "When the first of the certificates that were loaded from this file expires, in seconds since 1970."
+    "The total number of logins that failed because of a wrong user name or password."
+        logins_failed: IntCounter = counter("evenkeel_auth_logins_failed_total");
+    "The earliest expiry time of the certificates loaded from each file, in seconds since the Unix epoch."
         certificate_expiry: IntGaugeVec = gauges("evenkeel_certificate_expiry_timestamp_seconds", &["port", "usage", "file"]);
-    "Backups that were sent whole." backups: IntCounter = counter("evenkeel_backups_sent_total");
+    "The total number of snapshot files (backups) sent completely to clients."
+        backups: IntCounter = counter("evenkeel_backups_sent_total");
     "Time of a Hash." hash_duration: Histogram = histogram("etcd_mvcc_hash_duration_seconds", 0.01, 15);
     "Time of a HashKV." hash_kv_duration: Histogram = histogram("etcd_mvcc_hash_rev_duration_seconds", 0.01, 15);
     "Total number of keys." keys: IntGauge = gauge("etcd_debugging_mvcc_keys_total");
@@ -256,7 +263,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// All at zero, but for what the configuration says.
+    /// Creates the metrics and sets those that reflect the configuration.
     pub fn of(config: &Config) -> Metrics {
         let mut metrics = Metrics::new();
         metrics.rpc.extensive = config.extensive_metrics;
@@ -278,37 +285,37 @@ impl Metrics {
         metrics
     }
 
-    /// A client has called, and said this of its version.
+    /// Counts a client request by the API version that the client reports.
     pub fn client_request(&self, is_unary: bool, version: Option<&str>) {
         self.rpc.client_request(is_unary, version);
     }
 
-    /// A call has begun. Drop the guard, or better tell it how the call ended.
+    /// Counts the start of an RPC. Call `done` on the guard with the result; otherwise the RPC counts as canceled.
     pub fn rpc(&self, service: &'static str, name: &'static str, kind: &'static str) -> RpcGuard {
         self.rpc.begin(service, name, kind)
     }
 
-    /// Counts the messages of clients in calls of a method.
+    /// The counter of messages received from clients for a method.
     pub fn received(&self, service: &str, name: &str, kind: &str) -> IntCounter {
         self.rpc.received.with_label_values(&[kind, service, name])
     }
 
-    /// Counts those to clients.
+    /// The counter of messages sent to clients for a method.
     pub fn sent(&self, service: &str, name: &str, kind: &str) -> IntCounter {
         self.rpc.sent.with_label_values(&[kind, service, name])
     }
 
-    /// Requests waiting for their entry to be applied: one more, or one less.
+    /// Adjusts the number of proposals that are waiting to be applied.
     pub fn proposal_pending(&self, change: i64) {
         self.proposals_pending.add(change);
     }
 
-    /// A request failed on its way through the log.
+    /// Counts a failed proposal.
     pub fn proposal_failed(&self) {
         self.proposals_failed.inc();
     }
 
-    /// Role and leader, now and before.
+    /// Updates the leadership metrics. `before` is the previous leader.
     pub fn standing(&self, is_leader: bool, leader: Option<u64>, before: Option<u64>) {
         self.is_leader.set(i64::from(is_leader));
         self.has_leader.set(i64::from(leader.is_some()));
@@ -317,8 +324,8 @@ impl Metrics {
         }
     }
 
-    /// A command was applied and answered. As in etcd, what a transaction does counts by its kind, and a transaction
-    /// counts as one when it does more than one thing.
+    /// Counts an applied command. As in etcd, each operation in a transaction is counted by its type, and the
+    /// transaction itself is counted only if it has more than one operation.
     pub fn applied_command(&self, response: &Response) {
         match response {
             Response::Put { .. } => self.puts.inc(),
@@ -334,7 +341,7 @@ impl Metrics {
         }
     }
 
-    /// A batch became durable in the log.
+    /// Records a WAL batch that has become durable.
     pub fn wal_synced(&self, took: Duration, bytes: u64) {
         for histogram in [&self.wal_fsync, &self.wal_write, &self.backend_commit] {
             histogram.observe(took.as_secs_f64());
@@ -347,7 +354,7 @@ impl Metrics {
         self.before_scrape.lock().expect("not poisoned").push(Box::new(update));
     }
 
-    /// Adds a family that is counted elsewhere.
+    /// Registers a metric family that is updated elsewhere.
     pub fn register(&self, family: Box<dyn prometheus::core::Collector>) {
         self.registry.register(family).expect("each name is registered once");
     }

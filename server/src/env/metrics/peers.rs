@@ -1,5 +1,5 @@
-//! Traffic between members. Counted by the production network, which exists before the member does; the member's
-//! registry takes the families over once it is there.
+//! Metrics for peer traffic. The production network updates them. It is created before the member, so the families are
+//! added to the member's registry later.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -8,12 +8,12 @@ use prometheus::{Histogram, HistogramVec, IntCounter, IntCounterVec, IntGauge, I
 
 use super::{Maker, Metrics};
 
-/// Members with series of their own, over the life of the process. The peer port hears whoever calls itself a member:
-/// beyond, all of them count as one.
+/// The maximum number of members that get their own series during the lifetime of the process. Anyone who connects to
+/// the peer port can claim a member ID, so further IDs share one series.
 const NAMED_MAX: usize = 256;
 const UNNAMED: &str = "other";
 
-/// The families.
+/// The metric families for peer traffic.
 #[derive(Clone)]
 pub struct PeerMetrics {
     named: Arc<Mutex<BTreeSet<u64>>>,
@@ -26,25 +26,25 @@ pub struct PeerMetrics {
     disconnected: IntCounterVec,
 }
 
-/// What the way to one member counts.
+/// The metrics for outgoing traffic to one member.
 #[derive(Clone)]
 pub struct PeerOut {
-    /// Bytes handed to its lanes.
+    /// Bytes queued on its connections.
     pub sent_bytes: IntCounter,
     /// Messages dropped and connections lost.
     pub failures: IntCounter,
-    /// Time there and back.
+    /// The round-trip time.
     pub round_trip: Histogram,
     /// 1 while it can be reached.
     pub active: IntGauge,
-    /// How often that ended.
+    /// How many times it became unreachable.
     pub disconnected: IntCounter,
 }
 
-/// What one sender counts.
+/// The metrics for incoming traffic from one member.
 #[derive(Clone)]
 pub struct PeerIn {
-    /// Bytes taken from its streams.
+    /// Bytes received on its streams.
     pub received_bytes: IntCounter,
     /// Messages dropped because the member could not keep up.
     pub failures: IntCounter,
@@ -94,7 +94,7 @@ impl PeerMetrics {
         }
     }
 
-    /// Shows the families among `metrics`.
+    /// Registers the families in `metrics`.
     pub fn show_in(&self, metrics: &Metrics) {
         for family in [&self.sent_bytes, &self.sent_failures, &self.received_bytes, &self.received_failures] {
             metrics.register(Box::new(family.clone()));
@@ -104,9 +104,9 @@ impl PeerMetrics {
         metrics.register(Box::new(self.disconnected.clone()));
     }
 
-    /// The counters of the way from `local` to `remote`.
+    /// The metrics for traffic from `local` to `remote`.
     pub fn out(&self, local: u64, remote: u64) -> PeerOut {
-        self.inbound(remote); // At zero, until it is heard.
+        self.inbound(remote); // Creates the inbound series at zero.
         let (local, remote) = (format!("{local:x}"), self.name(remote));
         PeerOut {
             sent_bytes: self.sent_bytes.with_label_values(&[&remote]),
@@ -117,7 +117,7 @@ impl PeerMetrics {
         }
     }
 
-    /// The counters of what comes from `remote`.
+    /// The metrics for traffic from `remote`.
     pub fn inbound(&self, remote: u64) -> PeerIn {
         let remote = self.name(remote);
         PeerIn {

@@ -1,4 +1,4 @@
-//! What the system knows of this process, and its connections with clients.
+//! Process metrics from the operating system, and the number of client connections.
 
 use prometheus::IntGauge;
 use prometheus::core::{Collector, Desc};
@@ -8,14 +8,14 @@ use prometheus::proto::MetricFamily;
 use super::Metrics;
 use crate::env::files;
 
-/// The usual `process_…`, and the descriptors once more under the names that etcd gives them.
+/// The standard `process_…` metrics, and the file descriptor metrics again under etcd's names.
 struct Process {
     usual: ProcessCollector,
     again: [(&'static str, IntGauge); 2],
 }
 
 impl Metrics {
-    /// Adds the figures of this process.
+    /// Registers the process metrics.
     pub fn show_process(&self) {
         let gauge = |name, help| IntGauge::new(name, help).expect("the names are constants");
         let again = [

@@ -1,6 +1,7 @@
-//! How long requests take, by their kind and outcome, under etcd's labels.
+//! Request latency by request type and outcome, with etcd's labels.
 //!
-//! A series is looked up once, not for each request. Those of keys and leases are there from the first scrape on.
+//! Each series is looked up once, not for every request. The series for key and lease requests exist from the first
+//! scrape.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use prometheus::{Histogram, HistogramVec};
 
 macro_rules! kinds {
     ($($field:ident => $kind:ident,)*) => {
-        /// What a request asks for.
+        /// The type of a request.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[allow(missing_docs)]
         pub enum RequestKind { Range, ReadonlyTxn, Unknown, $($kind,)* }
@@ -18,7 +19,7 @@ macro_rules! kinds {
         const NAMES: &[&str] = &["Range", "ReadonlyTxn", "Unknown", $(stringify!($kind),)*];
 
         impl RequestKind {
-            /// Of one that goes through the log.
+            /// The type of a request that goes through the Raft log.
             pub fn of(request: &pb::InternalRaftRequest) -> RequestKind {
                 $(if request.$field.is_some() { return RequestKind::$kind; })*
                 RequestKind::Unknown
@@ -53,11 +54,11 @@ kinds! {
     downgrade_info_set => DowngradeInfoSet,
 }
 
-/// A family whose last two labels are a kind of request and its success.
+/// A histogram family whose last two labels are the request type and whether it succeeded.
 #[derive(Clone)]
 pub struct Durations {
     family: HistogramVec,
-    /// The values of the labels before these.
+    /// The values of the preceding labels.
     fixed: &'static [&'static str],
     series: Arc<[[OnceLock<Histogram>; 2]; NAMES.len()]>,
 }
@@ -67,12 +68,12 @@ impl Durations {
         Durations { family, fixed, series: Arc::default() }
     }
 
-    /// A request has ended.
+    /// Records a completed request.
     pub fn observe(&self, kind: RequestKind, success: bool, took: Duration) {
         self.series(kind, success).observe(took.as_secs_f64());
     }
 
-    /// Shows these kinds before their first request.
+    /// Creates the series for these request types before their first request.
     pub(super) fn show(&self, kinds: &[RequestKind]) {
         for kind in kinds {
             [true, false].into_iter().for_each(|success| _ = self.series(*kind, success));

@@ -1,4 +1,4 @@
-//! Calls by service, method and code, under the names of go-grpc-prometheus.
+//! gRPC metrics by service, method and status code, with the names that go-grpc-prometheus uses.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, RwLock};
@@ -14,7 +14,8 @@ use super::Maker;
 const METHOD_LABELS: [&str; 3] = ["grpc_type", "grpc_service", "grpc_method"];
 /// gRPC's codes are 0 to 16.
 const CODES: usize = 17;
-/// Versions of clients with series of their own, and their length. Clients say what they like: the rest is `unknown`.
+/// The maximum number of client versions that get their own series, and their maximum length. Clients can send any
+/// value, so the rest are counted as `unknown`.
 const VERSIONS_MAX: usize = 32;
 const VERSION_BYTES_MAX: usize = 32;
 const UNKNOWN: &str = "unknown";
@@ -23,7 +24,7 @@ type Key = (&'static str, &'static str);
 
 #[derive(Clone)]
 pub(super) struct Methods {
-    /// Calls are timed.
+    /// Whether to record the latency of each RPC.
     pub(super) extensive: bool,
     started: IntCounterVec,
     handled: IntCounterVec,
@@ -32,7 +33,7 @@ pub(super) struct Methods {
     handling: HistogramVec,
     known: Arc<RwLock<BTreeMap<Key, Arc<Method>>>>,
     client_requests: IntCounterVec,
-    /// Streams and unary calls.
+    /// The counters for streaming and unary RPCs, by client version.
     versions: Arc<RwLock<BTreeMap<String, [IntCounter; 2]>>>,
     shown: Arc<OnceLock<()>>,
 }
@@ -114,11 +115,13 @@ impl Methods {
         ["stream", "unary"].map(|kind| self.client_requests.with_label_values(&[kind, version]))
     }
 
-    /// Shows every method with every code, before its first call.
+    /// Creates the series for every method and status code before the first RPC.
     pub(super) fn show_all(&self) {
         self.shown.get_or_init(|| {
             self.of_version(UNKNOWN);
-            let files = FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS).expect("the build has made them").file;
+            let files = FileDescriptorSet::decode(evenkeel_proto::DESCRIPTORS)
+                .expect("the build generated valid descriptors")
+                .file;
             for file in files.iter().filter(|file| ["etcdserverpb", "grpc.health.v1"].contains(&file.package())) {
                 for service in &file.service {
                     let name = format!("{}.{}", file.package(), service.name());
@@ -137,29 +140,29 @@ impl Methods {
     }
 }
 
-/// One call under way. Dropped without [`RpcGuard::done`], it counts as cancelled by its client.
+/// An in-flight RPC. If it is dropped without [`RpcGuard::done`], it counts as canceled by the client.
 pub struct RpcGuard {
     method: Arc<Method>,
     code: Option<Code>,
 }
 
 impl RpcGuard {
-    /// Counts the client's messages.
+    /// The counter of messages received from the client.
     pub fn received(&self) -> &IntCounter {
         &self.method.received
     }
 
-    /// A message goes to the client.
+    /// Counts a message sent to the client.
     pub fn sent(&self) {
         self.method.sent.inc();
     }
 
-    /// The call took so long.
+    /// Records the duration of the RPC.
     pub fn took(&self, time: Duration) {
         self.method.handling.iter().for_each(|handling| handling.observe(time.as_secs_f64()));
     }
 
-    /// The call ends with this code, unless it has ended.
+    /// Sets the status code of the RPC, unless it already has one.
     pub fn done(&mut self, code: Code) {
         self.code.get_or_insert(code);
     }

@@ -1,6 +1,7 @@
-//! What is filled in when somebody scrapes: figures that others hold, and series that nothing has counted in yet.
+//! The work done at each scrape: reads the values that other components hold, and creates series that have no samples
+//! yet.
 //!
-//! A rate needs a sample from before the first event, so series begin at zero wherever their labels can be known.
+//! A rate needs a sample from before the first event, so every series whose labels are known in advance starts at zero.
 
 use std::sync::PoisonError;
 
@@ -10,14 +11,14 @@ use super::facts::Facts;
 use super::{Metrics, RequestKind, as_gauge};
 use crate::env::space::Room;
 
-/// What a watcher takes, and a watch stream beside its watchers, as `scripts/bench --crowd` measures it.
+/// The measured memory cost of a watcher, and of a watch stream without its watchers.
 const WATCHER_BYTES: u64 = 500;
 const STREAM_BYTES: u64 = 3_500;
 
 impl Metrics {
-    /// Everything, in Prometheus' text format. `facts` fills in what is not counted here.
+    /// Renders all metrics in the Prometheus text format. `facts` provides the values that are not counted here.
     pub fn render(&self, facts: &Facts) -> String {
-        // Some families are emptied and filled again.
+        // Hold the lock for the whole scrape, because some families are cleared and refilled.
         let updates = self.before_scrape.lock().unwrap_or_else(PoisonError::into_inner);
         updates.iter().for_each(|update| update());
         self.show_zeros();

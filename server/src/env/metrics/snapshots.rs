@@ -1,4 +1,4 @@
-//! Snapshots between members, in one direction.
+//! Metrics for Raft snapshot transfers in one direction: sent or received.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use prometheus::{HistogramVec, IntCounterVec, IntGaugeVec};
 
 use super::Maker;
 
-/// The families, by the other member.
+/// The metric families, labeled by peer.
 #[derive(Clone)]
 pub struct Snapshots {
     whole: IntCounterVec,
@@ -32,14 +32,14 @@ impl Snapshots {
         }
     }
 
-    /// Shows a member before its first snapshot.
+    /// Creates the series for a peer before its first snapshot.
     pub(super) fn show(&self, peer: &str) {
         self.whole.with_label_values(&[peer]);
         self.failed.with_label_values(&[peer]);
         self.under_way.with_label_values(&[peer]);
     }
 
-    /// One has begun.
+    /// Records the start of a transfer.
     pub fn begin(&self, peer: u64, now: Duration) -> SnapshotUnderWay {
         let peer = format!("{peer:x}");
         self.under_way.with_label_values(&[&peer]).inc();
@@ -47,7 +47,8 @@ impl Snapshots {
     }
 }
 
-/// Dropped before it is [whole](SnapshotUnderWay::whole), it has failed.
+/// A transfer in progress. It counts as failed if it is dropped before it is [marked
+/// complete](SnapshotUnderWay::whole).
 pub struct SnapshotUnderWay {
     families: Snapshots,
     peer: String,
@@ -56,7 +57,7 @@ pub struct SnapshotUnderWay {
 }
 
 impl SnapshotUnderWay {
-    /// Its last piece has arrived.
+    /// Marks the transfer as complete: its last chunk has arrived.
     pub fn whole(mut self, now: Duration) {
         self.ended = Some(now);
     }

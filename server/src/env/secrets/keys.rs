@@ -1,5 +1,6 @@
-//! The key that tokens are signed with, for one method of RFC 7518. No token has a say in which.
-#![allow(clippy::disallowed_methods, reason = "keys are the operator's files, and none of a member's data")]
+//! The key for signing and verifying JWTs with one algorithm of RFC 7518. The configuration fixes the algorithm; a
+//! token cannot choose it.
+#![allow(clippy::disallowed_methods, reason = "keys are the operator's files, not member data")]
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::rand::SystemRandom;
@@ -51,7 +52,10 @@ impl Key {
             _ => return Err(format!("invalid auth signature method {method:?}; set sign-method= to {METHODS}")),
         };
         let unfit = |path, kind| {
-            format!("{path} has no {kind} key for {method}: in PEM, not encrypted, RSA with 2048 bits or more")
+            format!(
+                "{path} has no {kind} key for {method}: the key must be unencrypted PEM, and an RSA key needs at \
+                least 2048 bits"
+            )
         };
         let private = match &keys.private {
             Some(path) => Some(Private::parse(family, &text(path)?).ok_or_else(|| unfit(path, "private"))?),
@@ -62,7 +66,9 @@ impl Key {
             (Some(path), _) => {
                 public_keys(&text(path)?).find_map(|der| parsed(&der)).ok_or_else(|| unfit(path, "public"))?
             }
-            (None, Some(private)) => parsed(private.public()).expect("the halves of a key fit one method"),
+            (None, Some(private)) => {
+                parsed(private.public()).expect("the public key of a valid private key fits the same method")
+            }
             (None, None) => return Err("missing key data; add priv-key=FILE, or pub-key=FILE to verify only".into()),
         };
         let key = Key::Pair(public, private);
@@ -72,7 +78,7 @@ impl Key {
         }
     }
 
-    /// Every byte of the file is the secret, the end of its line too, as with etcd.
+    /// Reads an HMAC key. As in etcd, the entire file is the secret, including a trailing newline.
     fn shared(keys: &JwtKeys, algorithm: hmac::Algorithm) -> Result<Key, String> {
         let secret = keys.private.as_deref().map(bytes).transpose()?.filter(|secret| !secret.is_empty());
         let secret = secret.ok_or("missing key data; add priv-key=FILE, with the secret in it")?;
@@ -123,7 +129,7 @@ impl Private {
     }
 }
 
-/// Bare, or in a certificate.
+/// The public keys in a PEM file, whether bare or inside a certificate.
 fn public_keys(pem: &str) -> impl Iterator<Item = Vec<u8>> {
     let blocks = Pem::iter_from_buffer(pem.as_bytes()).map_while(Result::ok);
     blocks.map(|block| block.parse_x509().map_or_else(|_| block.contents.clone(), |it| it.public_key().raw.to_vec()))

@@ -1,4 +1,4 @@
-//! The system's randomness, bcrypt, and keys from files.
+//! The production implementation of `Secrets`: the system's randomness, bcrypt, and keys from files.
 #![allow(clippy::disallowed_methods, reason = "this is where real randomness is drawn, and threads hash")]
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use super::keys::Key;
 use super::{Password, Secrets};
 use crate::config::auth::{AuthConfig, Tokens};
 
-/// Those of a real process.
+/// The `Secrets` of a real process.
 pub struct RealSecrets {
     cost: u32,
     key: Option<Key>,
@@ -19,29 +19,29 @@ pub struct RealSecrets {
 }
 
 impl RealSecrets {
-    /// Reads the keys. The error names the file at fault.
+    /// Reads the JWT keys, if any are configured. An error names the file that caused it.
     pub fn open(config: &AuthConfig) -> Result<RealSecrets, String> {
         let key = match &config.tokens {
             Tokens::Jwt(keys) => Some(Key::read(keys).map_err(|why| format!("--auth-token: {why}"))?),
             Tokens::Simple | Tokens::None => None,
         };
-        // Anybody who reaches the port can ask for hashes: the other half of the cores is for those who have logged in.
+        // Anyone who can connect can trigger password hashing, so half of the cores are kept for authenticated clients.
         let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         Ok(RealSecrets { cost: config.bcrypt_cost, key, threads, idle: Arc::new(Semaphore::new(threads)) })
     }
 
     async fn on_a_thread<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
-        // The thread holds it: a caller that hangs up does not make room for one more.
+        // The blocking thread holds the permit, so a caller that disconnects does not free it early.
         let busy = self.idle.clone().acquire_owned().await.expect("never closed");
         match tokio::task::spawn_blocking(move || (work(), busy).0).await {
             Ok(done) => done,
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => std::future::pending().await, // The process ends.
+            Err(_) => std::future::pending().await, // The runtime is shutting down.
         }
     }
 }
 
-/// Spelled as Go spells it.
+/// Hashes a password in the format that Go's bcrypt uses (`$2a$`).
 fn hash(password: &Password, cost: u32, salt: u128) -> Vec<u8> {
     let hashed = bcrypt::hash_with_salt(password, cost, salt.to_le_bytes()).expect("the flags have checked the cost");
     hashed.format_for_version(bcrypt::Version::TwoA).into_bytes()
@@ -50,7 +50,7 @@ fn hash(password: &Password, cost: u32, salt: u128) -> Vec<u8> {
 impl Secrets for RealSecrets {
     fn random(&self) -> u128 {
         let mut bytes = [0; 16];
-        getrandom::fill(&mut bytes).expect("the system gave randomness at the start");
+        getrandom::fill(&mut bytes).expect("the system provided random numbers at startup");
         u128::from_le_bytes(bytes)
     }
 
