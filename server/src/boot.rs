@@ -1,7 +1,7 @@
-//! From a data directory to a member: found a cluster, or come back.
+//! Startup: bootstraps a new cluster, joins an existing one, or recovers a member from its data directory.
 //!
-//! A directory counts as initialised once it holds a checkpoint: founding writes the log first and the checkpoint
-//! of the empty state last, so a crash in between leaves nothing that counts.
+//! A directory counts as initialized once it contains a checkpoint. Initialization creates the WAL first and writes the
+//! checkpoint of the empty state last, so a crash in between leaves the directory uninitialized.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,30 +24,30 @@ use crate::integrity::wal;
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 
-/// A member about to run.
+/// A member that has been recovered or initialized, and is ready to run.
 pub struct Booted {
-    /// Who it is.
+    /// Its cluster ID and member ID.
     pub ids: Ids,
-    /// Its consensus core.
+    /// Its Raft state machine.
     pub raft: Raft,
-    /// Its log.
+    /// Its WAL.
     pub wal: Wal,
     /// Its state as of its newest checkpoint.
     pub state: State,
-    /// The level of that checkpoint.
+    /// The storage version of that checkpoint.
     pub storage: Release,
-    /// Where the payloads of the log's entries lie.
+    /// The WAL location of the payload of each Raft entry.
     pub places: Vec<(Index, Place)>,
-    /// It has just taken the place of a damaged member.
+    /// Whether it has just rejoined the cluster as the replacement for a corrupt member.
     pub has_rejoined: bool,
 }
 
-/// A founding member's id, as etcd's.
+/// The ID of an initial member, computed as in etcd.
 pub fn member_id(peer_urls: &[String], token: &str) -> u64 {
     cluster::member_id(peer_urls, token, None)
 }
 
-/// Founds a cluster, joins one, or comes back from the data directory.
+/// Bootstraps a cluster, joins one, or recovers from the data directory.
 pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
     if !guard::install(&*env.disk).await.map_err(|e| bad_data(config, format!("{}: {e}", guard::GUARD)))? {
         tracing::warn!(
@@ -83,12 +83,13 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
     tracing::error!(
         local_member_id = id,
         reason,
-        "this member cannot start from its data; it comes back by itself, as a new one"
+        "this member cannot start from its data, which is corrupt; it comes back by itself, rejoining the cluster as \
+         a new member"
     );
     rejoin(config, env, plan, true).await
 }
 
-/// Takes the place of the damaged member whose directory this is.
+/// Joins the cluster as a replacement for the corrupt member that owned this directory.
 async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> Result<Booted, ServeError> {
     let (ids, cluster) = plan.join(config, env).await?;
     if has_its_files {
@@ -96,32 +97,33 @@ async fn rejoin(config: &Config, env: &Env, plan: Plan, has_its_files: bool) -> 
     }
     let booted = initialise(config, env, ids, cluster).await?;
     plan.finish(&*env.disk).await.map_err(|e| bad_data(config, e))?;
-    tracing::warn!("the damaged files are kept; next: check the disk, then remove the files *{ASIDE} of this member");
+    tracing::warn!("the corrupt files have been kept; check the disk, then remove this member's *{ASIDE} files");
     Ok(Booted { has_rejoined: true, ..booted })
 }
 
-/// Who this member is, and, unless its data say that, the cluster that it begins with.
+/// Determines this member's IDs and, if it has no data yet, the initial cluster.
 async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
     let stored = stored_identity(&*env.disk).await.map_err(|e| bad_data(config, e))?;
     Ok(match stored {
-        // As etcd, a member that exists already does not read the flags about the cluster again.
+        // As in etcd, a member that has data ignores the `--initial-*` flags.
         Some(stored) => (Ids { cluster: stored.cluster_id, member: stored.member_id }, Cluster::default()),
         None if config.force_new_cluster => {
             return Err(ServeError::Config(
-                "--force-new-cluster needs a member with data, and this data directory is empty; start it on the data of \
-                 a member of the lost cluster"
+                "--force-new-cluster needs a member with data, and this data directory is empty; use the data \
+                 directory of a member of the lost cluster"
                     .into(),
             ));
         }
         None if config.initial_cluster_state == ClusterState::Existing => {
-            // As in etcd, --initial-advertise-peer-urls is not asked: the cluster has been told where this member is.
+            // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
             founding::own_urls(config)?;
             join::existing(config, env).await?
         }
         None => {
             founding::check_own_urls(config, env).await?;
             let founders = founding::founders(config)?;
-            // Addresses had several spellings, and ids, before they had one: others may have founded such a cluster.
+            // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other
+            // members may have bootstrapped the cluster with those IDs.
             let spelled = founding::founders_as_spelled(config)?;
             let others = join::may_found(config, env, founders.0).await?;
             if others == Others::Silent
@@ -136,13 +138,13 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
     })
 }
 
-/// Goes on from a checkpoint, and the log behind it.
+/// Recovers from a checkpoint and the WAL that follows it.
 async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Found) -> Result<Booted, ServeError> {
     let disk = &env.disk;
-    // Its name is visible, but the sync that was to make it durable may have failed, and with it the process. From
-    // here on the log is let go for its sake.
+    // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
+    // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
     disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
-    // The last process may have ended while it wrote a checkpoint: what there is of it goes first, for the disk may be full.
+    // The previous process may have left a partial checkpoint. Remove that first, because the disk may be full.
     tidy(&**disk).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
@@ -152,7 +154,7 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }
-    // What comes after its removal may be that it began anew.
+    // After this member was removed, it may have become a cluster of its own through --force-new-cluster.
     let newest = force_new::newest_configuration(&found.state, &recovered);
     if found.state.cluster().removed.contains(&ids.member)
         && !newest.members().contains(&evenkeel_raft::NodeId(ids.member))
@@ -160,7 +162,9 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
         return Err(ServeError::Refused(cluster::REMOVED.into()));
     }
     let logged = recovered.entries.iter().map(|(entry, _)| entry);
-    let known = cluster::apply::logged(found.state.members(), logged).last().expect("the applied one at least");
+    let known = cluster::apply::logged(found.state.members(), logged)
+        .last()
+        .expect("there is at least the applied configuration");
     founding::compare(config, env, ids, &known).await?;
     let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
     let restored = Restored {
@@ -185,26 +189,29 @@ async fn open_wal(
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
     let failed = |error| match error {
         WalError::Damaged { .. } => damaged(config, error),
-        // A file that is missing may be on a disk that is not mounted.
+        // A missing file is not corruption: it may be on a disk that is not mounted.
         error => bad_data(config, error),
     };
     let survey = Wal::survey(Arc::clone(&env.disk), options(config, ids), found.start).await.map_err(failed)?;
     let entries = survey.entries().iter().map(|(entry, _)| entry);
-    let known = cluster::apply::logged(found.state.members(), entries).last().expect("the applied one at least");
+    let known = cluster::apply::logged(found.state.members(), entries)
+        .last()
+        .expect("there is at least the applied configuration");
     let has_peers = !config.force_new_cluster && wal::has_other_voters(&known.configuration, ids.member);
     if let Some(refusal) = wal::refusal(&survey, &found.state, has_peers) {
         return Err(damaged(config, refusal));
     }
     if survey.has_lost_end_file() {
         tracing::warn!(
-            "{END_FILE} is missing or corrupt, and is written again. Without it, an outdated copy of the newest WAL segment goes \
-             unnoticed. Check the disk"
+            "{END_FILE} is missing or corrupt, and is being rewritten. Without it, an outdated copy of the newest \
+             WAL segment cannot be detected. Check the disk"
         );
     }
     let has_loss = survey.loss().is_some();
     if let Some(loss) = survey.loss() {
         env.observer.observe(Event::LastBatchDropped);
-        let (problem, next) = (without_advice(&loss.error()), "the other members will send what is committed of it");
+        let (problem, next) =
+            (without_advice(&loss.error()), "the other members will resend any committed entries that it contained");
         match loss.kind {
             LossKind::Uncertain if has_peers => tracing::warn!(problem, "removed the last write of the WAL; {next}"),
             LossKind::Uncertain => tracing::warn!(problem, "removed the last write of the WAL"),
@@ -226,10 +233,10 @@ fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
     }
 }
 
-/// Writes the first log and the first checkpoint.
+/// Creates the WAL and writes the first checkpoint.
 async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> Result<Booted, ServeError> {
     let disk = &env.disk;
-    // A log without a checkpoint is what a crash while founding left: nothing of it was ever acknowledged.
+    // A WAL without a checkpoint is left over from a crash during initialization. Nothing in it was ever acknowledged.
     Wal::discard(&**disk).await.map_err(|e| bad_data(config, e))?;
     let mut wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| bad_data(config, e))?;
     let state = State::new(Store::new(), cluster);
@@ -247,7 +254,7 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
     Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
 }
 
-/// Says in which directory.
+/// Wraps an error with the path of the data directory.
 pub(crate) fn bad_data(config: &Config, error: impl fmt::Display) -> ServeError {
     ServeError::Data(format!("data directory {}: {error}", config.data_dir))
 }
@@ -290,7 +297,7 @@ fn core_config(config: &Config, ids: Ids, seed: u64) -> evenkeel_raft::Config {
 }
 
 impl Booted {
-    /// Tells who looks on what was found.
+    /// Reports the recovered state to the observer.
     pub fn announce(&self, config: &Config, env: &Env) {
         let base = self.raft.first_index().prev().0;
         let log: Vec<_> = (base..=self.raft.last_index().0)

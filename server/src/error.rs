@@ -1,8 +1,8 @@
-//! Why a client's request failed, and how etcd says it: a gRPC code and an exact text.
+//! The errors that client requests fail with, each with etcd's gRPC code and exact text, and the startup errors.
 //!
-//! Clients match on both. The Go client turns texts back into typed errors, retries `Unavailable` only, and gives
-//! up on codes it does not know; so neither code nor text may drift. The table below is the whole list, and a test
-//! holds it against a second copy of etcd's.
+//! Clients match on both the code and the text, so neither may change. The Go client converts texts back into typed
+//! errors, retries only `Unavailable`, and gives up on codes that it does not know. The table below is the complete
+//! list, and a test compares it with an independent copy of etcd's list.
 
 use std::fmt;
 
@@ -14,12 +14,12 @@ macro_rules! errors {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum RequestError {
             $($(#[$doc])* $name,)*
-            /// Not offered by this server (yet), and what to tell the client.
+            /// The server does not support the request. The text is the message for the client.
             Unsupported(&'static str),
         }
 
         impl RequestError {
-            /// Every error that has a text of its own.
+            /// Every error with a fixed text.
             pub const ALL: &'static [RequestError] = &[$(RequestError::$name,)*];
 
             /// The code on the wire.
@@ -30,7 +30,7 @@ macro_rules! errors {
                 }
             }
 
-            /// Back from the text.
+            /// Finds the error that has this text.
             pub fn told(text: &str) -> Option<RequestError> {
                 RequestError::ALL.iter().copied().find(|error| error.text() == text)
             }
@@ -47,44 +47,44 @@ macro_rules! errors {
 }
 
 errors! {
-    /// A request names no key.
+    /// The request has no key.
     EmptyKey = InvalidArgument, "etcdserver: key is not provided";
-    /// A put keeps the value or lease of a key that does not exist, or an operation is empty.
+    /// A put sets `ignore_value` or `ignore_lease` for a key that does not exist, or a transaction operation is empty.
     KeyNotFound = InvalidArgument, "etcdserver: key not found";
-    /// A put both keeps and gives the value.
+    /// A put sets `ignore_value` and also provides a value.
     ValueProvided = InvalidArgument, "etcdserver: value is provided";
-    /// A put both keeps and gives the lease.
+    /// A put sets `ignore_lease` and also provides a lease.
     LeaseProvided = InvalidArgument, "etcdserver: lease is provided";
-    /// A transaction is larger than the limit.
+    /// A transaction has more operations than `--max-txn-ops` allows.
     TooManyOps = InvalidArgument, "etcdserver: too many operations in txn request";
     /// A transaction writes one key twice.
     DuplicateKey = InvalidArgument, "etcdserver: duplicate key given in txn request";
-    /// The client's version in the metadata is not text.
+    /// The client API version in the request metadata is not valid text.
     InvalidClientApiVersion = InvalidArgument, "etcdserver: invalid client api version";
-    /// An unknown order or target of sorting.
+    /// The sort order or sort target is unknown.
     InvalidSortOption = InvalidArgument, "etcdserver: invalid sort option";
-    /// The revision's history is gone.
+    /// The revision has been compacted.
     Compacted = OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     /// The revision does not exist yet.
     FutureRevision = OutOfRange, "etcdserver: mvcc: required revision is a future revision";
-    /// The store is at its quota.
+    /// The store has reached its quota.
     NoSpace = ResourceExhausted, "etcdserver: mvcc: database space exceeded";
     /// There is no such lease.
     LeaseNotFound = NotFound, "etcdserver: requested lease not found";
-    /// There is such a lease already.
+    /// A lease with this ID already exists.
     LeaseExists = FailedPrecondition, "etcdserver: lease already exists";
-    /// A lease may not live that long.
+    /// The requested TTL exceeds the maximum.
     LeaseTtlTooLarge = OutOfRange, "etcdserver: too large lease TTL";
     /// The client ended its watch stream.
     WatchCanceled = Cancelled, "etcdserver: watch canceled";
-    /// There is such a member already.
+    /// A member with this ID already exists.
     MemberExists = FailedPrecondition, "etcdserver: member ID already exist";
     /// Another member has these URLs.
     PeerUrlExists = FailedPrecondition, "etcdserver: Peer URLs already exists";
     /// The change would leave too few started members.
     NotEnoughStartedMembers = FailedPrecondition,
         "etcdserver: re-configuration failed due to not enough started members";
-    /// URLs that cannot be a member's.
+    /// The URLs are not valid member URLs.
     MemberBadUrls = InvalidArgument, "etcdserver: given member URLs are invalid";
     /// There is no such member.
     MemberNotFound = NotFound, "etcdserver: member not found";
@@ -93,25 +93,25 @@ errors! {
     /// The learner lags too far behind.
     LearnerNotReady = FailedPrecondition,
         "etcdserver: can only promote a learner member which is in sync with leader";
-    /// There are as many learners as there may be.
+    /// The cluster already has the maximum number of learners.
     TooManyLearners = FailedPrecondition, "etcdserver: too many learner members in cluster";
     /// The request is meant for another cluster.
     ClusterIdMismatch = FailedPrecondition, "etcdserver: cluster ID mismatch";
     /// The request is larger than the limit.
     RequestTooLarge = InvalidArgument, "etcdserver: request is too large";
-    /// Too much waits to be applied. Try again later.
+    /// The apply backlog or a queue is full. The client may retry later.
     TooManyRequests = ResourceExhausted, "etcdserver: too many requests";
     /// Authentication needs a root user.
     RootUserNotExist = FailedPrecondition, "etcdserver: root user does not exist";
     /// The root user needs the root role.
     RootRoleNotExist = FailedPrecondition, "etcdserver: root user does not have root role";
-    /// There is such a user already.
+    /// A user with this name already exists.
     UserAlreadyExist = FailedPrecondition, "etcdserver: user name already exists";
     /// A user needs a name.
     UserEmpty = InvalidArgument, "etcdserver: user name is empty";
     /// There is no such user.
     UserNotFound = FailedPrecondition, "etcdserver: user name not found";
-    /// There is such a role already.
+    /// A role with this name already exists.
     RoleAlreadyExist = FailedPrecondition, "etcdserver: role name already exists";
     /// There is no such role.
     RoleNotFound = FailedPrecondition, "etcdserver: role name not found";
@@ -119,9 +119,9 @@ errors! {
     RoleEmpty = InvalidArgument, "etcdserver: role name is empty";
     /// Wrong user or password.
     AuthFailed = InvalidArgument, "etcdserver: authentication failed, invalid user ID or password";
-    /// A grant names no permission.
+    /// A grant request contains no permission.
     PermissionNotGiven = InvalidArgument, "etcdserver: permission not given";
-    /// The user may not do this.
+    /// The user lacks the required permission.
     PermissionDenied = PermissionDenied, "etcdserver: permission denied";
     /// The user does not have the role.
     RoleNotGranted = FailedPrecondition, "etcdserver: role is not granted to the user";
@@ -129,83 +129,84 @@ errors! {
     PermissionNotGranted = FailedPrecondition, "etcdserver: permission is not granted to the role";
     /// Authentication is off.
     AuthNotEnabled = FailedPrecondition, "etcdserver: authentication is not enabled";
-    /// The token means nothing here.
+    /// The token is unknown, expired or invalid.
     InvalidAuthToken = Unauthenticated, "etcdserver: invalid auth token";
-    /// Root's own rights cannot be taken while authentication is on.
+    /// The change would remove root's access while authentication is enabled, or a permission has an empty key range.
     InvalidAuthMgmt = InvalidArgument, "etcdserver: invalid auth management";
-    /// Users or roles changed since the token was made.
+    /// Users or roles have changed since the token was issued.
     AuthOldRevision = InvalidArgument, "etcdserver: revision of auth store is old";
-    /// Nobody leads at present. Try again.
+    /// The cluster currently has no leader. The client may retry.
     NoLeader = Unavailable, "etcdserver: no leader";
-    /// The next leader did not take over in time. It may yet.
+    /// The leadership transfer did not complete in time. It may still complete.
     TimeoutLeaderTransfer = Unknown, "etcdserver: request timed out, leader transfer took too long";
-    /// Only the leader can do this. Ask it.
+    /// Only the leader can handle this request.
     NotLeader = FailedPrecondition, "etcdserver: not leader";
-    /// The leader changed while the request waited. It may have been done.
+    /// The leader changed while the request was waiting. The request may have been applied.
     LeaderChanged = Unavailable, "etcdserver: leader changed";
-    /// The cluster's version is too old for this.
+    /// The cluster version is too old for this request.
     NotCapable = FailedPrecondition, "etcdserver: not capable";
-    /// The member is going down. Ask another one.
+    /// The member is shutting down. The client should use another member.
     Stopped = Unavailable, "etcdserver: server stopped";
-    /// No answer in time. The request may have been done.
+    /// The request timed out. It may have been applied.
     Timeout = Unavailable, "etcdserver: request timed out";
-    /// The same, and the leader was lost meanwhile.
+    /// The request timed out, and the leader was lost while it waited.
     TimeoutLeaderFail = Unavailable, "etcdserver: request timed out, possibly due to previous leader failure";
-    /// The same, and too few members can be reached.
+    /// The request timed out, and too few members are reachable.
     TimeoutConnectionLost = Unavailable, "etcdserver: request timed out, possibly due to connection lost";
-    /// The member lags behind what it knows to be committed.
+    /// The member's applied index lags too far behind its commit index.
     TimeoutWaitAppliedIndex = Unavailable,
         "etcdserver: request timed out, waiting for the applied index took too long";
     /// Too few members are connected to change the membership.
     Unhealthy = Unavailable, "etcdserver: unhealthy cluster";
-    /// Members disagree, or a value fails its checksum: nothing is served that cannot be trusted.
+    /// Members have different data, or a value fails its checksum. Data that cannot be trusted is not served.
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
-    /// Learners do not answer this.
+    /// Learners do not serve this RPC.
     NotSupportedForLearner = FailedPrecondition, "etcdserver: rpc not supported for learner";
-    /// Leadership cannot go to that member.
+    /// Leadership cannot be transferred to that member.
     BadLeaderTransferee = FailedPrecondition, "etcdserver: bad leader transferee";
-    /// Not a version.
+    /// The downgrade target is not a version number.
     WrongDowngradeVersionFormat = InvalidArgument, "etcdserver: wrong downgrade target version format";
-    /// A downgrade goes down by one minor version.
+    /// The downgrade target must be exactly one minor version lower.
     InvalidDowngradeTargetVersion = InvalidArgument, "etcdserver: invalid downgrade target version";
     /// The cluster has no version yet.
     ClusterVersionUnavailable = FailedPrecondition, "etcdserver: cluster version not found during downgrade";
-    /// One downgrade at a time.
+    /// A downgrade is already in progress.
     DowngradeInProcess = FailedPrecondition, "etcdserver: cluster has a downgrade job in progress";
     /// There is no downgrade to cancel.
     NoInflightDowngrade = FailedPrecondition, "etcdserver: no inflight downgrade job";
-    /// bcrypt would not look at all of it.
+    /// The password is longer than the 72 bytes that bcrypt uses.
     PasswordTooLong = Unknown, "bcrypt: password length exceeds 72 bytes";
-    /// Tokens come from elsewhere.
+    /// This member has only a public key, so it can verify JWTs but not issue them.
     VerifyOnly = Unknown, "auth: token signing attempted with verify-only key";
-    /// Nobody could log in with it.
+    /// The password is empty, so the user could never log in with it.
     PasswordEmpty = InvalidArgument, "evenkeel: the password is empty; give one, or add the user with --no-password";
-    /// A client has hashed a password itself, and sent something else.
+    /// The client sent a pre-hashed password that is not valid base64.
     BadPasswordHash = InvalidArgument, "evenkeel: hashedPassword is not in base64";
-    /// A stream began without a name. With this code clients open it anew, and log in for that.
+    /// Authentication was enabled after an unauthenticated stream was opened. This code makes clients log in and reopen
+    /// the stream.
     AuthTurnedOn = Unavailable, "evenkeel: authentication was turned on; log in, and watch again";
-    /// The member has as many as it may.
+    /// The member has reached `--max-watch-streams`.
     TooManyWatchStreams = ResourceExhausted, "evenkeel: too many watch streams; close some, or raise --max-watch-streams";
-    /// The cluster has as many as this member allows.
+    /// The cluster has reached this member's `--max-leases`.
     TooManyLeases = ResourceExhausted, "evenkeel: too many leases; revoke some, or raise --max-leases";
-    /// It keeps its data from clients. With this code they ask another member.
+    /// The member's data is corrupt, so it does not serve it. This code makes clients try another member.
     MemberDamaged = Unavailable, "evenkeel: the data of this member are damaged; ask another member";
-    /// Users and roles have reached their limit.
+    /// Users and roles have reached their size limit.
     AuthTooLarge = ResourceExhausted, "evenkeel: users and roles would take more than 16 MiB; delete some";
     /// The request can never fit into the member's memory budget. Nothing was done.
     ExceedsMemoryBudget = ResourceExhausted,
         "evenkeel: the request needs more memory than --max-bytes-in-flight allows; ask for fewer keys, or raise the limit";
-    /// No memory became free for the response, or it was taken from a client that did not read.
+    /// No memory became available for the response, or it was reclaimed because the client did not read.
     NoMemoryForResponse = Unavailable,
         "evenkeel: no memory for the response; a write may have been applied; read responses sooner, or raise --max-bytes-in-flight";
-    /// The client gave up.
+    /// The client canceled the request.
     Canceled = Cancelled, "etcdserver: request canceled";
     /// The client's deadline passed.
     DeadlineExceeded = DeadlineExceeded, "etcdserver: context deadline exceeded";
 }
 
 impl RequestError {
-    /// Another token, or another user, might have got an answer.
+    /// Whether the request might have succeeded with another token or as another user.
     pub fn is_about_the_caller(self) -> bool {
         use RequestError::*;
         matches!(self, UserEmpty | InvalidAuthToken | AuthOldRevision | PermissionDenied)
@@ -276,11 +277,11 @@ impl From<RequestError> for Status {
 pub enum ServeError {
     /// The configuration contradicts itself.
     Config(String),
-    /// The data cannot be read or trusted.
+    /// The data cannot be read or used.
     Data(String),
-    /// Bytes of the log or of the checkpoint are not those that were written.
+    /// The WAL or the checkpoint is corrupt.
     Damaged(String),
-    /// The cluster does not take this member as it is, or too few are there to say whether it may start.
+    /// The cluster rejects this member, or too few members are reachable to decide whether it may start.
     Refused(String),
     /// An address cannot be listened on.
     Listen(String),

@@ -1,11 +1,12 @@
-//! The server: everything that waits, sends, stores or measures around the cores.
+//! The Evenkeel server: the I/O, timers, storage and metrics around the deterministic core crates.
 //!
-//! [`serve`] is the one way in, for `main` and for the simulator alike. It is handed its configuration and its
-//! world ([`env::Env`]) and reaches nothing else. It makes the parts of a member, joins them and starts the tasks; no other
-//! file knows them all.
+//! [`serve`] is the only entry point, for both `main` and the simulator. It takes a configuration and an environment
+//! ([`env::Env`]) and accesses the outside world only through them. It creates the components of a member, connects
+//! them and starts their tasks. No other file knows all components.
 //!
-//! Imports run one way: [`ports`], [`service`] beside [`pipeline`], [`leader`] beside [`integrity`], [`cluster`], [`peers`], [`watch`] beside [`disk`],
-//! [`consensus`], [`state`], [`mod@env`]. All may name [`config`], [`error`] and [`release`].
+//! The modules form layers, and each imports only from the layers below it. From the top: [`ports`]; [`service`] and
+//! [`pipeline`]; [`leader`] and [`integrity`]; [`cluster`]; [`peers`]; [`watch`] and [`disk`]; [`consensus`];
+//! [`state`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
 
 pub mod boot;
 pub mod cluster;
@@ -55,7 +56,7 @@ use crate::watch::hub::Hub;
 
 pub use error::ServeError;
 
-/// After a member has stopped, its clients may read for so long what it still had to say.
+/// How long clients have to read their remaining responses after a member has stopped.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// A running member.
@@ -67,8 +68,8 @@ pub struct Server {
     pulses: [Arc<Pulse>; 3],
 }
 
-/// Starts a member: boots from its disk, joins its peers, listens for clients, and serves them as soon as the
-/// cluster knows this member.
+/// Starts a member. It recovers from its disk, connects to its peers and listens for clients, and it serves them as
+/// soon as it has published its attributes to the cluster.
 pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     config.limits.check();
     let listeners = ports::bind(&config, &env).await.map_err(|e| ServeError::Listen(e.to_string()))?;
@@ -78,7 +79,7 @@ pub async fn serve(config: Config, env: Env) -> Result<Server, ServeError> {
     start(&context, booted, listeners).map_err(|error| boot::bad_data(&context.config, error))
 }
 
-/// Makes the parts from the bottom up, each of those before it, and starts the tasks.
+/// Creates the components from the lowest layer up, and starts the tasks.
 fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Result<Server, ValueError> {
     let Booted { raft, wal, state, storage, places, has_rejoined, .. } = booted;
     context.metrics.repairs.inc_by(has_rejoined.into());
@@ -151,7 +152,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     Ok(Server { context: context.clone(), transfer: transfer.clone(), services, tasks, pulses })
 }
 
-/// Serves clients from the moment the cluster knows this member until it drains.
+/// Serves clients from when the member has published its attributes until it has drained.
 async fn serve_clients(
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -194,27 +195,27 @@ async fn serve_clients(
     context.life.stopped().await;
 }
 
-/// Runs a task without which the member is not whole: when it panics, or ends before the member does, the member
-/// stops, so that whoever supervises the process notices.
+/// Runs a task that the member cannot work without. If the task panics or ends early, the member stops, so that the
+/// process supervisor notices.
 async fn watched(context: Arc<Context>, name: &'static str, task: BoxFuture<'static, ()>) {
     context.clone().fail_on_panic(name, task).await;
     if context.life.outcome().is_none() {
-        context.fail(format!("the {name} task has ended by itself"));
+        context.fail(format!("the {name} task ended unexpectedly"));
     }
 }
 
 impl Server {
-    /// Shows the member to who looks from outside.
+    /// Access to the member's status, health and metrics.
     pub fn inspector(&self) -> &Arc<Inspector> {
         &self.services.inspector
     }
 
-    /// How long [`Server::stop`] waits for a successor and for its clients, together.
+    /// The total time that [`Server::stop`] waits for the leadership transfer and for in-flight requests.
     pub fn drain_timeout(&self) -> Duration {
         self.context.request_timeout()
     }
 
-    /// Signs of life of the tasks without which nothing goes on: driver, log and apply.
+    /// Liveness probes for the essential tasks: the Raft driver, the WAL writer and the apply task.
     pub fn pulses(&self) -> &[Arc<Pulse>] {
         &self.pulses
     }
@@ -224,20 +225,21 @@ impl Server {
         self.context.life.ready().await;
     }
 
-    /// Resolves when the member has ended: `Ok` after [`Server::stop`], an error when it could not go on.
+    /// Resolves when the member has stopped: with `Ok` after [`Server::stop`], or with the reason if it failed.
     pub async fn wait(&self) -> Result<(), String> {
         self.context.life.stopped().await;
         self.context.life.outcome().unwrap_or(Ok(()))
     }
 
-    /// Stops the member in good order. A leader transfers its leadership, of which clients notice nothing: their requests
-    /// wait, and go to the next leader. Then the member drains; everything handed to the log is written, and all tasks end.
+    /// Shuts the member down gracefully. A leader first transfers its leadership. Clients do not notice this, because
+    /// their requests wait and are then sent to the new leader. The member then drains its requests, completes all
+    /// pending WAL writes and ends its tasks.
     pub async fn stop(self) {
         let life = &self.context.life;
         let in_good_order = async {
             self.transfer.transfer_before_stop().await;
             life.drain().await;
-            // Another member that stops may have chosen this one meanwhile.
+            // Another member that is shutting down may have transferred leadership to this one in the meantime.
             self.transfer.transfer_before_stop().await;
         };
         tokio::select! {
@@ -245,7 +247,7 @@ impl Server {
             () = life.stopped() => {}
             () = in_good_order => {}
             () = self.context.timer(self.drain_timeout()) => {
-                tracing::warn!("not everybody was served in time; stopping all the same");
+                tracing::warn!("graceful shutdown timed out during leadership transfer or draining; stopping anyway");
             }
         }
         life.stop(Ok(()));

@@ -1,6 +1,6 @@
-//! The server's process: flags, log, signals, the real world, and how it all ends.
+//! The `evenkeel` binary. The `process` module handles flags, logging, signals and shutdown.
 
-/// The simulator links the library; this binary has nothing to do there.
+/// The simulator links the library, so this binary has no use in a simulation build.
 #[cfg(madsim)]
 fn main() {
     eprintln!("this evenkeel was built for simulation (--cfg madsim): use `cargo sim`, or build it without that flag");

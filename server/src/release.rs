@@ -1,16 +1,16 @@
-//! Release levels: the steps in which a cluster goes up and down.
+//! The etcd versions that Evenkeel can behave as, and the version checks for rolling upgrades and downgrades.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A release level.
+/// An etcd minor version that a member can behave as (`--release-level`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Release {
-    /// The lowest there is: storage without a version of its own.
+    /// The oldest supported version. It has no storage version.
     V3_5,
-    /// Storage versions, lease time that survives a change of leader, downgrades in `Status`.
+    /// Adds storage versions, remaining lease TTLs that survive a leader change, and downgrade information in `Status`.
     V3_6,
-    /// `RangeStream`, the proposer in each entry's header, the hash at the newest compaction.
+    /// Adds `RangeStream`, the proposer in each entry's header, and the hash at the latest compaction.
     #[default]
     V3_7,
 }
@@ -19,7 +19,7 @@ impl Release {
     /// From the lowest to the highest.
     pub const ALL: [Release; 3] = [Release::V3_5, Release::V3_6, Release::V3_7];
 
-    /// What this program is when it is not told otherwise.
+    /// The default release.
     pub const NEWEST: Release = Release::V3_7;
 
     /// As on the command line: `3.7`.
@@ -31,7 +31,7 @@ impl Release {
         }
     }
 
-    /// As cluster and storage versions are written: `3.7.0`.
+    /// In the format of cluster versions and storage versions: `3.7.0`.
     pub const fn cluster(self) -> &'static str {
         match self {
             Release::V3_5 => "3.5.0",
@@ -40,7 +40,7 @@ impl Release {
         }
     }
 
-    /// The version reported to clients, who decide by it what they may ask for.
+    /// The server version reported to clients, which use it to decide what features are available.
     pub const fn server(self) -> &'static str {
         match self {
             Release::V3_5 => "3.5.21",
@@ -49,19 +49,19 @@ impl Release {
         }
     }
 
-    /// The level below: where a downgrade may go.
+    /// The previous release, which is the only valid downgrade target.
     pub fn below(self) -> Option<Release> {
         Release::ALL.into_iter().rev().find(|level| *level < self)
     }
 
-    /// The level that a version turns on: the highest that is not above it, and the lowest for versions from before
-    /// there were levels, or when none is decided.
+    /// The release whose features a cluster version enables: the highest one that is not above it. If the version is
+    /// older than all releases or has not been decided yet, this is the oldest release.
     pub fn turned_on_by(version: Option<Version>) -> Release {
         let reached = |level: &Release| version.is_some_and(|version| level.version() <= version);
         Release::ALL.into_iter().rev().find(reached).unwrap_or(Release::V3_5)
     }
 
-    /// Its number, without the patch.
+    /// The major and minor version.
     pub const fn version(self) -> Version {
         let minor = match self {
             Release::V3_5 => 5,
@@ -78,7 +78,7 @@ impl fmt::Display for Release {
     }
 }
 
-/// Exactly a level, as `3.7` or with a patch that does not matter.
+/// Parses a supported release, such as `3.7`. A patch version is ignored.
 impl FromStr for Release {
     type Err = NotAVersion;
 
@@ -88,7 +88,7 @@ impl FromStr for Release {
     }
 }
 
-/// Text that is not a version, or not one of ours.
+/// The text is not a version, or not a supported one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotAVersion;
 
@@ -99,20 +99,20 @@ impl fmt::Display for NotAVersion {
     }
 }
 
-/// Our own version.
+/// Evenkeel's own version.
 pub const EVENKEEL: &str = env!("CARGO_PKG_VERSION");
 
-/// A version as clusters agree on it: the patch does not count.
+/// A cluster version or storage version. It has no patch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version {
-    /// 3, until further notice.
+    /// The major version, currently always 3.
     pub major: u32,
-    /// What releases differ in.
+    /// The minor version.
     pub minor: u32,
 }
 
 impl Version {
-    /// The lowest that a cluster may agree on: when not everybody has said what they are.
+    /// The lowest cluster version, which is used until all members have reported their versions.
     pub const LOWEST: Version = Version { major: 3, minor: 0 };
 }
 
@@ -122,7 +122,7 @@ impl fmt::Display for Version {
     }
 }
 
-/// `MAJOR.MINOR` or a semantic version, as etcd takes them.
+/// Parses `MAJOR.MINOR` or a semantic version, as etcd does.
 impl FromStr for Version {
     type Err = NotAVersion;
 
@@ -141,7 +141,7 @@ impl FromStr for Version {
     }
 }
 
-/// Why data cannot be opened, or the cluster not be followed, by a program of this release.
+/// The member's release is older than the storage version of its data, or than the cluster version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TooLow {
     release: Release,
@@ -163,13 +163,13 @@ impl fmt::Display for TooLow {
     }
 }
 
-/// Refuses a cluster version that is above `release`.
+/// Fails if the cluster version is above `release`.
 pub fn follow(release: Release, cluster: Option<Version>) -> Result<(), TooLow> {
     let above = cluster.filter(|cluster| release.version() < *cluster);
     above.map_or(Ok(()), |version| Err(TooLow { release, what: "cluster", version }))
 }
 
-/// The level of stored data, if a member of this release may open it.
+/// Checks that a member of this release may open the stored data, and returns the release of its storage version.
 pub fn admit(release: Release, storage: Version, cluster: Option<Version>) -> Result<Release, TooLow> {
     if release.version() < storage {
         return Err(TooLow { release, what: "storage", version: storage });

@@ -1,10 +1,11 @@
-//! From a backup to the data of one founding member of a new cluster.
+//! Restores a snapshot file to the data of one initial member of a new cluster.
 //!
-//! The data are those of a member that has received a snapshot of entry 1: values in the log, the index in a checkpoint.
+//! The result is the data of a member that has installed a Raft snapshot at index 1: the values are in the WAL and the
+//! key index is in a checkpoint.
 //!
-//! The id of the cluster is made of the members, as always, and of the backup. So members that were restored from different
-//! backups, or not at all, and survivors of the old cluster, refuse each other. With one id they would agree on every new entry,
-//! and serve different data.
+//! The cluster ID is derived from the members, as usual, and also from the snapshot file. Members that were restored
+//! from different files, members that were not restored, and survivors of the old cluster therefore reject each other.
+//! With the same cluster ID, they would agree on every new entry but serve different data.
 
 pub mod hash;
 
@@ -32,39 +33,39 @@ use crate::state::State;
 use crate::state::auth::stored;
 use crate::state::lookup::NoValues;
 
-/// The entry that the backup stands for.
+/// The Raft log position that the restored data represents.
 const ENTRY: (Index, Term) = (Index(1), Term(1));
-/// Of keys and values, written with one sync.
+/// Bytes of keys and values that are written with one fsync.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// How to restore.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Take a file without a SHA-256, or with a wrong one.
+    /// Accept a file whose SHA-256 hash is missing or wrong.
     pub skip_hash_check: bool,
-    /// Go on so many revisions later, and, unless this is 0, with all history compacted.
+    /// Add this number to the revision. Unless it is 0, all history is also compacted.
     pub bump_revision: u64,
 }
 
 /// What was restored.
 #[derive(Debug)]
 pub struct Restored {
-    /// Who the member is.
+    /// The new cluster ID and member ID.
     pub ids: Ids,
-    /// Where it goes on.
+    /// The revision of the restored store.
     pub revision: i64,
-    /// How many keys there are.
+    /// The number of keys.
     pub keys: u64,
-    /// What is not as in the backup.
+    /// How the restored data differs from the snapshot file.
     pub warnings: Vec<String>,
 }
 
-/// Why nothing was restored. What is on the disk by then is of no use.
+/// Why a restore failed. Whatever was written to the disk until then is unusable.
 #[derive(Debug)]
 pub enum RestoreError {
-    /// The flags contradict each other, or the backup.
+    /// The flags conflict with each other or with the snapshot file.
     Config(String),
-    /// Take another backup.
+    /// The snapshot file is unusable.
     Backup(Fault),
     /// The data cannot be written.
     Disk(String),
@@ -91,8 +92,8 @@ fn unwritten(error: impl fmt::Display) -> RestoreError {
     RestoreError::Disk(error.to_string())
 }
 
-/// Fills an empty `disk` for the member that `config` describes. The file is read three times: for its SHA-256, to check
-/// every row, and to copy.
+/// Restores `file` to an empty `disk` for the member that `config` describes. The file is read three times: to verify
+/// its SHA-256 hash, to validate every row, and to copy the data.
 pub async fn restore(
     config: &Config,
     disk: &Arc<dyn Disk>,
@@ -107,19 +108,23 @@ pub async fn restore(
     if contents.version.parse::<Version>().is_ok_and(|version| Release::NEWEST.version() < version) {
         let (theirs, ours) = (&contents.version, Release::NEWEST.cluster());
         return Err(Fault::Contents(format!(
-            "it has storage version {theirs}; downgrade its cluster to {ours}, and save anew"
+            "it has storage version {theirs}; downgrade its cluster to {ours} and save a new snapshot"
         ))
         .into());
     }
     let auth = stored::from_proto(contents.auth.clone())
-        .map_err(|why| Fault::Contents(format!("its users and roles: {why}")))?;
+        .map_err(|why| Fault::Contents(format!("its users and roles are invalid: {why}")))?;
     let revision = contents.revision.max(contents.compacted.map_or(0, |floor| floor.0)).max(Revision::EMPTY_STORE.0);
     let revision = revision.checked_add_unsigned(options.bump_revision).filter(|bumped| *bumped <= Revision::MAX.0 / 2);
-    let revision = revision
-        .ok_or_else(|| RestoreError::Config("--bump-revision leaves too few revisions; 1000000000 is usual".into()))?;
+    let revision = revision.ok_or_else(|| {
+        RestoreError::Config(
+            "--bump-revision is too large and leaves too few revisions; a typical value is 1000000000".into(),
+        )
+    })?;
     let floor = if 0 < options.bump_revision { Some(Revision(revision)) } else { contents.compacted };
 
-    // Older builds keep the dropped grants. Members that they restore have other data, and must not join these.
+    // Older builds keep the grants that this build drops. Members restored by them have different data, so they must
+    // get a different cluster ID.
     let backup = u64::from(contents.hash) | (contents.dropped_grants.len() as u64) << 32;
     let ids = Ids { cluster: cluster_id([founder.cluster, backup, revision.unsigned_abs()]), ..founder };
     guard::install(&**disk).await.map_err(unwritten)?;
@@ -127,13 +132,15 @@ pub async fn restore(
     let batch_max = BATCH_BYTES.min(config.wal_segment_bytes as usize / 16);
     let mut copy = Copy { wal, rows: Vec::new(), placed: 0, values: Vec::new(), bytes: 0, batch_max };
     if read::read(file, &mut copy).await?.hash != contents.hash {
-        return Err(Fault::Contents("it has changed while it was read; stop whatever writes it".into()).into());
+        return Err(
+            Fault::Contents("it changed while it was being read; stop the process that writes to it".into()).into()
+        );
     }
     copy.flush().await?;
 
     let left_out = contents.alarms.iter().map(|alarm| alarm.alarm().as_str_name());
     let mut warnings = contents.dropped_grants.clone();
-    warnings.extend(left_out.map(|kind| format!("the alarm {kind} was raised in the old cluster; it is left out")));
+    warnings.extend(left_out.map(|kind| format!("the alarm {kind} was active in the old cluster and is not restored")));
     let mut state = State::new(index(&contents, copy.rows, Revision(revision), floor, &mut warnings)?, cluster);
     if auth != Auth::default() {
         state.set_auth(auth);
@@ -145,7 +152,7 @@ pub async fn restore(
     Ok(Restored { ids, revision, keys: state.store.key_count(), warnings })
 }
 
-/// Leases begin anew: their holders need time to find the new cluster.
+/// Builds the store. Leases restart with their full TTL, because their holders need time to find the new cluster.
 fn index(
     contents: &Contents,
     mut rows: Vec<VersionRow>,
@@ -155,12 +162,15 @@ fn index(
 ) -> Result<Store, Fault> {
     rows.sort_unstable_by(|a, b| (&a.key, a.main, a.sub).cmp(&(&b.key, b.main, b.sub)));
     let mut leases: BTreeMap<LeaseId, i64> = contents.leases.iter().copied().collect();
-    // etcd has had bugs that leave such keys, and keeps them for ever.
+    // Bugs in etcd have left keys attached to leases that no longer exist, and etcd never expires those keys.
     for newest in rows.chunk_by(|a, b| a.key == b.key).flat_map(<[_]>::last).filter(|row| row.lease != LeaseId::NONE) {
         leases.entry(newest.lease).or_insert(LEASE_TTL_SECONDS_MAX);
     }
     if let lost @ 1.. = leases.len() - contents.leases.len() {
-        warnings.push(format!("keys hang on {lost} leases that the backup lacks; these are granted for 285 years"));
+        warnings.push(format!(
+            "keys are attached to {lost} leases that are missing from the snapshot; these leases \
+            are recreated with a TTL of 285 years"
+        ));
     }
     let leases = leases.into_iter().map(|(id, ttl)| LeaseRecord {
         id,
@@ -173,14 +183,14 @@ fn index(
     match floor {
         Some(revision) => {
             let Ok(outcome) = store.apply(ENTRY.0.0, ENTRY.1.0, &Command::Compact { revision }, &NoValues);
-            assert!(outcome.result.is_ok(), "the floor lies between none and the revision");
+            assert!(outcome.result.is_ok(), "the compact revision must not be above the current revision");
         }
         None => store.note_applied(ENTRY.0.0, ENTRY.1.0),
     }
     Ok(store)
 }
 
-/// Refuses a value that the log cannot hold, before anything is written.
+/// Rejects a value that is too large for a WAL record, before anything is written.
 struct SizeCheck;
 
 impl Versions for SizeCheck {
@@ -192,11 +202,12 @@ impl Versions for SizeCheck {
     }
 }
 
-/// Values on their way into the log.
+/// Copies values into the WAL in batches.
 struct Copy {
     wal: Wal,
     rows: Vec<VersionRow>,
-    /// So many of them know where their values are. Those of the others wait here, but for empty ones.
+    /// The number of rows whose values have a WAL location. The non-empty values of the remaining rows wait in
+    /// `values`.
     placed: usize,
     values: Vec<Bytes>,
     bytes: usize,
@@ -222,7 +233,7 @@ impl Copy {
             if let VersionKind::Put(at) = &mut row.kind
                 && !at.is_empty()
             {
-                let (place, value) = places.next().expect("a place for each value");
+                let (place, value) = places.next().expect("the WAL returns a location for each value");
                 *at = ValueRef { segment: place.segment, offset: place.offset, len: place.len, crc: value_crc(&value) };
             }
         }

@@ -1,4 +1,4 @@
-//! etcd's own table of gRPC errors (`rpctypes` of 3.7), typed in a second time.
+//! Compares the errors with an independent copy of etcd's table of gRPC errors (`rpctypes` of 3.7).
 
 use tonic::{Code, Status};
 

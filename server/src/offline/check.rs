@@ -9,23 +9,23 @@ use evenkeel_storage::{OpenMode, ReadFor, value_crc, without_advice};
 use super::Directory;
 use crate::state::values::values_of;
 
-/// A report names at most this many problems of the WAL, and this many corrupt values.
+/// A report lists at most this many WAL problems, and at most this many corrupt values.
 pub const NAMED_MAX: usize = 100;
 /// Values are read in groups of at most this many, or this many bytes.
 const GROUP_VALUES: usize = 4_096;
 const GROUP_BYTES: u64 = 8 << 20;
 
-/// The state of a directory, from the best to the worst.
+/// The condition of a data directory, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     /// Every checksum matches. The last write may be torn, which a power loss explains.
     #[default]
     Intact,
-    /// Something is corrupt that holds nothing which is still needed.
+    /// There is corruption, but only in data that is no longer needed.
     Harmless,
-    /// Entries or values are lost, and a member starts nevertheless.
+    /// Entries or values are lost, but the member can still start.
     Degraded,
-    /// A member does not start from the directory.
+    /// The member cannot start from this directory.
     Unusable,
 }
 
@@ -34,11 +34,11 @@ pub enum Verdict {
 pub struct Report {
     /// The worst finding.
     pub verdict: Verdict,
-    /// Each with its file and offset.
+    /// The problems found, each with its file and offset.
     pub problems: Vec<String>,
     /// The first and the last of the entries that are known to be lost.
     pub lost_entries: Option<(u64, u64)>,
-    /// The member votes only for candidates that have entries which it may have lost.
+    /// Whether the member votes only for candidates that have the entries which it may have lost.
     pub awaits_entries: bool,
     /// The number of values in use that cannot be read.
     pub lost_values: u64,
@@ -62,7 +62,7 @@ impl Report {
 }
 
 impl Directory {
-    /// Checks the directory. `progress` is called often, with the work that is being done.
+    /// Checks the directory. `progress` is called frequently with a description of the current work.
     pub async fn check(&self, mut progress: impl FnMut(&dyn Fn() -> String)) -> Result<Report, String> {
         let mut report = Report::default();
         self.check_recovery(&mut report).await?;

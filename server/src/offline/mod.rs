@@ -1,4 +1,5 @@
-//! A data directory while no member runs on it: what it holds, whether it is intact ([`check`]), and how to go on after a loss.
+//! Offline access to the data directory of a stopped member: inspects it, verifies it ([`check`]), and makes it usable
+//! again after data loss.
 
 pub mod check;
 
@@ -26,11 +27,11 @@ pub const NO_WAL: &str =
 /// A directory whose checkpoint has been read.
 pub struct Directory {
     disk: Arc<dyn Disk>,
-    /// Whose it is.
+    /// The cluster ID and member ID of its owner.
     pub ids: Ids,
     /// The newest intact checkpoint.
     pub checkpoint: Found,
-    /// The WAL from the checkpoint on, or why not even its first segment can be read.
+    /// The WAL from the checkpoint onward, or the error if not even its first segment can be read.
     pub wal: Result<Survey, WalError>,
 }
 
@@ -59,7 +60,7 @@ impl Directory {
         self.cluster_after(entries)
     }
 
-    /// Whether another member votes, and can therefore have what this one has lost.
+    /// Whether the cluster has another voting member, which may have the entries that this one has lost.
     pub fn has_other_voters(&self) -> bool {
         has_other_voters(&self.cluster().configuration, self.ids.member)
     }
@@ -86,12 +87,12 @@ impl Directory {
     pub async fn replay(&self) -> Result<State, String> {
         let (survey, mut state) = (self.wal.as_ref().map_err(ToString::to_string)?, self.checkpoint.state.clone());
         let values = ValueReader::new(survey.values(), &Store::new()).map_err(|error| error.to_string())?;
-        // The final members are put in first, so that the entries in which they publish their names find them.
+        // Insert the final members first, so that the entries in which they publish their names can be applied.
         state.change_cluster(|cluster| cluster.members = self.cluster().members);
         replay(state, survey.entries(), &values).await
     }
 
-    /// Why a member does not start from this directory, if it does not.
+    /// The reason why a member cannot start from this directory, if there is one.
     pub fn refusal(&self) -> Option<String> {
         let state = &self.checkpoint.state;
         match &self.wal {
@@ -102,8 +103,9 @@ impl Directory {
         }
     }
 
-    /// Gives up what cannot be read, so that a member starts from the rest. `None` if nothing has to be given up. Unless `force`
-    /// is set, it fails when the entries may exist elsewhere: on other members, or on a disk that is not mounted.
+    /// Discards what cannot be read, so that a member can start from the rest. Returns `None` if nothing has to be
+    /// discarded. Unless `force` is set, it fails when the entries may exist elsewhere: on other members, or on a disk
+    /// that is not mounted.
     pub async fn accept_loss(self, force: bool) -> Result<Option<Accepted>, String> {
         let is_complete = |survey: &Survey| survey.loss().is_none() && survey.missing_entries().is_none();
         match &self.wal {
@@ -146,7 +148,7 @@ impl Directory {
         Salvage::read(&self.disk, self.identity(), self.checkpoint.start).await.map_err(|error| error.to_string())
     }
 
-    /// For each segment in which the checkpoint has values, where the last of them ends.
+    /// For each segment that holds values of the checkpoint, the offset at which the last of them ends.
     fn values_end(&self) -> BTreeMap<u32, u32> {
         let mut ends = BTreeMap::<u32, u32>::new();
         self.checkpoint.state.store.each_value(|at| {

@@ -1,4 +1,4 @@
-//! What `HashKV` would answer for a backup. Nothing is written: the values are held in memory.
+//! Computes the `HashKV` result for a snapshot file. Nothing is written to disk; the values are held in memory.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Revision, VersionKind, VersionRow};
@@ -9,7 +9,7 @@ use crate::error::RequestError;
 use crate::state::hash_kv::hash_kv;
 use crate::state::to_wire::{Fetch, Shown};
 
-/// The hash up to `revision` (0 is the newest), that revision, and the one of the last compaction.
+/// Returns the hash up to `revision` (0 means the latest), the revision that was hashed, and the compact revision.
 pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i64), String> {
     let mut held = Held::default();
     let contents = read::read(file, &mut held).await.map_err(|fault| fault.to_string())?;
@@ -19,7 +19,7 @@ pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i6
     found.map(|found| (found.hash, found.revision.0, found.compacted.0)).map_err(|error| error.to_string())
 }
 
-/// Versions whose offsets count values.
+/// The revision history in memory. The offset in each row is an index into `values`.
 #[derive(Default)]
 struct Held {
     rows: Vec<VersionRow>,
