@@ -36,7 +36,7 @@ pub async fn begin(
             "--force-new-cluster needs a member with data; this one has joined, but received nothing yet".into(),
         ));
     }
-    tracing::warn!("--force-new-cluster drops all other members, at this start and at every later one: remove it now");
+    tracing::warn!("--force-new-cluster drops all other members on every start; remove the flag after this start");
     if *newest == alone {
         return Ok(());
     }
@@ -49,7 +49,7 @@ pub async fn begin(
     let entry = Entry { term: hard_state.term, index: last.next(), payload: Payload::Config(payload.into()) };
     let batch = Batch { hard_state: Some(hard_state), entries: std::slice::from_ref(&entry), ..Batch::default() };
     let written = wal.commit(batch).await.map_err(|error| ServeError::Data(error.to_string()))?;
-    tracing::warn!(member = %own, index = entry.index.0, "forcing a new cluster of this member alone");
+    tracing::warn!(member = %own, index = entry.index.0, "forcing a new cluster with only this member");
     recovered.hard_state = hard_state;
     recovered.entries.push((entry, written.places[0]));
     Ok(())

@@ -48,7 +48,8 @@ pub fn own_urls(config: &Config) -> Result<&[String], ServeError> {
     for (name, urls) in &config.initial_cluster {
         if let Some(url) = address::canonical_all(urls).into_iter().find(|url| !seen.insert(url.clone())) {
             return Err(ServeError::Config(format!(
-                "--initial-cluster has duplicate url {url}, the second time for member {name:?}; give each member its own"
+                "--initial-cluster has duplicate url {url}, the second time for member {name:?}; give each member its \
+                 own"
             )));
         }
     }
@@ -102,9 +103,10 @@ fn is_elsewhere(config: &Config, stored: Ids, own: &MemberInfo, known: &Cluster)
     let may_be_copied = config.initial_cluster_state == ClusterState::New && !config.force_new_cluster;
     if let Some((other, _)) = other.filter(|_| may_be_copied && own.name != config.name) {
         return Err(ServeError::Data(format!(
-            "data directory {} belongs to member {:x} ({:?}), but by name and peer URLs the flags describe member {other:x} \
-             of the same cluster; two processes must not be one member: set this one's own --data-dir, or, when it does \
-             come in the other's place, --initial-cluster-state existing",
+            "data directory {} belongs to member {:x} ({:?}), but the name and peer URLs in the flags describe member \
+             {other:x} of the same cluster; two processes must not run as one member. Set --data-dir to this member's \
+             own directory or, if the data is meant to take over that name and those URLs, set --initial-cluster-state \
+             existing",
             config.data_dir, stored.member, own.name
         )));
     }
@@ -115,8 +117,8 @@ fn is_elsewhere(config: &Config, stored: Ids, own: &MemberInfo, known: &Cluster)
         known_name = own.name,
         known_peer_urls = ?own.peer_urls,
         initial_advertise_peer_urls = ?told,
-        "the data directory's member is known to its cluster at other peer URLs than the flags say; the data count. If this \
-         machine has a new address, tell the cluster: etcdctl member update {id} --peer-urls={}",
+        "the peer URLs in the flags differ from those in the data directory, which take precedence. If this machine \
+         has a new address, run: etcdctl member update {id} --peer-urls={}",
         told.join(",")
     );
     Ok(())

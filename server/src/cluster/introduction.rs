@@ -194,7 +194,8 @@ impl Task {
         });
         tracing::warn!(
             errors = ?failed.collect::<Vec<_>>(),
-            "this new member waits until a quorum has recorded its start; check that the other members run and can be reached"
+            "this new member waits until a quorum has recorded its start; check that the other members run and can be \
+             reached"
         );
     }
 }

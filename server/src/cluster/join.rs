@@ -64,24 +64,25 @@ fn others(config: &Config) -> impl Iterator<Item = &String> {
 
 fn already_bootstrapped(id: u64) -> ServeError {
     ServeError::Refused(format!(
-        "member {id:x} has already been bootstrapped, but its data directory is empty. What it promised to the others is \
-         gone, so it cannot come back under this id: start it with --initial-cluster-state existing --replace to put a \
-         new member in its place, or run `etcdctl member remove {id:x}` and `etcdctl member add` first"
+        "member {id:x} has already been bootstrapped, but its data directory is empty. It has lost its votes and \
+         acknowledged entries, so it cannot rejoin under this ID: start it with --initial-cluster-state existing \
+         --replace to replace it with a new member, or run `etcdctl member remove {id:x}` and `etcdctl member add` \
+         first"
     ))
 }
 
 fn in_doubt(id: u64) -> ServeError {
     ServeError::Refused(format!(
-        "member {id:x} may have been bootstrapped before: its data directory is empty, and too few voters respond to rule \
-         that out. Start the other members first, and check that this one can reach them. If this member has had data, \
-         start it with --initial-cluster-state existing --replace to put a new member in its place"
+        "member {id:x} may have been bootstrapped before: its data directory is empty, and too few voters respond to \
+         rule that out. Start the other members first, and check that this one can reach them. If this member has had \
+         data, start it with --initial-cluster-state existing --replace to replace it with a new member"
     ))
 }
 
 fn not_replaced(id: u64, reason: &str) -> ServeError {
     ServeError::Refused(format!(
-        "--replace cannot replace member {id:x}: {reason}. The other voters must be a quorum without it: start them, or, if \
-         they are lost too, start one that has data with --force-new-cluster"
+        "--replace cannot replace member {id:x}: {reason}. The other voters must be a quorum without it: start them, \
+         or, if they are lost too, start one that has data with --force-new-cluster"
     ))
 }
 
@@ -219,7 +220,7 @@ pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), Serv
             Ok(Found { ids, cluster, start: Start::Never }) => return Ok((ids, cluster)),
             Ok(Found { ids, start: Start::InDoubt, .. }) => in_doubt(ids.member),
             Ok(Found { ids, start: Start::Known, .. }) if config.replace => {
-                not_replaced(ids.member, "it has already been bootstrapped, and the cluster made no successor")
+                not_replaced(ids.member, "it has already been bootstrapped, and the cluster did not add a replacement")
             }
             Ok(Found { ids, start: Start::Known, .. }) => already_bootstrapped(ids.member),
         };
@@ -368,8 +369,8 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
         config.initial_cluster.iter().map(|(name, urls)| format!("{name}={}", urls.join(","))).collect();
     let wrong = |why: &str| {
         Err(ServeError::Config(format!(
-            "error validating peerURLs {{{}}}: {why}; --initial-cluster must list the members that `etcdctl member list` \
-             shows, this one included, with their peer URLs",
+            "error validating peerURLs {{{}}}: {why}; --initial-cluster must list the members that `etcdctl member \
+             list` shows, this one included, with their peer URLs",
             told.join(" ")
         )))
     };
@@ -381,7 +382,8 @@ fn matched(config: &Config, answer: &QueryAnswer) -> Result<(Ids, Cluster), Serv
         let Some((name, _)) = config.initial_cluster.iter().find(|(_, told)| address::same(told, &member.peer_urls))
         else {
             return wrong(&format!(
-                "unmatched member while checking PeerURLs: nobody there has those of member {:x} ({})",
+                "unmatched member while checking PeerURLs: no entry in --initial-cluster has the URLs of member {:x} \
+                 ({})",
                 member.id,
                 member.peer_urls.join(",")
             ));

@@ -61,9 +61,10 @@ pub const REMOVED: &str = "the member has been permanently removed from the clus
                            --initial-cluster-state existing";
 
 /// The error with which a member stops if the entry that added it was never committed.
-pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost before \
-                                it was committed. Remove its data directory, run `etcdctl member add` again unless \
-                                `etcdctl member list` shows its peer URLs, and start it with --initial-cluster-state existing";
+pub const NOT_A_MEMBER: &str = "this process is not a member of the cluster: the request that added its ID was lost \
+                                before it was committed. Remove its data directory, run `etcdctl member add` again \
+                                unless `etcdctl member list` shows its peer URLs, and start it with \
+                                --initial-cluster-state existing";
 
 /// Computes a member ID as etcd does: the first eight bytes of the SHA-1 of the sorted peer URLs, the cluster token
 /// and, for a member that is added after bootstrap, the time of its addition in seconds.

@@ -213,7 +213,11 @@ impl Membership {
                 // Wait for that voter to publish its name.
                 self.pause().await?;
                 if deadline <= self.context.now() {
-                    tracing::warn!(change = ?told, voter = format!("{id:x}"), "a voter that runs has no name yet");
+                    tracing::warn!(
+                        change = ?told,
+                        voter = format!("{id:x}"),
+                        "membership change timed out: a running voter has not published its name yet"
+                    );
                     return Err(RequestError::Timeout);
                 }
                 continue;

@@ -67,7 +67,9 @@ impl Log {
         let entries = || (applied.next().0..=last.0).filter_map(|index| raft.entry(Index(index)));
         Log {
             end: (raft.reported_position().term, raft.reported_position().index),
-            cluster: apply::logged((known_upto, &*known), entries()).last().expect("the known one at least"),
+            cluster: apply::logged((known_upto, &*known), entries())
+                .last()
+                .expect("the applied cluster is always yielded"),
             names: names(entries().map(|entry| &entry.payload)),
             has_gap: applied.next() < raft.first_index(),
             leads_in: (raft.standing().role == Role::Leader).then_some(raft.standing().term.0),

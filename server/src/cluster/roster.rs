@@ -207,7 +207,11 @@ impl Roster {
             Admission::Refused => false,
             Admission::Known => true,
             Admission::New { instead_of } => {
-                tracing::info!(peer = %from, ?urls, "hears a member that neither log nor state knows yet");
+                tracing::info!(
+                    peer = %from,
+                    ?urls,
+                    "received a message from a member that is not in the local membership yet"
+                );
                 instead_of.into_iter().for_each(|guest| self.contacts.lost(guest));
                 self.tell(context);
                 true
@@ -228,7 +232,7 @@ impl Roster {
         if self.elsewhere.get(&from).is_some_and(|told| told == urls) || !super::urls_are_valid(urls) {
             return false;
         }
-        tracing::info!(peer = %from, ?urls, "a member says that it is elsewhere than the cluster knows");
+        tracing::info!(peer = %from, ?urls, "a member advertises peer URLs that differ from those in the membership");
         self.elsewhere.insert(from, urls.to_vec());
         true
     }

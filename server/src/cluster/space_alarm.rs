@@ -83,7 +83,10 @@ impl SpaceAlarm {
             let alarm = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = alarm.raise(cost).await {
-                    tracing::warn!(%error, "the space alarm could not be raised; the next refused request tries again");
+                    tracing::warn!(
+                        %error,
+                        "failed to raise the NOSPACE alarm; will retry on the next rejected request"
+                    );
                 }
                 alarm.raising.send_replace(false);
             });
@@ -95,7 +98,10 @@ impl SpaceAlarm {
         if self.has_room(cost) {
             return Ok(());
         }
-        tracing::warn!("the space quota is used up: delete, compact, then disarm the alarm; or raise the quota");
+        tracing::warn!(
+            "the space quota is exhausted; delete keys and compact, or raise --quota-backend-bytes, and then disarm \
+             the alarm"
+        );
         let alarm = pb::AlarmRequest {
             action: pb::alarm_request::AlarmAction::Activate as i32,
             member_id: self.context.ids.member,

@@ -130,7 +130,7 @@ impl Consensus {
         let fits = quota::entry_bytes(&request, len, published) <= self.context.config.max_request_bytes;
         let data = fits.then(|| {
             let mut data = Data::from_iter(std::iter::repeat_n(0, len));
-            request.encode_raw(&mut Data::get_mut(&mut data).expect("it was just made"));
+            request.encode_raw(&mut Data::get_mut(&mut data).expect("the buffer is not shared yet"));
             data
         });
         Prepared { id, data, kind: RequestKind::of(&request), cost: quota::cost(&request) }

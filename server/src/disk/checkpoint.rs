@@ -53,7 +53,7 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
     let storage = rebuild.storage().map_err(|e| e.to_string())?;
     let mut state = rebuild.finish().map_err(|e| e.to_string())?;
     if state.store.applied() != (start.index.0, start.term.0) {
-        return Err(format!("the checkpoint of entry {} holds the state after another one", start.index));
+        return Err(format!("the checkpoint at index {} contains the state of a different index or term", start.index));
     }
     if mutants.bites(Mutant::CheckpointHalfJoint, || state.cluster().configuration.is_joint()) {
         state.change_cluster(|cluster| cluster.configuration.outgoing.clear());
@@ -133,7 +133,7 @@ async fn seal(
     level: Release,
 ) -> Result<(Sealed, LogStart), CheckpointError> {
     let (index, term) = state.store.applied();
-    assert!(*newest <= Index(index), "the newest checkpoint is replaced by one that is as new");
+    assert!(*newest <= Index(index), "a checkpoint must not replace a newer one");
     let start = stored.shared.values().log().log_start(Index(index), Term(term));
     let disk = &stored.context.env.disk;
     let began = stored.context.now();

@@ -72,12 +72,12 @@ pub async fn run(stored: Arc<Stored>, log: WeakLog) {
                 Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
                 Ok(Found::Moved { values, bytes, is_at_limit }) => {
                     has_backlog = is_at_limit;
-                    tracing::info!(values, bytes, "moved values out of log segments that are mostly garbage");
+                    tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");
                     stored.want_checkpoint();
                 }
                 // This is not fatal: the value may never be read, and the rest of the segment is intact.
                 Err(Stuck::Unreadable(segment, error)) => {
-                    tracing::error!(segment, %error, "a value cannot be read; its segment stays as it is");
+                    tracing::error!(segment, %error, "a value cannot be read; garbage collection skips its segment");
                     stored.context.observe(Event::Distrusted { reason: &error.to_string() });
                     unreadable.insert(segment);
                 }

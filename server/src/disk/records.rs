@@ -63,7 +63,7 @@ pub const HEAD: usize = 2;
 /// Returns all records of `state` at storage version `level`, in the order in which they are read back. `level` must
 /// not be below the cluster version, or data would be lost.
 pub fn of(state: &State, level: Release) -> impl Iterator<Item = Record<'_>> {
-    assert!(state.cluster().level() <= level, "a level stores what the cluster version turns on");
+    assert!(state.cluster().level() <= level, "the storage version must not be below the cluster version");
     let head: [_; HEAD] = [Part::Cluster(state), Part::Header(state.store.header())];
     let leases = state.store.lease_records().map(Part::Lease);
     let versions = state.store.borrowed_versions().map(Part::Version);
@@ -220,7 +220,7 @@ impl Rebuild {
                 && at.len > 0
             {
                 let place = places.next().expect("a place for each value");
-                assert_eq!(at.len, place.len, "a place of the value's length");
+                assert_eq!(at.len, place.len, "the location must have the value's length");
                 *at = ValueRef { segment: place.segment, offset: place.offset, ..*at };
             }
             self.version(row)?;

@@ -99,7 +99,7 @@ impl StorageLevel {
 
     /// Records that the applied entry at `index` requires version `needs`.
     pub(crate) fn applied(&self, index: Index, needs: Release) {
-        let place = Release::ALL.iter().position(|level| *level == needs).expect("all levels are there");
+        let place = Release::ALL.iter().position(|level| *level == needs).expect("Release::ALL lists every release");
         self.inner().needed[place] = index;
     }
 

@@ -32,7 +32,9 @@ impl Integrity {
         let poll = self.poll(|poll| poll.verdict() == Verdict::Agreed).await;
         match self.judge("start", &poll).await {
             Verdict::Agreed => tracing::info!("initial corruption checking passed; no corruption"),
-            Verdict::Undecided => tracing::info!("too few members can compare their data now; this one serves"),
+            Verdict::Undecided => {
+                tracing::info!("too few members responded to the initial corruption check; serving without it")
+            }
             Verdict::Outvoted | Verdict::Split | Verdict::Disputed => self.differs(&poll),
         }
     }
@@ -81,7 +83,7 @@ impl Integrity {
             match poll.verdict() {
                 Verdict::Outvoted if self.replace_state(&poll).await => continue,
                 Verdict::Agreed if states == self.shared.recent_hashes().states() => {
-                    tracing::info!("a majority confirms the data of this member; it serves again");
+                    tracing::info!("a majority confirmed this member's data; serving clients again");
                     return self.context.damage.set_differs(false);
                 }
                 Verdict::Agreed if self.make_durable(log).await => {
@@ -164,7 +166,7 @@ impl Integrity {
             Verdict::Disputed => {
                 tracing::error!(
                     hashes = hashes(poll),
-                    "members differ, and too few answer to say who is right; next: start the others"
+                    "members have different data, and too few respond to form a majority; start the other members"
                 );
                 // Either side may be the corrupt one, even a member that has been serving until now.
                 self.differs(poll);
@@ -181,7 +183,7 @@ impl Integrity {
             tracing::error!(
                 remote_peer_id = format!("{id:x}"),
                 name,
-                "the data of another member are damaged; next: see its log"
+                "another member has corrupt data; see that member's logs"
             );
         }
     }
@@ -198,7 +200,7 @@ impl Integrity {
                 name,
                 index = poll.at.index,
                 hashes = hashes(poll),
-                "{REASON}: this member serves no data until a majority confirms them"
+                "{REASON}: this member serves no data until a majority confirms its hash"
             );
         }
     }
@@ -210,7 +212,7 @@ impl Integrity {
         self.context.observe(Event::Distrusted { reason: REASON });
         tracing::error!(
             hashes = hashes(poll),
-            "{REASON}: writes stop; next: choose the member to keep, and begin anew from it"
+            "{REASON}: stopping writes; choose the member whose data to keep, and rebuild the cluster from it"
         );
         if !self.shared.state().cluster().alarmed(pb::AlarmType::Corrupt) {
             let action = pb::alarm_request::AlarmAction::Activate.into();

@@ -107,7 +107,8 @@ impl Integrity {
         self.context.metrics.repairs.inc();
         self.context.observe(Event::Repaired);
         tracing::warn!(
-            "repaired the data of this member, by fetching or compacting what was corrupt; check this machine's disk and memory"
+            "repaired the data of this member, by fetching or compacting what was corrupt; check this machine's disk \
+             and memory"
         );
     }
 

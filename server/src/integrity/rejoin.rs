@@ -31,7 +31,7 @@ use crate::state::Cluster;
 
 /// The suffix given to the corrupt member's files.
 pub const ASIDE: &str = ".damaged";
-const STAYS: &str = "this member does not come back by itself";
+const STAYS: &str = "this member cannot rejoin automatically";
 const NOTE: &str = "rejoining";
 /// How many times to query the peers. They may be holding an election, if this member was the leader.
 const ROUNDS: u32 = 3;
@@ -48,7 +48,9 @@ impl Plan {
             return None;
         }
         if env.disk.list(CHECKPOINT_DIR).await.ok()?.iter().any(|name| name.ends_with(ASIDE)) {
-            tracing::error!("this member was damaged before, and is not repaired again while its *{ASIDE} files exist");
+            tracing::error!(
+                "this member was corrupt before, and does not rejoin automatically while its *{ASIDE} files exist"
+            );
             return None;
         }
         let own = &config.initial_advertise_peer_urls;

@@ -35,8 +35,7 @@ impl Integrity {
             if block_in_place(&*self.context.env.clock, true, move || state_hash_of(&store) != store.state_hash()) {
                 // Stop before a checkpoint persists the corrupt index.
                 return self.context.fail(
-                    "the index in memory has changed by itself; check this machine's memory, then restart the member"
-                        .into(),
+                    "the in-memory key index is corrupt; check this machine's memory, then restart the member".into(),
                 );
             }
             self.unreadable(None, 0).await;

@@ -40,7 +40,7 @@ impl Integrity {
         let (before, (reply, paused)) = (self.shared.recent_hashes().states(), oneshot::channel());
         let _ = self.consensus.inputs().send(Input::BeginRepair(reply)).await;
         let Ok(Index(index)) = paused.await else { return false };
-        tracing::warn!(%leader, index, "asking the leader for its data, to repair this member's");
+        tracing::warn!(%leader, index, "requesting a Raft snapshot from the leader to repair this member");
         let (is_done, mut unanswered) = (|| before != self.shared.recent_hashes().states(), 0);
         let patience = self.context.request_timeout() * (1 << fetches.stalled.min(DOUBLINGS_MAX));
         let (mut farthest, mut moved) = (0, self.context.now());
@@ -51,7 +51,11 @@ impl Integrity {
                 (farthest, moved) = (bytes, self.context.now());
             } else if patience < self.context.since(moved) {
                 fetches.stalled += 1;
-                tracing::warn!(%leader, ?patience, "the leader's data do not arrive, and are asked for anew; next: see its log");
+                tracing::warn!(
+                    %leader,
+                    ?patience,
+                    "the Raft snapshot for the repair has stalled and will be requested again; see the leader's logs"
+                );
                 break;
             }
             // Repeat the request. It does not affect a transfer in progress, and it restarts one that has failed.
@@ -66,7 +70,7 @@ impl Integrity {
         fetches.whole += u32::from(is_done());
         if fetches.whole == STATES_MAX {
             tracing::error!(
-                "this member was repaired {STATES_MAX} times, and will not be again; next: move it to another machine"
+                "this member was repaired {STATES_MAX} times and will not be repaired again; move it to another machine"
             );
         }
         is_done()

@@ -98,7 +98,9 @@ impl Integrity {
         let before = self.context.damage.values();
         self.context.damage.set_values(if elsewhere { Values::Withheld } else { Values::Damaged });
         if elsewhere && before != Values::Withheld {
-            tracing::error!("damaged values were not mended: this member serves no data until it is repaired");
+            tracing::error!(
+                "failed to fetch corrupt values from peers; this member serves no data until it is repaired"
+            );
         }
         elsewhere
     }

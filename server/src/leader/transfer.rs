@@ -76,9 +76,13 @@ impl LeaderTransfer {
             match self.transfer(None).await {
                 Ok(()) => {}
                 Err(error @ RequestError::TimeoutLeaderTransfer) => {
-                    tracing::warn!(local_member_id = %NodeId(self.context.ids.member), %error, "leadership transfer failed");
+                    tracing::warn!(
+                        local_member_id = %NodeId(self.context.ids.member),
+                        %error,
+                        "leadership transfer failed"
+                    );
                 }
-                Err(error) => return tracing::info!(%error, "leadership is not handed over"),
+                Err(error) => return tracing::info!(%error, "skipping leadership transfer before shutdown"),
             }
         }
     }

@@ -35,7 +35,7 @@ pub async fn agree(duties: Arc<Duties>, reign: Reign) {
     let mut changes = duties.shared.published().cluster_changes();
     // Apply the entries of earlier terms first, so that the decision is not based on stale state.
     while let Err(error) = duties.consensus.read_barrier().await {
-        tracing::debug!(%error, "a new leader cannot look at the versions yet");
+        tracing::debug!(%error, "the new leader cannot check the cluster version yet");
         tokio::select! {
             biased;
             () = duties.context.life.stopped() => return,

@@ -99,13 +99,16 @@ pub fn decode(bytes: &Bytes, ids: Ids, from: NodeId) -> Result<(Vec<String>, Con
         Err(error) => return refuse(format!("not an envelope: {error}")),
     };
     if envelope.cluster_id != ids.cluster {
-        return refuse(format!("it is of cluster {:x}, this is {:x}", envelope.cluster_id, ids.cluster));
+        return refuse(format!(
+            "the sender is a member of cluster {:x}, not of {:x}",
+            envelope.cluster_id, ids.cluster
+        ));
     }
     if envelope.to != ids.member {
-        return refuse(format!("it is for member {:x}, this is {:x}", envelope.to, ids.member));
+        return refuse(format!("the message is for member {:x}, but this is {:x}", envelope.to, ids.member));
     }
     if envelope.from != from.0 {
-        return refuse(format!("it says it is from member {:x}", envelope.from));
+        return refuse(format!("the message claims to be from member {:x}", envelope.from));
     }
     let content = match envelope.body {
         Some(pb::envelope::Body::Raft(raft)) => match raft_message(raft) {

@@ -325,7 +325,13 @@ impl Applier {
         self.context.metrics.apply_duration.observe(kind, succeeded(&answer), took);
         if took > self.context.config.warning_apply_duration {
             self.context.metrics.slow_apply.inc();
-            tracing::warn!(index = index.0, ?took, expected_duration = ?self.context.config.warning_apply_duration, request = ?kind, "apply request took too long");
+            tracing::warn!(
+                index = index.0,
+                ?took,
+                expected_duration = ?self.context.config.warning_apply_duration,
+                request = ?kind,
+                "apply request took too long"
+            );
         }
         Ok(answer)
     }

@@ -149,7 +149,10 @@ impl Cluster {
 
     /// Converts to the format of checkpoints and Raft snapshots. The result has nothing newer than the cluster version.
     pub fn to_proto(&self) -> storepb::CheckpointMeta {
-        assert!(self.compaction.is_none() || level::COMPACTION_HASH <= self.level(), "stored at this cluster version");
+        assert!(
+            self.compaction.is_none() || level::COMPACTION_HASH <= self.level(),
+            "the compaction hash needs version 3.7"
+        );
         storepb::CheckpointMeta {
             members: self.records(),
             cluster_version: self.version.map(|version| version.to_string()).unwrap_or_default(),

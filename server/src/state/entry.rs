@@ -95,7 +95,7 @@ fn apply_auth(state: &mut State, request: &pb::InternalRaftRequest) -> Effect<'s
         state.set_auth(Default::default());
         tracing::info!(
             data_format = state.format(),
-            "raised the data format; builds that lack it can no longer be members"
+            "raised the data format; builds that do not support it can no longer be members"
         );
     }
     match state.auth().and_then(|users| auth::after(users, request)) {

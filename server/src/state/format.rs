@@ -59,5 +59,7 @@ pub fn known(format: u32) -> Result<(), String> {
     if format <= NEWEST {
         return Ok(());
     }
-    Err(format!("the cluster has data format {format}, and this build knows none above {NEWEST}; start a newer build"))
+    Err(format!(
+        "the cluster has data format {format}, but this build supports only formats up to {NEWEST}; start a newer build"
+    ))
 }

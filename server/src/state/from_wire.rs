@@ -28,7 +28,7 @@ pub fn value_ref(place: Place, payload: &Bytes, value: &Bytes) -> ValueRef {
     if value.is_empty() {
         return ValueRef::EMPTY;
     }
-    assert_eq!(place.len as usize, payload.len(), "the place is the payload's");
+    assert_eq!(place.len as usize, payload.len(), "the location must have the payload's length");
     let offset = (value.as_ptr() as usize).wrapping_sub(payload.as_ptr() as usize);
     let inside = offset.checked_add(value.len()).is_some_and(|end| end <= payload.len());
     assert!(inside, "a value is a slice of its payload");

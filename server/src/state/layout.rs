@@ -70,7 +70,7 @@ impl Layout {
                     layout.push_message(RESPONSES, Layout::of_operation(response, revision));
                 }
             }
-            other => unreachable!("{other:?} shows no rows"),
+            other => unreachable!("{other:?} is not a response with rows"),
         }
         layout
     }

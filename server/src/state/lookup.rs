@@ -71,7 +71,7 @@ impl Values for NoValues {
     type Error = Infallible;
 
     fn load(&self, at: &ValueRef) -> Result<Vec<u8>, Infallible> {
-        unreachable!("nothing looks at a value here, not at {at:?} either")
+        unreachable!("this operation must not read values, but it read {at:?}")
     }
 }
 

@@ -117,7 +117,7 @@ fn scalar(tag: u8, mut number: u64, out: &mut Vec<u8>) {
 }
 
 fn append(field: u8, row: &Row<&Key>, value: &[u8], out: &mut Vec<u8>) {
-    assert_eq!(value.len(), row.value.len as usize, "the value is the row's");
+    assert_eq!(value.len(), row.value.len as usize, "the value must have the row's length");
     begin_bytes(field, fields_len(row), out);
     begin_bytes(KEY, row.key.len(), out);
     out.extend_from_slice(row.key);

@@ -241,7 +241,7 @@ fn response_op(response: &Response, revision: Revision, values: &mut Values) -> 
         Response::Txn { succeeded, responses } => {
             PbOp::ResponseTxn(txn_response(*succeeded, responses, Some(pb::ResponseHeader::default()), values))
         }
-        other => unreachable!("{other:?} answers no operation of a transaction"),
+        other => unreachable!("{other:?} is not a response to a transaction's operation"),
     };
     pb::ResponseOp { response: Some(response) }
 }

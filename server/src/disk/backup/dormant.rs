@@ -20,8 +20,8 @@ pub fn drop_permissions(role: &mut authpb::Role, warnings: &mut Vec<String>) {
             Some(_) => return true,
         };
         warnings.push(format!(
-            "a permission of the role {name:?} {reason}; etcd ignores it, so it is left out. If the role needs access, grant it \
-             with `etcdctl role grant-permission`"
+            "a permission of the role {name:?} {reason}; etcd ignores it, so it is left out. If the role needs access, \
+             grant it with `etcdctl role grant-permission`"
         ));
         false
     });
@@ -39,7 +39,8 @@ pub fn drop_root_role(user: &mut authpb::User, warnings: &mut Vec<String>) {
         user.roles.retain(|role| role != ROOT);
         let name = String::from_utf8_lossy(&user.name);
         warnings.push(format!(
-            "the roles of the user {name:?} are not sorted, so etcd ignores the role \"root\" among them; it is left out"
+            "the roles of the user {name:?} are not sorted, so etcd ignores the role \"root\" among them; it is left \
+             out"
         ));
     }
 }

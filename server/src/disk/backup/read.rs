@@ -44,7 +44,7 @@ impl fmt::Display for Fault {
                 "snapshot missing hash but --skip-hash-check=false; set that flag for a copy of etcd's member/snap/db",
             ),
             Fault::Checksum => {
-                f.write_str("its sha256 does not match: it was damaged after it was saved; take another copy")
+                f.write_str("its sha256 does not match, so the file was corrupted after it was saved; use another copy")
             }
             Fault::Contents(what) => f.write_str(what),
         }
@@ -105,7 +105,7 @@ pub async fn read<V: Versions>(file: &dyn Source, versions: &mut V) -> Result<Co
     let mut reader = Reader::open(file).map_err(Fault::Pages)?;
     let buckets = reader.buckets().map_err(Fault::Pages)?;
     if !buckets.iter().any(|bucket| bucket.name == schema::KEY) {
-        return Err(Fault::Contents("it is a database, but none of etcd's: it has no bucket \"key\"".into()).into());
+        return Err(Fault::Contents("the file is not an etcd database: it has no bucket \"key\"".into()).into());
     }
     let mut contents = Contents { bytes: reader.size(), ..Contents::default() };
     for bucket in &buckets {

@@ -79,7 +79,7 @@ fn levels_differ_in_stored_bytes() {
 }
 
 #[test]
-#[should_panic(expected = "a level stores what the cluster version turns on")]
+#[should_panic(expected = "the storage version must not be below the cluster version")]
 fn nothing_is_written_below_the_cluster_version() {
     written(&state(Release::V3_7), Release::V3_6);
 }

@@ -294,7 +294,7 @@ impl Deadlines {
             && at <= now
         {
             reign.unchecked.remove(&(at, id));
-            let timed = reign.leases.get_mut(&id).expect("only leases that are there are to be checked");
+            let timed = reign.leases.get_mut(&id).expect("`unchecked` lists only existing leases");
             let left = timed.deadline.saturating_sub(now);
             let renewed = now < timed.renewed + interval;
             let next = if renewed { timed.renewed + interval } else { now + interval };
@@ -343,7 +343,7 @@ impl Timetable {
     }
 
     fn begin(&mut self, store: &Store, now: Duration) {
-        assert!(self.leases.is_empty(), "before a reign has caught up it knows no leases");
+        assert!(self.leases.is_empty(), "the table must be empty before the leader has caught up");
         self.caught_up = true;
         let mut deadlines: Vec<(Duration, LeaseId)> =
             store.leases().map(|(id, lease)| (self.first_deadline(lease, now), id)).collect();
@@ -352,7 +352,7 @@ impl Timetable {
             spread(&mut deadlines, per_second);
         }
         for (deadline, id) in deadlines {
-            self.insert(id, store.lease(id).expect("it was there just now"), deadline, now);
+            self.insert(id, store.lease(id).expect("the ID was just read from the store"), deadline, now);
         }
         for (id, early) in std::mem::take(&mut self.early) {
             self.leases.get_mut(&id).into_iter().for_each(|timed| timed.renewing = early);
@@ -379,7 +379,7 @@ impl Timetable {
     }
 
     fn move_deadline(&mut self, id: LeaseId, deadline: Duration) {
-        let timed = self.leases.get_mut(&id).expect("only leases that are there are moved");
+        let timed = self.leases.get_mut(&id).expect("the caller checked that the lease exists");
         self.due.remove(&(timed.deadline, id));
         timed.deadline = deadline;
         self.due.insert((deadline, id));

@@ -74,7 +74,7 @@ async fn revoke_due(leases: &Leases, reign: &Reign) {
         };
         point!(leases.context, "lease.revoked");
         for error in outcomes.into_iter().filter_map(Result::err) {
-            tracing::warn!(%error, "a due lease could not be revoked; it is tried again");
+            tracing::warn!(%error, "failed to revoke an expired lease; will retry");
         }
     }
 }
@@ -116,7 +116,7 @@ async fn checkpoint_long(leases: &Leases, reign: &Reign) {
     point!(leases.context, "lease.checkpointed");
     leases.deadlines.checkpointed(reign.term(), &taken);
     if let Err(error) = outcome {
-        tracing::warn!(%error, "the remaining time of leases could not be checkpointed; it is tried again");
+        tracing::warn!(%error, "failed to checkpoint the remaining TTL of leases; will retry");
     }
 }
 

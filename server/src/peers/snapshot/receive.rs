@@ -90,7 +90,7 @@ impl Receiver {
         if self.current.as_ref().is_none_or(|c| (c.from, c.transfer) != id) && !self.begin(from, &chunk) {
             return;
         }
-        let current = self.current.as_mut().expect("begun, if it was not there");
+        let current = self.current.as_mut().expect("a transfer exists or was just started");
         current.heard = now;
         current.term = current.term.max(chunk.term);
         // A full queue means that the sender is retransmitting, so it is safe to drop the chunk.

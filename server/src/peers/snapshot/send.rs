@@ -186,7 +186,12 @@ impl Sender {
                 self.context.observe(Event::SnapshotSent { to, index });
             }
             Err(error) => {
-                tracing::warn!(snapshot_index = index.0, remote_peer_id = %to, error, "failed to send database snapshot")
+                tracing::warn!(
+                    snapshot_index = index.0,
+                    remote_peer_id = %to,
+                    error,
+                    "failed to send database snapshot"
+                )
             }
         }
         point!(self.context, "snapshot.ended");
@@ -217,7 +222,7 @@ impl Sender {
             let now = self.context.now();
             if self.heard + STALL_MAX <= now {
                 self.pause = SILENCE_PAUSE;
-                return Err(format!("nothing was heard for {} s", STALL_MAX.as_secs()));
+                return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
             }
             match self.reign()? {
                 None => self.wait(None).await?,
@@ -236,7 +241,12 @@ impl Sender {
     fn cannot_read(&mut self, reason: &str) {
         self.pause = UNREADABLE_PAUSE;
         self.context.observe(Event::Distrusted { reason });
-        tracing::error!(remote_peer_id = %self.to, reason, "a value cannot be read, so that no snapshot can be sent; next: move leadership to another member, then replace this one");
+        tracing::error!(
+            remote_peer_id = %self.to,
+            reason,
+            "a value cannot be read, so no snapshot can be sent; transfer leadership to another member, then replace \
+             this one"
+        );
     }
 
     /// The term in which this member is the leader. Returns `None` if there is no leader, and an error if another
@@ -245,14 +255,14 @@ impl Sender {
         let standing = self.transfers.consensus.standing();
         match standing.leader {
             Some(leader) if leader.0 == self.context.ids.member => Ok(Some(standing.term)),
-            Some(_) => Err("another member leads".into()),
+            Some(_) => Err("another member is the leader".into()),
             None => Ok(None),
         }
     }
 
     async fn send_piece(&mut self, term: Term, piece: Piece, again: bool) -> Result<(), String> {
         if again && self.context.config.mutants.on(Mutant::SnapshotRestart) {
-            return Err("a piece was lost".into());
+            return Err("a chunk was lost".into());
         }
         let rate = self.context.config.snapshot_transfer_rate;
         let turn = self.transfers.pace.book(piece.data.len(), rate, self.context.now());
@@ -283,10 +293,10 @@ impl Sender {
         let pause = until.map_or(LOOK_INTERVAL, |until| until.saturating_sub(now)).min(LOOK_INTERVAL);
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => Err("this member stops".into()),
+            () = self.context.life.stopped() => Err("this member is shutting down".into()),
             answer = self.answers.recv() => match answer {
                 Some(ack) => self.take(ack),
-                None => Err("another transfer took its place".into()),
+                None => Err("a newer transfer replaced this one".into()),
             },
             () = self.context.timer(pause) => Ok(()),
         }
@@ -297,7 +307,7 @@ impl Sender {
             return Err(ack.error);
         }
         if *self.receiver.get_or_insert(ack.receiver) != ack.receiver {
-            return Err("the receiver has begun anew".into());
+            return Err("the receiver has restarted the transfer".into());
         }
         let now = self.context.now();
         if self.window.acknowledged(ack.received, &ack.held, now) {
@@ -349,7 +359,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
         while self.encoder.is_some() && self.ready.len() < self.piece_bytes {
             let (records, places) = self.some_records();
             let Some(encoder) = self.encoder.as_mut().filter(|_| !records.is_empty()) else {
-                self.ready.extend_from_slice(&self.encoder.take().expect("just seen").finish());
+                self.ready.extend_from_slice(&self.encoder.take().expect("checked by the loop condition").finish());
                 break;
             };
             let values = reader.read(&places, Purpose::PassOn).await;

@@ -97,7 +97,7 @@ impl Window {
     /// Adds the stream's next chunk to the window.
     pub fn push(&mut self, piece: Piece) {
         let expected = self.under_way.back().map_or(self.acknowledged, |before| before.piece.end());
-        assert_eq!(piece.offset, expected, "pieces follow each other");
+        assert_eq!(piece.offset, expected, "chunks must be contiguous");
         self.bytes += piece.data.len();
         self.under_way.push_back(UnderWay { piece, due: true, sent: 0, sent_at: Duration::ZERO, held: false });
     }

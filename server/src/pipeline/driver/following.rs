@@ -87,7 +87,11 @@ impl Driver {
     pub(super) fn resign(&mut self, Resignation { to, term, come }: Resignation) {
         let standing = self.raft.standing();
         if standing.role == Role::Leader && standing.term.0 == term && self.come() == come {
-            tracing::error!(%to, "no other member gets the entries of this leader, though they hear it: another one is to lead");
+            tracing::error!(
+                %to,
+                "stepping down as leader: followers receive heartbeats but no entries; check the network for loss of \
+                 large packets"
+            );
             self.raft.step(RaftInput::Resign { to });
         }
     }

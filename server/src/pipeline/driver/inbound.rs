@@ -35,9 +35,10 @@ impl Driver {
             Ok((urls, content)) if self.roster.admits(&self.context, &self.consensus, from, &urls) => content,
             refused => {
                 if self.roster.may_log_refusal(now) {
-                    let reason =
-                        refused.err().map_or_else(|| "it is no member of this cluster".into(), |e| e.to_string());
-                    tracing::warn!(%reason, peer = %from, "dropped a message of another member");
+                    let reason = refused
+                        .err()
+                        .map_or_else(|| "the sender is not a member of this cluster".into(), |e| e.to_string());
+                    tracing::warn!(%reason, peer = %from, "dropped a message from a peer");
                 }
                 return;
             }

@@ -29,7 +29,10 @@ impl Driver {
         }
         if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
             let seconds = patience.as_secs();
-            tracing::error!(%to, "the disk has confirmed nothing for {seconds} s: another member is asked to lead");
+            tracing::error!(
+                %to,
+                "no WAL write has completed for {seconds} s; transferring leadership. Check this member's disk"
+            );
             self.silent_since = Some(now); // If the transfer fails, serve requests until the next attempt.
             self.transfer(Some(to), oneshot::channel().0);
         }

@@ -70,8 +70,8 @@ impl Driver {
             tracing::error!(
                 remote_member_id = %peer,
                 acknowledged_index = index.0,
-                "a member has lost entries that it had acknowledged, and is sent them again; check its disk, and whether its \
-                 machine or data directory was rolled back"
+                "a member has lost entries that it had acknowledged, and is sent them again; check its disk, and \
+                 whether its machine or data directory was rolled back"
             );
         }
         self.context.metrics.missing_entries.set(self.raft.missing_entries().is_some().into());
@@ -83,7 +83,7 @@ impl Driver {
                 self.inquire(missing, now);
             }
             None if self.loss.reported.is_some() => {
-                tracing::info!("this member lacks no committed entry any more, and takes part in elections as usual");
+                tracing::info!("this member is no longer missing committed entries, and takes part in elections again");
                 self.context.metrics.repairs.inc_by(std::mem::take(&mut self.loss).is_repair.into());
             }
             None => {}
@@ -97,8 +97,9 @@ impl Driver {
             tracing::error!(
                 last_index = self.raft.last_index().0,
                 acknowledged_index = missing.last.index.0,
-                "this member has lost entries that it had acknowledged; its machine or data directory was probably rolled \
-                 back. The leader sends them again; a leader of an older build does so only after a leadership transfer"
+                "this member has lost entries that it had acknowledged; its machine or data directory was probably \
+                 rolled back. The leader sends them again; a leader of an older build does so only after a leadership \
+                 transfer"
             );
         }
         self.loss.is_repair = true;
@@ -147,18 +148,18 @@ impl Driver {
                 tracing::warn!(
                     missing_index = missing.last.index.0,
                     unreachable = ?silent.iter().map(ToString::to_string).collect::<Vec<_>>(),
-                    "this member may have lost acknowledged entries, and votes only for a member that has them. If no leader is \
-                     elected, start the unreachable voters; if they are gone permanently, stop every member that logs this and run \
-                     `evenkeel util accept-loss --force` on its directory"
+                    "this member may have lost acknowledged entries, and votes only for a member that has them. If no \
+                     leader is elected, start the unreachable voters; if they are gone permanently, stop every member \
+                     that logs this and run `evenkeel util accept-loss --force` on its directory"
                 );
             }
             Ok(_) if self.loss.next_warning <= now && FUTILE_INQUIRIES <= self.loss.inquiries => {
                 self.loss.next_warning = now + WARNING_INTERVAL;
                 tracing::error!(
                     missing_index = missing.last.index.0,
-                    "all voters respond, but no leader is elected; probably every member that had these entries has lost them. To \
-                     go on without them, stop every member that logs this and run `evenkeel util accept-loss --force` on its \
-                     directory"
+                    "all voters respond, but no leader is elected; probably every member that had these entries has \
+                     lost them. To go on without them, stop every member that logs this and run `evenkeel util \
+                     accept-loss --force` on its directory"
                 );
             }
             _ => {}

@@ -58,7 +58,7 @@ impl Driver {
             term = standing.term.0,
             role = ?standing.role,
             leader = standing.leader.map_or_else(|| "none".into(), |id| id.to_string()),
-            "raft standing changed"
+            "raft term, role or leader changed"
         );
         self.led_by(standing.leader);
         let reign_began = standing.role == Role::Leader && standing.term.0 != self.last_term;
@@ -81,7 +81,7 @@ impl Driver {
     }
 
     fn reconfigured(&mut self, Configuration { voters, outgoing, learners }: &Configuration) {
-        tracing::info!(?voters, ?outgoing, ?learners, "raft configuration in force");
+        tracing::info!(?voters, ?outgoing, ?learners, "raft configuration changed");
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
     }
 

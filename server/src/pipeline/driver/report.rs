@@ -60,7 +60,8 @@ impl Driver {
                 error = revision.as_ref().err(),
                 members = members.join(","),
                 data_format,
-                "this member has no quorum; the member with the highest last term, and then the highest last index, has the newest data"
+                "this member has no quorum; the member with the highest last term, and then the highest last index, \
+                 has the newest data"
             );
         });
         Some(())

@@ -106,8 +106,8 @@ impl Driver {
         let damaged = self.context.damage.withholds();
         let hinders = damaged || room == Room::None && self.raft.persisted() < self.raft.committed();
         if let Some(to) = if hinders { fresh.or(anybody) } else { fresh } {
-            let why = if damaged { "the data are damaged" } else { "the disk is full" };
-            tracing::warn!(%to, "{why}: another member is asked to lead");
+            let why = if damaged { "the data is corrupt" } else { "the disk is full" };
+            tracing::warn!(%to, "{why}: transferring leadership");
             self.scarcity.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
             self.scarcity.transfer_at = now + TRANSFER_INTERVAL;
             self.transfer(Some(to), oneshot::channel().0);
@@ -124,7 +124,7 @@ impl Driver {
         if !waits || come != self.scarcity.come {
             (self.scarcity.come, self.scarcity.ticks) = (come, 0);
             if self.context.space.refuses(false) {
-                tracing::info!("entries are committed again: writes are taken");
+                tracing::info!("entries are being committed again; accepting writes");
             }
             return;
         }
@@ -138,8 +138,8 @@ impl Driver {
         if patience <= self.context.config.heartbeat_interval * self.scarcity.ticks {
             if !self.context.space.refuses(true) && room != Room::None {
                 tracing::error!(
-                    "a majority of the members answers but stores nothing: their disks are full, or hang. Writes are \
-                     refused until that is over; the log and /health of each member say whether its disk is full"
+                    "a majority of the members responds but stores no entries, so their disks are full or stalled. \
+                     Writes are rejected until they recover; check the logs and /health of each member for a full disk"
                 );
             }
             // Their outcome is unknown: they may still be committed.
