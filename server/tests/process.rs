@@ -365,13 +365,13 @@ fn the_service_manager_hears_how_a_member_fares() {
     let mut server = Server::start(&cluster.nodes[0], |command| manager.supervise(command, 100_000));
     let start = manager.until("READY=1\n");
     assert!(start.contains("STATUS=starting") && start.contains("EXTEND_TIMEOUT_USEC="), "{start}");
-    assert!(start.contains("STATUS=serves clients; leader in term "), "{start}");
+    assert!(start.contains("STATUS=serving clients; leader in term "), "{start}");
     for _ in 0..20 {
         manager.until("WATCHDOG=1\n");
     }
     server.terminate();
     let end = manager.until("STOPPING=1\n");
-    assert!(end.contains("EXTEND_TIMEOUT_USEC=") && end.contains("STATUS=stops\n"), "{end}");
+    assert!(end.contains("EXTEND_TIMEOUT_USEC=") && end.contains("STATUS=shutting down\n"), "{end}");
 }
 
 #[test]

@@ -25,9 +25,9 @@ const VALUE_BYTES: usize = 64 << 10;
 /// The longest call. (A debug build, beside other tests.)
 const CALL_MAX: Duration = Duration::from_millis(1_500);
 
-const FULL: &str = "this member does not lead any more";
-const ENDED: &str = "the log has come to its end";
-const OVER: &str = "the disk has room again";
+const FULL: &str = "this member gives up leadership";
+const ENDED: &str = "the WAL has run out of space";
+const OVER: &str = "the disk has free space again";
 
 fn channel(endpoint: &str) -> Channel {
     Endpoint::from_shared(endpoint.to_owned()).expect("our own URL").connect_lazy()

@@ -26,13 +26,13 @@ async fn a_damaged_backup_is_refused_by_the_name_of_its_fault() {
     for (bytes, flags, fault, has_status) in [
         (Vec::new(), checked, "invalid database", false),
         (b"text\n".repeat(9_999), unchecked, "invalid database", false),
-        (good[..good.len() / 2].to_vec(), checked, "cut short", false),
+        (good[..good.len() / 2].to_vec(), checked, "is truncated", false),
         (replaced(&good, b"precious", b"Precious"), checked, "sha256 does not match", false),
         (bare.to_vec(), checked, "missing hash", true),
-        ([&bare[..3 * 4_096], &[0; 4_096], &bare[4 * 4_096..]].concat(), unchecked, "page 3 is damaged", false),
+        ([&bare[..3 * 4_096], &[0; 4_096], &bare[4 * 4_096..]].concat(), unchecked, "page 3 is corrupt", false),
         (replaced(bare, b"\x08precious", b"\x7f"), unchecked, "of the bucket \"key\" is malformed", false),
         (replaced(bare, b"name\x10\x02", b"name\x10\x09"), unchecked, "impossible numbers", true),
-        (replaced(bare, b"key", b"kez"), unchecked, "none of etcd's", false),
+        (replaced(bare, b"key", b"kez"), unchecked, "not an etcd database", false),
         (replaced(bare, b"authEnabled\0", b"authEnabled\x01"), unchecked, "root user does not exist", true),
     ] {
         let file = keep(&cluster, "damaged.db", &bytes);
@@ -70,5 +70,5 @@ async fn flags_that_do_not_fit_and_data_that_are_there_are_refused() {
     // As a restore leaves it that was killed.
     fs::rename(node.data().join("member"), node.data().join("member.restoring")).unwrap();
     node.start();
-    assert!(node.ends().1.contains("has not come to its end"));
+    assert!(node.ends().1.contains("has not finished"));
 }

@@ -67,7 +67,7 @@ async fn without_repair_a_leader_hands_over_and_sends_its_clients_away() {
     assert!(rpc(node).ok("KV/Range", "key: 'a'").await.contains(&value("a")), "the leader answers for it");
     let name = format!(r#""name":"{}""#, node.name);
     let other = &mut cluster.nodes[(at + 1) % 3];
-    assert!(other.logged("the data of another member are damaged").contains(&name));
+    assert!(other.logged("another member has corrupt data").contains(&name));
     rpc(other).ok("KV/Put", "key: 'goes-on'").await;
 }
 

@@ -81,7 +81,7 @@ async fn a_leader_that_checks_nothing_is_found_by_a_follower_and_repaired() {
     cluster.nodes[0].add("--feature-gates=InitialCorruptCheck=false,CompactHashCheck=true");
     cluster.nodes[0].add("--compact-hash-check-time=300ms");
     restart(&mut cluster.nodes[0]);
-    assert!(cluster.nodes[0].logged("the data of another member are damaged").contains(&format!("{id:x}")));
+    assert!(cluster.nodes[0].logged("another member has corrupt data").contains(&format!("{id:x}")));
     cluster.nodes[2].logged(REPAIRED);
     for node in &cluster.nodes {
         assert_eq!(has(node, "a").await, Ok(true), "{}", node.name);
@@ -100,7 +100,7 @@ async fn two_that_differ_stop_all_writes_and_neither_is_overwritten() {
     let refused = rpc(&cluster.nodes[0]).call("KV/Put", "key: 'k'").await;
     assert_eq!(refused, Err("DataLoss: etcdserver: corrupt cluster".into()));
     assert_eq!(has(&cluster.nodes[1], "a").await, Err(WITHHELD.into()));
-    assert!(cluster.nodes.iter_mut().all(|node| !node.killed().contains("asking the leader for its data")));
+    assert!(cluster.nodes.iter_mut().all(|node| !node.killed().contains("requesting a Raft snapshot from the leader")));
 }
 
 #[tokio::test]
@@ -158,9 +158,9 @@ async fn entries_do_not_wait_for_ever_for_a_state_that_does_not_arrive() {
     rpc(&cluster.nodes[0]).ok("KV/Put", &format!("key: 'large' value: '{}'", "v".repeat(10_000))).await;
     diverge(&mut cluster.nodes[2], "a").await;
     cluster.nodes[2].start();
-    cluster.nodes[2].logged("asking the leader for its data");
+    cluster.nodes[2].logged("requesting a Raft snapshot from the leader");
     rpc(&cluster.nodes[0]).ok("KV/Put", "key: 'held'").await;
-    cluster.nodes[2].logged("the leader's data do not arrive");
+    cluster.nodes[2].logged("the Raft snapshot for the repair has stalled");
     let applied = |at: usize| metric(&cluster.nodes[at], "etcd_server_proposals_applied_total");
     until("it applies what it has held", async || applied(2) == applied(0)).await;
     assert_eq!(has(&cluster.nodes[2], "a").await, Err(WITHHELD.into()));

@@ -22,7 +22,7 @@ async fn a_member_with_a_corrupt_last_write_does_not_elect_a_leader_that_lacks_i
         let mut cluster = corrupt_on_a_bare_majority(stop).await;
         // The second start shows that the loss is remembered after the WAL has been repaired.
         cluster.nodes[1].start();
-        cluster.nodes[1].logged("the other members will send what is committed");
+        cluster.nodes[1].logged("the other members will resend any committed entries");
         cluster.nodes[1].logged("votes only for a member that has them");
         cluster.nodes[1].kill();
         cluster.nodes[1..].iter_mut().for_each(Node::start);

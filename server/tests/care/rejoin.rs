@@ -48,7 +48,7 @@ async fn with_a_damaged_log_it_comes_back_by_itself_once_and_keeps_its_old_files
     restart(node);
     node.terminate();
     spoil_checkpoint(node);
-    assert!(is_refused(node).contains("was damaged before"));
+    assert!(is_refused(node).contains("was corrupt before"));
 }
 
 #[tokio::test]
@@ -73,7 +73,7 @@ async fn without_a_majority_of_others_nothing_is_touched() {
     let node = &mut cluster.nodes[1];
     node.kill();
     spoil(node, "a");
-    assert!(is_refused(node).contains("does not come back by itself: none of the other"));
+    assert!(is_refused(node).contains("cannot rejoin automatically: none of the other"));
     assert!(files(node, "wal", ".damaged").is_empty());
 }
 

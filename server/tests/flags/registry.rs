@@ -60,7 +60,7 @@ async fn the_registry_may_be_etcd_with_tls_and_users() {
     node.add(&format!("--discovery-cacert={}", ca.display()));
     node.add("--discovery-user=root:sesame");
     node.start();
-    node.logged("discovery names this member alone");
+    node.logged("discovery found only this member");
     node.logged(READY);
     assert!(!node.killed().contains("sesame"));
 }

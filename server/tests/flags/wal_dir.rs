@@ -42,7 +42,7 @@ async fn a_flag_that_is_forgotten_or_changed_and_a_disk_that_is_away_lose_nothin
     let (node, away) = (&mut cluster.nodes[0], log.with_extension("away"));
     node.kill();
     assert!(holds_it(&log) && !holds_it(node.data()));
-    let advice = format!("start it with --wal-dir={};", log.display());
+    let advice = format!("start the member with --wal-dir={};", log.display());
     refused(point(node, ""), &advice);
     refused(point(node, &away), &advice);
     for (disk, why) in
@@ -64,7 +64,7 @@ async fn another_members_log_is_left_alone() {
     let (one, other) = (&mut one.nodes[0], &mut other.nodes[0]);
     refused(point(&mut Cluster::new(1).nodes[0], &log), "is not empty");
     other.kill();
-    refused(point(other, &log), "start it with --wal-dir");
+    refused(point(other, &log), "start the member with --wal-dir");
     // The wrong disk is mounted.
     shell(&format!("rm -r {others_log:?}; ln -s {log:?} {others_log:?}"));
     refused(point(other, &others_log), "is in use");
@@ -78,7 +78,7 @@ async fn added_later_it_takes_the_move_that_the_refusal_names_but_a_file_still_s
     let (mut cluster, log) = with_key(false).await;
     let (node, file) = (&mut cluster.nodes[0], log.with_extension("yaml"));
     node.kill();
-    refused(point(node, &log), "move the log");
+    refused(point(node, &log), "move the WAL");
     let keys: String = node.arguments().iter().map(|flag| flag[2..].replacen('=', ": ", 1) + "\n").collect();
     fs::write(&file, keys).unwrap();
     node.add(&format!("--config-file={}", file.display()));

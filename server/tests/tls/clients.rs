@@ -268,7 +268,7 @@ fn a_port_that_is_named_with_both_schemes_serves_both() {
     cluster.start();
     answers(connect(&url)).unwrap();
     served(&url, &ca.client(Some(&ca.issue(|_| {})), &TLS13)).unwrap();
-    assert!(cluster.nodes[0].killed().contains("is served without TLS, whatever the flags say"));
+    assert!(cluster.nodes[0].killed().contains("is served without TLS, although a certificate is configured"));
 }
 
 #[test]

@@ -128,7 +128,7 @@ fn members_make_their_own_certificates_and_keep_them() {
     let key = cluster.nodes[0].data().join("fixtures/client/key.pem");
     let made = std::fs::read(&key).unwrap();
     assert_eq!(key.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-    assert!(cluster.nodes[0].killed().contains("asks nobody for a certificate"));
+    assert!(cluster.nodes[0].killed().contains("does not require client certificates"));
     cluster.nodes[0].start();
     cluster.nodes[0].logged(READY);
     assert_eq!(std::fs::read(&key).unwrap(), made);

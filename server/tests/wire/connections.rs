@@ -176,7 +176,7 @@ async fn clients_on_two_ports_leave_descriptors_for_checkpoints_and_probes_and_w
     for client in &mut clients {
         client.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n").expect("sent");
     }
-    let told = member.logged("all connections that the limit of open files leaves room for are taken");
+    let told = member.logged("connection limit reached");
     assert!(told.contains("\"limit\":400") && told.contains("\"connections\":160"), "{told}");
 
     let mut kv = KvClient::new(channel);
