@@ -27,9 +27,13 @@ const TOUCH_FILES: &[&str] = &[
     "server/storage/src/real.rs",
     "server/storage/src/real/",
     "sim/src/cli/",
-    "sim/src/fork.rs",
-    "sim/src/real/",
-    "sim/src/report/",
+    "sim/src/cluster/process/",
+    "sim/src/os/",
+    "sim/src/record/trace_reader.rs",
+    "sim/src/runner/input.rs",
+    "sim/src/runner/pool.rs",
+    "sim/src/search/corpus_files.rs",
+    "sim/src/triage/variants.rs",
 ];
 
 /// Unfinished work, by what it looks like. Spelt in halves, for this file is checked as well.
@@ -225,7 +229,7 @@ fn no_test_falls_between_the_flavours() {
             only_simulated.extend(name.map(|(name, _)| format!("{}/{name}", source.modules_folder())));
         }
     }
-    assert!(only_simulated.contains(&"sim/src/runtime".to_owned()), "{only_simulated:?}");
+    assert!(only_simulated.contains(&"sim/src/env/runtime".to_owned()), "{only_simulated:?}");
     check(|source, report| {
         let is_in = |module: &String| source.path.strip_prefix(module).is_some_and(|rest| rest.starts_with(['.', '/']));
         let is_simulated = only_simulated.iter().any(is_in);

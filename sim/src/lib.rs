@@ -1,42 +1,35 @@
-//! The simulator: a whole cluster in one thread, under one seed.
+//! The deterministic simulator: it runs a whole cluster in one thread, and one seed decides every random choice.
 //!
-//! - `disk`, [`net`], [`clock`], `secrets`: the seams of the server, simulated, with faults that a scenario switches.
-//! - [`draw`]: every choice of a run, by label.
-//! - [`chain`]: the event log of a run and its hash.
-//! - [`report`]: what a run hands back.
-//! - [`repro`]: failures that are kept: files, replay, shrinking, the story.
-//! - [`gallery`]: bugs planted on purpose.
-//! - [`limits`]: how much of a member waits or goes at once, for scenarios to set.
-//! - [`fork`]: one process per seed, and what is left of it when it crashes.
-//! - [`explore`]: runs that nobody wrote.
-//! - [`cli`]: the command line on top.
-//! - `world`: a run, from the first boot to the verdict; `real`: what the members are where nothing is simulated.
+//! The modules form layers, listed here from the top. A module imports only from the layers below its own, so everything
+//! under [`cli`] is usable as a library. The test `imports_run_down` in `server/tests/tidy.rs` enforces this.
+//!
+//! 1. [`cli`] parses arguments, implements the subcommands and prints their results.
+//! 2. [`report`] renders runs and campaigns as HTML pages, and exports runs to Perfetto and ShiViz.
+//! 3. [`search`] handles many runs: the result files of fuzzing campaigns, and mutation testing.
+//! 4. [`triage`] handles one failure: it replays, shrinks and explains it.
+//! 5. [`runner`] loads scenarios and repro files, and executes each run in a child process.
+//! 6. [`run`] drives one run from boot to verdict, and [`generate`] turns a seed into a scenario.
+//! 7. [`nemesis`] injects faults. Below it, [`workload`] runs the clients, and below that, [`cluster`] runs the members.
+//! 8. [`observe`] collects what happens in a run and passes it to the checkers.
+//! 9. [`env`](mod@env) simulates networks, disks and clocks, and [`catalog`] lists the mutants and the limits.
+//! 10. [`record`] defines the data that a run produces. At the bottom are [`os`], for the real process, and [`error`].
 //!
 //! The parts that decide are free of any runtime and take the time as an argument, so they are tested in both
 //! flavours; what simulates tasks and timers exists under `--cfg madsim` only, what starts processes without it.
 
-#[cfg(madsim)]
-pub mod bridge;
-pub mod chain;
+pub mod catalog;
 pub mod cli;
-pub mod clock;
-#[cfg(madsim)]
-pub mod disk;
-pub mod draw;
-pub mod explore;
-pub mod fork;
-pub mod gallery;
-pub mod limits;
-pub mod net;
-pub mod panics;
-mod program;
-#[cfg(not(madsim))]
-pub mod real;
+pub mod cluster;
+pub mod env;
+pub mod error;
+pub mod generate;
+pub mod nemesis;
+pub mod observe;
+pub mod os;
+pub mod record;
 pub mod report;
-pub mod repro;
-#[cfg(madsim)]
-pub mod runtime;
-#[cfg(madsim)]
-pub mod secrets;
-pub mod timer;
-pub mod world;
+pub mod run;
+pub mod runner;
+pub mod search;
+pub mod triage;
+pub mod workload;

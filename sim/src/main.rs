@@ -14,12 +14,12 @@ static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
 #[cfg(madsim)]
 fn main() -> ExitCode {
-    evenkeel_sim::cli::bundle(&SCENARIOS);
-    evenkeel_sim::cli::main(&evenkeel_sim::bridge::WORLD)
+    evenkeel_sim::runner::input::bundle(&SCENARIOS);
+    evenkeel_sim::cli::main(&evenkeel_sim::run::simulated::WORLD)
 }
 
 #[cfg(not(madsim))]
 fn main() -> ExitCode {
-    evenkeel_sim::cli::bundle(&SCENARIOS);
-    evenkeel_sim::cli::main(&evenkeel_sim::real::bridge::WORLD)
+    evenkeel_sim::runner::input::bundle(&SCENARIOS);
+    evenkeel_sim::cli::main(&evenkeel_sim::run::real::WORLD)
 }

@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use evenkeel_scenario::{ExpectKind, Outcome, Value};
 use evenkeel_sim::cli;
-use evenkeel_sim::report::{RunEnd, RunInput, Verdict, World};
-use evenkeel_sim::repro::Repro;
+use evenkeel_sim::record::{RunEnd, RunInput, Verdict, World};
+use evenkeel_sim::runner::repro_file::Repro;
 
 /// A world of 3,000 events that does what its planted bug says.
 const TOY: World = World {
     run: toy,
     mutants: || vec!["toy-violation", "toy-panic", "toy-abort", "toy-address", "toy-salt", "toy-salted", "toy-late"],
     switches: || vec!["toy-switch"],
-    limits: evenkeel_sim::limits::all,
+    limits: evenkeel_sim::catalog::limits::all,
     points: evenkeel::env::points::POINTS,
 };
 
@@ -32,7 +32,7 @@ fn toy(input: RunInput) -> RunEnd {
     let RunInput { resolved, mut decisions, recorder, metrics } = input;
     let planted = |name: &str| resolved.cluster.mutants.0.iter().any(|plant| plant.name == name);
     let odd = resolved.seed % 2 == 1;
-    let salt = u64::from(evenkeel_sim::fork::salt());
+    let salt = u64::from(evenkeel_sim::os::fork::salt());
     let mut recorder = recorder.lock().unwrap();
     for number in 0..3000u64 {
         let at = Duration::from_millis(number);
@@ -371,7 +371,7 @@ fn what_depends_on_the_salt_of_maps_is_found() {
 fn the_schema_is_printed() {
     let files = Files::new(&[]);
     assert_eq!(files.sim("schema"), (0, evenkeel_scenario::schema::text()));
-    assert_eq!(files.sim("schema --repro"), (0, evenkeel_sim::repro::schema::text()));
+    assert_eq!(files.sim("schema --repro"), (0, evenkeel_sim::runner::repro_schema::text()));
 }
 
 /// The program, to be run as a process of its own.
@@ -434,7 +434,7 @@ fn a_campaign_that_was_run_twice_must_have_been_the_same() {
     let campaign = |name: &str, bug: &[&str], seeds: &str, salt: Option<&str>| {
         let common = ["fuzz", "--first", "5", "--seeds", seeds, "--out"];
         let mut command = command(&[&common[..], &[&at(name)], bug].concat());
-        salt.map(|salt| command.env(evenkeel_sim::fork::SALT, salt));
+        salt.map(|salt| command.env(evenkeel_sim::os::fork::SALT, salt));
         command.spawn().unwrap()
     };
     let bug = ["--mutant", "toy-salt"];
@@ -481,7 +481,7 @@ fn of_two_runs_of_a_seed_the_failing_one_is_kept() {
     let campaign = |name: &str, salt: &str| {
         let out = files.path(name).display().to_string();
         let seeds = ["fuzz", "--seeds", "6", "--mutant", "toy-salted", "--shrink-seconds", "0", "--out", &out];
-        command(&seeds).env(evenkeel_sim::fork::SALT, salt).status().unwrap().code()
+        command(&seeds).env(evenkeel_sim::os::fork::SALT, salt).status().unwrap().code()
     };
     assert_eq!((campaign("fine", "0"), campaign("odd", "1")), (Some(0), Some(1)));
     for order in ["@/fine/results.ndjson @/odd/results.ndjson", "@/odd/results.ndjson @/fine/results.ndjson"] {
@@ -600,7 +600,7 @@ fn main() -> ExitCode {
         let args: Vec<String> = std::env::args().skip(2).collect();
         return ExitCode::from(cli::execute(&args, &TOY, &mut std::io::stdout().lock()));
     }
-    if std::env::args().nth(1).is_some_and(|arg| arg == cli::worker::COMMAND) {
+    if std::env::args().nth(1).is_some_and(|arg| arg == cli::commands::worker::COMMAND) {
         return cli::main(&TOY);
     }
     let claims: &[(&str, fn())] = claims![

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_sim::fork::{Death, Finished, Limits, run_all};
+use evenkeel_sim::os::fork::{Death, Finished, Limits, run_all};
 
 const LIMITS: Limits = Limits { jobs: 2, wall: Duration::from_secs(60) };
 

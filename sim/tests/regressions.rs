@@ -57,9 +57,9 @@ fn every_kept_repro_is_listed_and_each_bug_of_ours_explained() {
         let name = path.file_stem().expect("a name").to_string_lossy().into_owned();
         if path.extension().is_some_and(|extension| extension == "toml") {
             let text = std::fs::read_to_string(&path).expect("the repro");
-            let repro = evenkeel_sim::repro::Repro::parse(&text).expect("a repro");
+            let repro = evenkeel_sim::runner::repro_file::Repro::parse(&text).expect("a repro");
             assert!(readme.contains(&format!("]({name}.toml) |")), "{name} has no row");
-            let is_ours = repro.today == evenkeel_sim::repro::file::Today::Passes;
+            let is_ours = repro.today == evenkeel_sim::runner::repro_file::Today::Passes;
             assert_eq!(readme.contains(&format!("\n## {name}\n")), is_ours, "a section on {name}");
         }
     }
@@ -82,8 +82,8 @@ fn a_shrunk_failure_is_small_the_same_and_replays_to_the_last_event() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let repro = shrunk(folder.path(), "ack-before-fsync");
     let path = repro.to_str().expect("a plain path");
-    let file =
-        evenkeel_sim::repro::Repro::parse(&std::fs::read_to_string(&repro).expect("the repro")).expect("a repro");
+    let file = evenkeel_sim::runner::repro_file::Repro::parse(&std::fs::read_to_string(&repro).expect("the repro"))
+        .expect("a repro");
     let sizes = file.shrunk.expect("it was shrunk");
     assert_eq!(file.signature.as_str(), "ledger");
     assert!(sizes.to.events() <= 8, "{sizes:?}");
@@ -122,7 +122,7 @@ fn another_run_is_told_with_the_place_where_it_parts() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let repro = shrunk(folder.path(), "vote-not-durable");
     let text = std::fs::read_to_string(&repro).expect("the repro");
-    let mut file = evenkeel_sim::repro::Repro::parse(&text).expect("a repro");
+    let mut file = evenkeel_sim::runner::repro_file::Repro::parse(&text).expect("a repro");
     // The same bug, in a run whose members start differently.
     file.run.scenario = file.run.scenario.replacen("tick = \"100ms\"", "tick = \"90ms\"", 1);
     std::fs::write(&repro, file.to_toml()).expect("a file");

@@ -16,12 +16,12 @@ use evenkeel_client::Duplex;
 use evenkeel_disk_model::{Crash, Keep, Pace};
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::Decisions;
-use evenkeel_sim::clock::SimClock;
-use evenkeel_sim::disk::SimDisk;
-use evenkeel_sim::draw::Draws;
-use evenkeel_sim::net::{End, NetEvent, Quality, Side, SimNet, Trouble};
-use evenkeel_sim::runtime::*;
-use evenkeel_sim::timer::SimTime;
+use evenkeel_sim::env::clock::SimClock;
+use evenkeel_sim::env::disk::SimDisk;
+use evenkeel_sim::env::net::{End, NetEvent, Quality, Side, SimNet, Trouble};
+use evenkeel_sim::env::rng::Draws;
+use evenkeel_sim::env::runtime::*;
+use evenkeel_sim::env::timer::SimTime;
 use evenkeel_storage::{OpenMode, ReadFor};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -160,7 +160,7 @@ fn messages_arrive_in_order_with_their_latency_and_not_at_dead_processes() {
         }
         time.sleep(MS * 10).await;
         assert_eq!(seen.lock().unwrap().iter().filter(|taken| !**taken).count(), 12, "the inbox holds eight");
-        net.unplug(n2, evenkeel_sim::net::End::Silent);
+        net.unplug(n2, evenkeel_sim::env::net::End::Silent);
         sender.send(n2, MessageKind::Append, Bytes::from_static(b"y"));
         receiver.set_peers(vec![Peer { id: n1, urls: Vec::new() }]);
         receiver.send(n1, MessageKind::Append, Bytes::from_static(b"from the dead"));

@@ -11,14 +11,14 @@ use std::process::{Command, ExitCode, Output, Stdio};
 use std::time::Duration;
 
 use evenkeel_sim::cli;
-use evenkeel_sim::report::{RunEnd, RunInput, Verdict, World};
+use evenkeel_sim::record::{RunEnd, RunInput, Verdict, World};
 
 /// A world of three events that does what its planted bug says.
 const TOY: World = World {
     run: toy,
     mutants: || vec!["ci-ahead", "toy-abort", "toy-violation"],
     switches: Vec::new,
-    limits: evenkeel_sim::limits::all,
+    limits: evenkeel_sim::catalog::limits::all,
     points: evenkeel::env::points::POINTS,
 };
 
@@ -270,7 +270,7 @@ fn one_repro_file_that_cannot_be_read_hides_no_other() {
 
 /// The seed that a repro file records: shrinking may have found another one than it began with.
 fn seed_of(repro: &str) -> u64 {
-    evenkeel_sim::repro::Repro::parse(repro).unwrap().run.seed
+    evenkeel_sim::runner::repro_file::Repro::parse(repro).unwrap().run.seed
 }
 
 fn which_run_is_meant_is_never_guessed() {

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
-use super::bench::BenchArgs;
-use super::determinism::CheckArgs;
-use super::export::{CampaignArgs, ExportArgs};
-use super::fuzz::{FuzzArgs, GenerateArgs};
-use super::lint::{LintArgs, SchemaArgs};
-use super::merge::MergeArgs;
-use super::mutants::MutantsArgs;
-use super::replay::{OneRun, ReplayArgs};
-use super::run::RunArgs;
-use super::shrink::ShrinkArgs;
-use crate::program::SIM;
+use super::commands::bench::BenchArgs;
+use super::commands::determinism::CheckArgs;
+use super::commands::export::{CampaignArgs, ExportArgs};
+use super::commands::fuzz::{FuzzArgs, GenerateArgs};
+use super::commands::lint::{LintArgs, SchemaArgs};
+use super::commands::merge::MergeArgs;
+use super::commands::mutants::MutantsArgs;
+use super::commands::replay::{OneRun, ReplayArgs};
+use super::commands::run::RunArgs;
+use super::commands::shrink::ShrinkArgs;
+use crate::os::program::SIM;
+use crate::runner::plan::CellChoice;
 
 const EXIT_CODES: &str =
     "Exit code: 0 all held, 1 an expectation failed, 2 wrong usage, an invalid file, or no run could be made.";
@@ -119,10 +120,6 @@ impl Selection {
     }
 }
 
-/// Values of matrix parameters that must match.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct CellChoice(pub Vec<(String, String)>);
-
 /// How many runs at once.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Parallel {
@@ -134,7 +131,7 @@ pub struct Parallel {
 impl Parallel {
     /// The number of children at once.
     pub fn jobs(self) -> usize {
-        self.jobs.map_or_else(super::runner::default_parallel, usize::from)
+        self.jobs.map_or_else(crate::runner::pool::default_parallel, usize::from)
     }
 }
 

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use super::html::model::{Mark, Model};
-use super::html::words::said;
+use crate::triage::event_text::said;
 
 /// Clients stand in one group of their own in Perfetto.
 const CLIENTS: u64 = 1_000;
@@ -185,8 +185,8 @@ fn ndjson(model: &Model, out: &mut dyn Write) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record::trace_reader::Line;
     use crate::report::html::model::understand;
-    use crate::report::trace::Line;
 
     fn model() -> Model {
         let lines = [

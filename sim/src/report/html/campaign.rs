@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::explore::Summary;
-use crate::explore::result::Group;
+use crate::search::result::{Group, Summary};
 
 /// Points in the curve of what was come to.
 const POINTS: usize = 240;

@@ -3,8 +3,6 @@
 //! - [`campaign`]: the other page, of many runs.
 //! - [`model`]: what the trace means.
 //! - [`data`]: the part of it that the page shows, packed.
-//! - [`search`], [`twin`]: what could have been otherwise, and the nearest run in which it was.
-//! - `words`: events in words.
 //!
 //! The page itself is `page.html`, `style.css` and the scripts beside them; everything it shows is one JSON object in
 //! it. Its promise: it opens from disk, stays under 5 MB, and asks nobody for anything.
@@ -13,16 +11,13 @@ pub mod campaign;
 pub mod data;
 mod gallery;
 pub mod model;
-pub mod search;
-pub mod twin;
-pub mod words;
 
 use serde_json::{Value, json};
 
 use self::model::understand;
-use super::trace::Line;
-use super::{RunReport, Verdict};
-use crate::repro::story::promise;
+use crate::record::trace_reader::Line;
+use crate::record::{RunReport, Verdict};
+use crate::triage::explain::promise;
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("style.css");

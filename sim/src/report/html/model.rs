@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use super::super::trace::Line;
-use super::words;
-use crate::world::client::LINE;
+use crate::record::trace_reader::Line;
+use crate::triage::event_text;
+use crate::workload::client::LINE;
 
 /// One end of something: which line of the trace, and when.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,7 +212,7 @@ fn happening(line: &Line, mark: Mark) -> Happening {
         mark,
         node: line.number("node"),
         kind: kind.to_owned(),
-        text: words::happening(kind, line),
+        text: event_text::happening(kind, line),
         ops: line.numbers("ops").into_iter().chain(line.get("op").as_u64()).collect(),
         change: change(kind, line),
     }
@@ -311,7 +311,7 @@ impl Faults {
                     self.end_of(node, "clock", line.at_ns);
                 }
                 if drift.is_some_and(|drift| drift != 0.0) {
-                    self.begin(node, "clock", words::clock(line).replace("its clock ", ""), line.at_ns);
+                    self.begin(node, "clock", event_text::clock(line).replace("its clock ", ""), line.at_ns);
                 }
             }
             "booted" => self.end_of(node, "down", line.at_ns),
@@ -350,7 +350,7 @@ impl Faults {
             let mut nodes: Vec<u64> = links.iter().flat_map(|(a, b)| [*a, *b]).collect();
             nodes.sort_unstable();
             nodes.dedup();
-            let (nodes, text) = words::links(&links, nodes);
+            let (nodes, text) = event_text::links(&links, nodes);
             let text = if kinds.is_empty() { text } else { format!("{text} ({kinds})") };
             self.done.push(Fault { what, from, until, nodes, text });
         }

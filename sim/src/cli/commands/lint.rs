@@ -1,0 +1,99 @@
+//! `sim lint`, `sim list`, `sim show` and `sim points`.
+
+use std::io::Write;
+
+use evenkeel_scenario::Scenario;
+
+use crate::cli::output::table::Table;
+use crate::error::CliError;
+use crate::record::World;
+use crate::runner::input::{bundled_names, bundled_text};
+use crate::runner::plan::{find, load, render_problems, text_of};
+
+/// What to check.
+#[derive(clap::Args, Debug)]
+pub struct LintArgs {
+    /// A scenario file, or a directory of them
+    #[arg(value_name = "PATH")]
+    pub paths: Vec<String>,
+}
+
+/// Checks files; every problem of every file is told.
+pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+    let files = find(paths)?;
+    let mut problems = Vec::new();
+    for path in &files {
+        if let Err(found) = load(path, world)? {
+            problems.extend(found);
+        }
+    }
+    if !problems.is_empty() {
+        return Err(CliError::Usage(render_problems(&problems)));
+    }
+    let noun = if files.len() == 1 { "file" } else { "files" };
+    writeln!(out, "{} {noun}, no problems", files.len())?;
+    Ok(true)
+}
+
+/// Of which files.
+#[derive(clap::Args, Debug)]
+pub struct SchemaArgs {
+    /// Of repro files instead of scenarios
+    #[arg(long)]
+    pub repro: bool,
+}
+
+/// Prints the schema.
+pub fn schema(args: &SchemaArgs, out: &mut dyn Write) -> Result<bool, CliError> {
+    let text = if args.repro { crate::runner::repro_schema::text() } else { evenkeel_scenario::schema::text() };
+    out.write_all(text.as_bytes())?;
+    Ok(true)
+}
+
+/// Names the points in the code.
+pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+    let mut table = Table::new(&["point", "where"]);
+    for (name, place) in world.points {
+        table.row([(*name).to_owned(), (*place).to_owned()]);
+    }
+    out.write_all(table.render().as_bytes())?;
+    Ok(true)
+}
+
+/// Names the limits.
+pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+    let mut table = Table::new(&["limit", ">usual", ">least", "what it bounds"]);
+    for limit in (world.limits)() {
+        table.row([limit.name.to_owned(), limit.usual.to_string(), limit.least.to_string(), limit.about]);
+    }
+    out.write_all(table.render().as_bytes())?;
+    Ok(true)
+}
+
+/// Names the scenarios.
+pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, CliError> {
+    let mut table = Table::new(&["scenario", ">cells", ">seeds", "about"]);
+    let mut problems = Vec::new();
+    let paths = if bundled { bundled_names().collect() } else { find(&[])? };
+    for path in paths {
+        let text = bundled_text(&path).filter(|_| bundled).map_or_else(|| text_of(&path), Ok)?;
+        match Scenario::parse(&text, &path) {
+            Ok(scenario) => table.row([
+                path,
+                scenario.cells().len().to_string(),
+                scenario.seeds.count.to_string(),
+                scenario.about.split_whitespace().collect::<Vec<_>>().join(" "),
+            ]),
+            Err(found) => problems.extend(found),
+        }
+    }
+    out.write_all(table.render().as_bytes())?;
+    if problems.is_empty() { Ok(true) } else { Err(CliError::Usage(render_problems(&problems))) }
+}
+
+/// Prints a scenario as it came with the program: not from the disk, where a shell may just have emptied the file to write
+/// it there.
+pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, CliError> {
+    out.write_all(bundled_text(name).map_or_else(|| text_of(name), Ok)?.as_bytes())?;
+    Ok(true)
+}

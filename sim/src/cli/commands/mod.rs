@@ -1,0 +1,17 @@
+//! The subcommands. Each module declares the arguments of its commands and implements them.
+//!
+//! `real` implements `run --real`. `play` and `worker` are hidden commands that the program starts as child processes.
+
+pub(super) mod bench;
+pub(super) mod determinism;
+pub(super) mod export;
+pub(super) mod fuzz;
+pub(super) mod lint;
+pub(super) mod merge;
+pub(super) mod mutants;
+pub(super) mod play;
+pub(super) mod real;
+pub(super) mod replay;
+pub(super) mod run;
+pub(super) mod shrink;
+pub mod worker;

@@ -1,0 +1,103 @@
+//! `sim shrink`.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::replay::{OneRun, attempt};
+use crate::cli::args::Parallel;
+use crate::cli::output::text::quoted_path;
+use crate::error::CliError;
+use crate::os::interrupt;
+use crate::os::output::{note, unwritable, writable};
+use crate::os::program::SIM;
+use crate::record::World;
+use crate::runner::input::read_text;
+use crate::runner::plan::checked;
+use crate::runner::repro_file::Repro;
+use crate::triage::shrink::{Limits, Outcome, ShrinkError, shrink};
+
+/// Which run, and what may be spent.
+#[derive(clap::Args, Debug)]
+pub struct ShrinkArgs {
+    /// Which run.
+    #[command(flatten)]
+    pub run: OneRun,
+    /// Write the repro file here, not to standard output
+    #[arg(long, value_name = "FILE")]
+    pub out: Option<PathBuf>,
+    /// Shrink for at most so long
+    #[arg(long, value_name = "S", default_value_t = 60, value_parser = crate::cli::args::seconds)]
+    pub seconds: u64,
+    /// How many at once.
+    #[command(flatten)]
+    pub parallel: Parallel,
+}
+
+/// Shrinks a failing run to a repro file; false when the run does not fail.
+pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+    args.out.as_deref().map(writable).transpose()?;
+    let attempt = attempt(&args.run, world)?;
+    let file = std::fs::canonicalize(&args.run.file).ok();
+    let is_in_place = file.is_some() && args.out.as_ref().and_then(|out| std::fs::canonicalize(out).ok()) == file;
+    if is_in_place && !Repro::is_repro(&read_text(&args.run.file)?) {
+        let message = format!("{} would be lost: give --out another name, for the repro file", args.run.file);
+        return Err(CliError::Usage(message));
+    }
+    interrupt::heed()?;
+    let scenario = checked(&attempt.text, &args.run.file, world)?;
+    let limits = Limits {
+        parallel: args.parallel.jobs(),
+        time: Duration::from_secs(args.seconds),
+        tell: &mut |line| note(format_args!("{line}")),
+    };
+    let outcome = match shrink(&scenario, &scenario.cells()[0], &attempt.decisions, world, limits) {
+        Ok(outcome) => outcome,
+        Err(ShrinkError::Broken(message)) => return Err(CliError::Usage(message)),
+        Err(ShrinkError::Trace(error)) => return Err(CliError::Output(error)),
+        Err(error) => {
+            writeln!(out, "{}: {}", args.run.file, why_not(&error))?;
+            return Ok(false);
+        }
+    };
+    let text = outcome.repro.to_toml();
+    match &args.out {
+        Some(path) => std::fs::write(path, &text).map_err(|error| unwritable(path, &error))?,
+        None => out.write_all(text.as_bytes())?,
+    }
+    note(format_args!("{}: {}", outcome.repro.signature, sizes(&outcome)));
+    if let Some(path) = &args.out {
+        writeln!(out, "{}: {SIM} replay {1}, {SIM} explain {1}", path.display(), quoted_path(path))?;
+    }
+    Ok(true)
+}
+
+/// How large the run was and is, and what that took.
+pub fn sizes(outcome: &Outcome) -> String {
+    let (from, to) = outcome.repro.shrunk.map(|sizes| (sizes.from, sizes.to)).unwrap_or_default();
+    format!(
+        "{} events ({} faults, {} operations) became {} ({} faults, {} operations) on {} members, in {:.1} s and {} runs ({:.1} s of core time)",
+        from.events(),
+        from.faults,
+        from.operations,
+        to.events(),
+        to.faults,
+        to.operations,
+        to.members,
+        outcome.took.as_secs_f64(),
+        outcome.runs,
+        outcome.cores.as_secs_f64(),
+    )
+}
+
+/// Why nothing was shrunk.
+pub fn why_not(error: &ShrinkError) -> String {
+    match error {
+        ShrinkError::Passes => "this run passes, there is nothing to shrink".to_owned(),
+        ShrinkError::Unplanted(signature) => {
+            format!("without the planted bug it fails, too ({signature}): shrink it without")
+        }
+        ShrinkError::Broken(message) => message.clone(),
+        ShrinkError::Trace(error) => error.to_string(),
+    }
+}

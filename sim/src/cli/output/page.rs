@@ -1,0 +1,119 @@
+//! `--report`: plays a run once more, with a trace, asks what its failure hangs on, and writes what happened as a page.
+
+use std::fs;
+use std::io::BufReader;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use evenkeel_scenario::{Cell, Decisions, Scenario};
+use serde_json::Value;
+
+use super::text::replay_command;
+use crate::error::CliError;
+use crate::generate;
+use crate::os::output::unwritable;
+use crate::record::signature::Signature;
+use crate::record::{RunReport, Verdict, World, events, trace_reader};
+use crate::report::html::{Source, render};
+use crate::runner::plan::{Job, PlannedFile};
+use crate::runner::pool::{Extras, default_parallel, run_jobs};
+use crate::runner::repro_file::Build;
+use crate::triage::draws;
+use crate::triage::explain::story;
+use crate::triage::failure_curve::likelihood;
+use crate::triage::nearest_pass::find_twin;
+use crate::triage::variants::Ground;
+
+/// What a page is to hold.
+#[derive(clap::Args, Clone, Debug)]
+pub struct PageArgs {
+    /// Show the run, or the first one that fails, as a page for a browser in this file
+    #[arg(long, value_name = "FILE")]
+    pub report: Option<PathBuf>,
+    /// Time limit for each of two searches: a similar run that passes, and the moment from which failure was likely
+    #[arg(long, value_name = "N", default_value_t = 15, requires = "report", value_parser = crate::cli::args::seconds)]
+    pub report_seconds: u64,
+}
+
+/// Writes the page of one run of a plan.
+pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), CliError> {
+    let scratch = tempfile::tempdir()?;
+    let traced = scratch.path().join("trace.ndjson");
+    let extras = Extras { trace: Some(traced.clone()), ..Extras::default() };
+    let mut played = None;
+    run_jobs(files, [job], 1, &extras, world, |_, report| played = Some(report));
+    let report = played.expect("one job gives one report");
+    let file = &files[job.file];
+    let shown = Shown {
+        scenario: &file.scenario,
+        cell: &file.cells[job.cell],
+        decisions: file.decisions(job.seed),
+        report: &report,
+        traced: &traced,
+        command: replay_command(&report),
+        seconds,
+    };
+    write_page(&shown, path, world)
+}
+
+/// Writes the page of a run that was played with a trace.
+pub fn write_page(shown: &Shown<'_>, path: &Path, world: &World) -> Result<(), CliError> {
+    let page = page(shown, world)?;
+    fs::write(path, page).map_err(|error| unwritable(path, &error))
+}
+
+/// A run that was played with a trace.
+pub struct Shown<'a> {
+    /// The scenario.
+    pub scenario: &'a Scenario,
+    /// The cell.
+    pub cell: &'a Cell,
+    /// Its choices, nothing drawn yet.
+    pub decisions: Decisions,
+    /// What came of it.
+    pub report: &'a RunReport,
+    /// Its trace.
+    pub traced: &'a Path,
+    /// How it is played again.
+    pub command: String,
+    /// As in [`PageArgs`].
+    pub seconds: u64,
+}
+
+/// The page of a run.
+fn page(shown: &Shown<'_>, world: &World) -> Result<String, CliError> {
+    let Shown { scenario, cell, report, traced, .. } = *shown;
+    let lines = trace_reader::read(traced)?;
+    let events = events::read(BufReader::new(fs::File::open(traced)?))?;
+    let resolved = generate::resolve(scenario, cell, &mut shown.decisions.clone());
+    let (mut twin, mut curve) = (Value::Null, Value::Null);
+    if let (Some(signature), Some(at)) = (Signature::of(&report.verdict), failed_at(&report.verdict)) {
+        let decisions = shown.decisions.clone();
+        let ground = Ground { scenario, cell, decisions, signature, at, world, jobs: default_parallel() };
+        let drawn = draws::drawn(&lines);
+        let (begun, patience) = (Instant::now(), Duration::from_secs(shown.seconds));
+        twin = find_twin(&ground, &resolved, &lines, &drawn, begun + patience)?;
+        // What the twin left of its time is the curve's.
+        curve = likelihood(&ground, &drawn, begun + 2 * patience);
+    }
+    let build = Build::current();
+    Ok(render(&Source {
+        report,
+        trace: &lines,
+        scenario: &resolved.to_toml(),
+        about: (&resolved.name, &resolved.about),
+        command: &shown.command,
+        story: &story(&events, report),
+        latency_ns: resolved.cluster.net.latency.high.0.unsigned_abs(),
+        build: &[("commit", build.commit), ("compiler", build.rustc)],
+        twin,
+        curve,
+    }))
+}
+
+fn failed_at(verdict: &Verdict) -> Option<Duration> {
+    match verdict {
+        Verdict::Violation { at_ns, .. } | Verdict::Panic { at_ns, .. } => Some(Duration::from_nanos(*at_ns)),
+        Verdict::Pass | Verdict::Error { .. } => None,
+    }
+}

@@ -1,0 +1,689 @@
+//! The members of a run: the server's own `serve` on simulated disks, clocks and network, started, killed, paused
+//! and started again.
+//!
+//! There is a machine for every member there will ever be; who is one at present, [`Names`] knows.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use evenkeel::boot::member_id;
+use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
+use evenkeel::config::auth::{AuthConfig, Tokens};
+use evenkeel::config::care::Checks;
+use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
+use evenkeel::env::Env;
+use evenkeel::error::ServeError;
+use evenkeel::release::Release;
+use evenkeel::serve;
+use evenkeel_check::MemberId;
+use evenkeel_check::observation::Observation;
+use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_client::ConnectOptions;
+use evenkeel_disk_model::{Crash, Faults, Pace};
+use evenkeel_mvcc::PullLimit;
+use evenkeel_raft::NodeId;
+use evenkeel_raft::quorum::majority;
+use evenkeel_raft::ready::Role;
+use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_scenario::{Nanos, Spread};
+use madsim::runtime::{Handle, NodeHandle};
+use serde_json::json;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinHandle;
+
+use super::contacts::Contacts;
+use super::observer::{MemberObserver, is_out_of_space};
+use crate::catalog::{limits, mutant_config};
+use crate::env::clock::SimClock;
+use crate::env::disk::SimDisk;
+use crate::env::net::{End, Quality, SimNet};
+use crate::env::rng::Draws;
+use crate::env::runtime::create_node;
+use crate::env::secrets::SimSecrets;
+use crate::observe::names::{Names, release};
+use crate::observe::run_log::RunLog;
+use crate::observe::traffic;
+
+/// The cluster token of every run.
+const TOKEN: &str = "simulation";
+/// The machine that clients run on.
+const CLIENT_MACHINE: u8 = 200;
+/// Who has not applied what was committed so long ago is behind.
+const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
+/// A member asked to stop is killed when it has not done so after this long.
+const STOP_PATIENCE: Duration = Duration::from_secs(10);
+/// What a stopped member has said is on its way for so long; its machine still delivers it.
+const LAST_PACKETS: Duration = Duration::from_millis(100);
+
+/// One member and the machine it runs on.
+pub struct Machine {
+    /// n1 is 1.
+    pub number: u64,
+    /// Its disk.
+    pub disk: SimDisk,
+    /// Its clocks.
+    pub clock: SimClock,
+    /// What it reports.
+    pub look: Arc<MemberObserver>,
+    /// What its clock gains, as a share, when no step says otherwise.
+    drift: f64,
+    /// The share of writes and syncs that fail, likewise.
+    disk_errors: f64,
+    node: NodeHandle,
+    config: Mutex<Config>,
+    /// The releases of the roll under way, old and new.
+    roll: Mutex<Option<(Release, Release)>>,
+    life: Mutex<Option<Life>>,
+    /// When its last pause ended; none while it is paused.
+    resumed: Mutex<Option<Duration>>,
+    /// A step has changed the speed of its clock, so the durations that it measures cannot be predicted.
+    pub has_drifted: AtomicBool,
+}
+
+/// One process life.
+struct Life {
+    stop: Option<oneshot::Sender<()>>,
+    ended: watch::Receiver<bool>,
+}
+
+/// All members.
+pub struct Cluster {
+    /// n1 first.
+    pub machines: Vec<Machine>,
+    /// The network between them.
+    pub net: SimNet,
+    /// Who is who.
+    pub names: Names,
+    /// Where backups are restored, one at a time.
+    pub restored: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
+    run_log: RunLog,
+    draws: Draws,
+    clients: NodeHandle,
+    /// When [`Cluster::converged`] last took a mark, and what was committed then.
+    caught_up: Mutex<(Duration, u64)>,
+    contacts: Contacts,
+    /// A refusal of a new member for which there was no reason.
+    wrong_refusal: Mutex<Option<String>>,
+}
+
+/// What a cluster needs of the world outside: a simulated one needs nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Ground;
+
+/// Where members find a member, around its number.
+pub const PEER_URL: (&str, &str) = ("http://10.0.0.", ":2380");
+
+/// The name of a member.
+pub fn name(number: u64) -> String {
+    format!("n{number}")
+}
+
+/// Members tell all of what they do.
+pub const FROM_OUTSIDE: bool = false;
+
+/// What the oracles are told: everything is seen, and nothing is late.
+pub fn oracles(config: OracleConfig) -> OracleConfig {
+    config
+}
+
+fn peer_url(number: u64) -> String {
+    format!("{}{number}{}", PEER_URL.0, PEER_URL.1)
+}
+
+fn client_url(number: u64) -> String {
+    format!("{}{number}:2379", PEER_URL.0)
+}
+
+fn station(number: u64) -> NodeId {
+    NodeId(member_id(&[peer_url(number)], TOKEN))
+}
+
+impl Cluster {
+    /// Machines with empty disks, switched off: one for each founder, and as many more as will join.
+    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
+        let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
+        let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
+        let quality = Quality {
+            latency,
+            loss: settings.net.loss.0,
+            duplicate: settings.net.duplicate.0,
+            reorder: settings.net.reorder.0,
+            bandwidth: None,
+        };
+        let (record, who) = (run_log.clone(), names.clone());
+        let contacts = Contacts::default();
+        let tapped = contacts.clone();
+        let net = SimNet::start(
+            draws,
+            quality,
+            Box::new(move |event| {
+                tapped.note(event, || record.now());
+                traffic::report(&record, &who, event);
+            }),
+        );
+        let machine = |number| Machine::new(config(number, settings), settings, number, run_log, draws, &names);
+        let machines = (1..=settings.nodes + joiners).map(machine).collect();
+        for number in 1..=settings.nodes + joiners {
+            net.add(station(number), &name(number));
+            net.listens(station(number), &peer_url(number));
+        }
+        let clients = create_node("clients", CLIENT_MACHINE);
+        let (caught_up, restored, wrong_refusal) = Default::default();
+        Cluster {
+            machines,
+            net,
+            names,
+            restored,
+            run_log: run_log.clone(),
+            draws: draws.clone(),
+            clients,
+            caught_up,
+            contacts,
+            wrong_refusal,
+        }
+    }
+
+    /// Runs something on the clients' machine.
+    pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static,
+    {
+        self.clients.spawn(task)
+    }
+
+    /// Nothing outlives a simulation.
+    pub async fn end(&self) {}
+
+    /// What members showed that cannot be, and that no oracle is told.
+    pub fn broken(&self) -> Option<(&'static str, String)> {
+        if let Some(number) = self.names.unwanted_voter() {
+            return Some(("roles", format!("n{number} was added as a learner and votes, but no step promoted it")));
+        }
+        if let Some(message) = self.wrong_refusal.lock().expect("one thread").clone() {
+            return Some(("admission", message));
+        }
+        let doubt = |machine: &Machine| machine.look.with(|seen| seen.doubt.clone()).map(|why| (machine.number, why));
+        let (number, why) = self.machines.iter().find_map(doubt)?;
+        Some(("trust", format!("n{number} {why}")))
+    }
+
+    /// The leader, if by etcd's rule it has no reason to refuse a new member as "unhealthy cluster" at this moment.
+    fn healthy_leader(&self) -> Option<u64> {
+        let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
+        let config = self.machine(leader).config();
+        // The margin covers the drift of clocks, and the tick at which a member notices a connection.
+        let steady_since = now.checked_sub(config.limits.healthy_for * 5 / 4 + config.heartbeat_interval * 3)?;
+        let heard_since = now.saturating_sub(config.election_timeout / 2);
+        let has_run = |number| {
+            let machine = self.machine(number);
+            let is_steady = machine.resumed.lock().expect("one thread").is_some_and(|until| until <= steady_since);
+            is_steady
+                && !machine.has_drifted.load(Ordering::Relaxed)
+                && machine.is_up()
+                && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
+        };
+        let own = NodeId(self.names.id(leader));
+        let counts = |id: &&NodeId| {
+            let is_heard = || self.contacts.is_steady(**id, own, steady_since, heard_since);
+            has_run(self.names.number(id.0)) && (**id == own || is_heard())
+        };
+        let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
+        (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
+    }
+
+    /// Sends a `MemberAdd` request, and notes a refusal as "unhealthy cluster" that nothing justifies.
+    pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
+        let (sent, before) = (self.run_log.now(), self.healthy_leader());
+        let outcome = call.await;
+        if let Some(leader) = before
+            && outcome.as_ref().is_err_and(|status| status.message().contains("unhealthy cluster"))
+            && self.run_log.now() < sent + self.machine(leader).config().election_timeout / 4
+            && self.healthy_leader() == before
+        {
+            let message = format!("n{leader} refuses a new member although it is connected to enough voters");
+            self.wrong_refusal.lock().expect("one thread").get_or_insert(message);
+        }
+        outcome
+    }
+
+    /// Where members find a member.
+    pub fn peer_url(&self, number: u64) -> String {
+        peer_url(number)
+    }
+
+    /// Another address of the same machine, on which nobody listens.
+    pub fn spare_peer_url(&self, number: u64) -> String {
+        peer_url(number).replace(PEER_URL.1, ":2390")
+    }
+
+    /// Where clients find a member.
+    pub fn client_url(&self, number: u64) -> String {
+        client_url(number)
+    }
+
+    /// How clients connect that have a certificate of this name, or none.
+    pub fn client_options(&self, name: Option<&str>) -> ConnectOptions {
+        ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
+    }
+
+    /// The machine with this number.
+    pub fn machine(&self, number: u64) -> &Machine {
+        &self.machines[number as usize - 1]
+    }
+
+    /// The machine, as the network knows it: its founder's id, whoever runs on it now.
+    pub fn station(&self, number: u64) -> NodeId {
+        station(number)
+    }
+
+    /// The numbers of all members, in order.
+    pub fn numbers(&self) -> impl Iterator<Item = u64> + use<> {
+        self.names.present().into_iter()
+    }
+
+    /// All members.
+    pub fn members(&self) -> impl Iterator<Item = &Machine> {
+        self.numbers().map(|number| self.machine(number))
+    }
+
+    /// A machine that never ran, for a new member.
+    pub fn spare(&self) -> Option<u64> {
+        self.machines.iter().map(|machine| machine.number).find(|number| self.names.id(*number) == 0)
+    }
+
+    /// The leader of the newest term, as it sees itself.
+    pub fn leader(&self) -> Option<u64> {
+        let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
+        leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
+    }
+
+    /// Starts a member.
+    pub fn start(&self, number: u64) {
+        let machine = self.machine(number);
+        assert!(!machine.is_up(), "n{number} runs already");
+        self.discard_dropped(machine);
+        let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
+        let env = Env {
+            disk: machine.disk.mount(),
+            network: self.net.plug(station(number)),
+            clock: Arc::new(machine.clock.clone()),
+            seed,
+            secrets: Arc::new(SimSecrets(self.draws.clone())),
+            observer: machine.look.clone(),
+        };
+        self.run_log.aside("starting", || json!({"node": number, "release": machine.config().release.minor()}));
+        let (stop, stop_wanted) = oneshot::channel();
+        let (has_ended, ended) = watch::channel(false);
+        let config = machine.config();
+        let (look, was_bootstrapped) = (machine.look.clone(), machine.has_checkpoint());
+        // A machine that was killed has a new handle: the old one's tasks never run.
+        let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
+        let net = self.net.clone();
+        node.spawn(async move {
+            match serve(config, env).await {
+                Ok(server) => {
+                    let by_itself = tokio::select! {
+                        biased;
+                        _ = stop_wanted => {
+                            server.stop().await;
+                            false
+                        }
+                        outcome = server.wait() => {
+                            match outcome.err().as_deref() {
+                                Some(REMOVED) => look.says_farewell(),
+                                Some(NOT_A_MEMBER) => look.says_it_is_no_member(net.member(station(number))),
+                                _ => {}
+                            }
+                            true
+                        }
+                    };
+                    // The kernel closes what a process had open, whoever ended it.
+                    if by_itself {
+                        net.unplug(station(number), End::Refused);
+                    }
+                }
+                Err(ServeError::Refused(reason)) if reason == REMOVED => look.says_farewell(),
+                Err(error) => {
+                    match &error {
+                        // Without room nobody can begin a log.
+                        ServeError::Data(reason) | ServeError::Damaged(reason)
+                            if !was_bootstrapped && is_out_of_space(reason) => {}
+                        ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
+                        ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
+                    }
+                    look.refused(&error.to_string());
+                }
+            }
+            let _ = has_ended.send(true);
+        });
+        *machine.life.lock().expect("one thread") = Some(Life { stop: Some(stop), ended });
+    }
+
+    /// Removes the data directory if the last process told the operator to do so.
+    fn discard_dropped(&self, machine: &Machine) {
+        let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
+        machine.look.change(|seen| seen.dropped = None);
+        machine.disk.wipe();
+        // As long as the machine has no newer ID, the checkers still hold it to what it stored under this one.
+        if self.names.id(machine.number) != id {
+            self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
+        }
+    }
+
+    /// Ends a member's process at once.
+    pub fn kill(&self, number: u64, crash: Crash) {
+        let machine = self.machine(number);
+        if machine.life.lock().expect("one thread").take().is_none() {
+            return;
+        }
+        machine.disk.crash(crash);
+        let end = if matches!(crash, Crash::PowerLoss(_)) { End::Silent } else { End::Refused };
+        self.net.unplug(station(number), end);
+        machine.look.stopped();
+        let handle = Handle::current();
+        handle.kill(machine.node.id());
+        handle.restart(machine.node.id());
+        if matches!(crash, Crash::PowerLoss(_)) {
+            self.run_log.happened("fault.power_loss", Some(number));
+        } else {
+            self.run_log.happened("fault.kill", Some(number));
+        }
+    }
+
+    /// Asks a member to stop, and waits until it has.
+    pub async fn stop(&self, number: u64) {
+        let machine = self.machine(number);
+        let (stop, mut ended) = {
+            let mut life = machine.life.lock().expect("one thread");
+            let Some(life) = life.as_mut() else { return };
+            (life.stop.take(), life.ended.clone())
+        };
+        self.run_log.aside("stopping", || json!({"node": number}));
+        machine.look.stopping();
+        if let Some(stop) = stop {
+            let _ = stop.send(());
+        }
+        tokio::select! {
+            biased;
+            _ = ended.wait_for(|ended| *ended) => {}
+            () = self.run_log.time().sleep(STOP_PATIENCE) => {}
+        }
+        self.run_log.time().sleep(LAST_PACKETS).await;
+        self.kill(number, Crash::Kill);
+    }
+
+    /// Stops a member's tasks where they are.
+    pub fn pause(&self, number: u64) {
+        self.run_log.aside("paused", || json!({"node": number}));
+        *self.machine(number).resumed.lock().expect("one thread") = None;
+        Handle::current().pause(self.machine(number).node.id());
+    }
+
+    /// Lets them go on.
+    pub fn resume(&self, number: u64) {
+        self.run_log.aside("resumed", || json!({"node": number}));
+        self.machine(number).resumed.lock().expect("one thread").get_or_insert(self.run_log.now());
+        Handle::current().resume(self.machine(number).node.id());
+    }
+
+    fn configure(&self, number: u64, change: impl FnOnce(&mut Config)) {
+        change(&mut self.machine(number).config.lock().expect("one thread"));
+    }
+
+    /// The machine's next process joins the cluster as it is now.
+    pub fn will_join(&self, number: u64) {
+        self.will_join_with(number, None);
+    }
+
+    fn will_join_with(&self, number: u64, joining: Option<u64>) {
+        let mut members = self.names.present();
+        members.push(number);
+        // Who asked to add that one may still wait for the answer: `etcdctl member list` shows it.
+        members.extend(joining.filter(|joining| self.names.id(*joining) != 0));
+        members.sort_unstable();
+        members.dedup();
+        let urls = |n: u64| self.machine(n).config().initial_advertise_peer_urls;
+        let members = members.into_iter().map(|n| (name(n), urls(n))).collect();
+        self.configure(number, |config| {
+            config.initial_cluster = members;
+            config.initial_cluster_state = ClusterState::Existing;
+        });
+    }
+
+    /// The machine gets a new disk, and its next process takes the place of the member that was there.
+    pub fn will_replace(&self, number: u64) {
+        self.discard_dropped(self.machine(number));
+        self.machine(number).disk.wipe();
+        self.will_join(number);
+        self.configure(number, |config| config.replace = true);
+    }
+
+    /// For a machine that joined, or was to join: the list of members may have changed since it was told.
+    /// `joining` is being added.
+    pub fn rejoin(&self, number: u64, joining: Option<u64>) {
+        if self.machine(number).config().initial_cluster_state == ClusterState::Existing {
+            self.will_join_with(number, joining);
+        }
+    }
+
+    /// The machine's next process is of another release.
+    pub fn set_release(&self, number: u64, release: Release) {
+        self.configure(number, |config| config.release = release);
+    }
+
+    /// A roll to a release begins: until it ends, the machine may come back with either.
+    pub fn begin_roll(&self, number: u64, to: Release) {
+        let machine = self.machine(number);
+        *machine.roll.lock().expect("one thread") = Some((machine.config().release, to));
+    }
+
+    /// It has ended.
+    pub fn end_roll(&self, number: u64) {
+        *self.machine(number).roll.lock().expect("one thread") = None;
+    }
+
+    /// All members run and hold the same log, commit index and state.
+    ///
+    /// Since that may never be so at one moment while there is load, it is enough that all follow in one term and have
+    /// applied whatever was committed when this was asked before.
+    pub fn converged(&self) -> bool {
+        let now = self.run_log.now();
+        let mut caught_up = self.caught_up.lock().expect("one thread");
+        let (asked, mark) = *caught_up;
+        let fresh = asked <= now && now <= asked + CAUGHT_UP_MAX;
+        let seen: Vec<(u64, u64, u64)> = (self.members())
+            .map(|machine| machine.look.with(|seen| (seen.standing.term.0, seen.committed, seen.applied)))
+            .collect();
+        let one_term = seen.iter().all(|(term, ..)| *term == seen[0].0);
+        let reached = seen.iter().all(|(.., applied)| mark <= *applied);
+        if !fresh || reached {
+            *caught_up = (now, seen.iter().map(|(_, committed, _)| *committed).max().unwrap_or(0));
+        }
+        let in_motion = fresh && asked < now && reached && one_term && self.leader().is_some();
+        self.members().all(Machine::is_up) && (in_motion || self.at_rest())
+    }
+
+    fn at_rest(&self) -> bool {
+        let mut states = self.members().map(|machine| {
+            machine.look.with(|seen| (seen.standing.term, seen.committed, seen.applied, seen.state_hash))
+        });
+        let first = states.next().expect("a cluster has a member");
+        first.1 == first.2 && states.all(|state| state == first)
+    }
+}
+
+impl Machine {
+    fn new(
+        config: Config,
+        settings: &Settings,
+        number: u64,
+        run_log: &RunLog,
+        draws: &Draws,
+        names: &Names,
+    ) -> Machine {
+        let time = |spread: &Spread<Nanos>| spread.low.to_std()..spread.high.to_std();
+        let usual = Pace {
+            sync: time(&settings.disk.fsync),
+            read: time(&settings.disk.read),
+            name: time(&settings.disk.names),
+        };
+        let disk = SimDisk::new(&name(number), draws, usual);
+        disk.limit_files(settings.disk.files as usize);
+        let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
+        let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
+        let clock = SimClock::new(offset.0);
+        let look = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
+        let node = create_node(&name(number), number as u8);
+        let machine = Machine {
+            number,
+            disk,
+            clock,
+            look,
+            drift,
+            disk_errors: settings.disk.error_rate.0,
+            node,
+            config: Mutex::new(config),
+            roll: Mutex::default(),
+            life: Mutex::default(),
+            resumed: Mutex::new(Some(Duration::ZERO)),
+            has_drifted: AtomicBool::new(false),
+        };
+        machine.reset_drift();
+        machine.reset_disk();
+        machine
+    }
+
+    /// Its clock goes as the cluster's settings have it; says what it gains.
+    pub fn reset_drift(&self) -> f64 {
+        self.clock.set_drift((self.drift * 1e6) as i32);
+        self.drift
+    }
+
+    /// Its disk fails as the cluster's settings have it.
+    pub fn reset_disk(&self) {
+        let share = self.disk_errors;
+        self.disk.set_faults(|faults| *faults = Faults { write_error: share, sync_error: share, ..Faults::default() });
+    }
+
+    /// The release of its next process.
+    pub fn release(&self) -> Release {
+        self.config().release
+    }
+
+    /// Bytes of all files on its disk.
+    pub fn disk_bytes(&self) -> u64 {
+        self.disk.files().iter().map(|(_, len)| len).sum()
+    }
+
+    /// It has begun a log: its member has founded the cluster, or joined it.
+    pub fn has_data(&self) -> bool {
+        self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
+    }
+
+    /// It has finished its bootstrap. A WAL without a checkpoint is left from an interrupted one, which begins again.
+    fn has_checkpoint(&self) -> bool {
+        self.disk.files().iter().any(|(path, _)| path.ends_with(".ckpt"))
+    }
+
+    /// Syncs of its disk.
+    pub fn syncs(&self) -> u64 {
+        self.disk.counters().syncs
+    }
+
+    fn config(&self) -> Config {
+        self.config.lock().expect("one thread").clone()
+    }
+
+    /// The releases of the roll under way, old and new.
+    pub fn rolling(&self) -> Option<(Release, Release)> {
+        *self.roll.lock().expect("one thread")
+    }
+
+    /// Its process runs (and was not given up by itself).
+    pub fn is_up(&self) -> bool {
+        self.life.lock().expect("one thread").as_ref().is_some_and(|life| !*life.ended.borrow())
+    }
+
+    /// Its process was started and neither killed nor stopped by the scenario; it may have ended by itself.
+    pub fn is_meant_to_run(&self) -> bool {
+        self.life.lock().expect("one thread").is_some()
+    }
+}
+
+fn config(number: u64, settings: &Settings) -> Config {
+    let tick = settings.tick.to_std();
+    let members = (1..=settings.nodes).map(|n| (name(n), vec![peer_url(n)]));
+    let mut config = Config {
+        release: release(settings.release),
+        name: name(number),
+        data_dir: format!("{}.etcd", name(number)),
+        listen_client_urls: vec![client_url(number)],
+        listen_peer_urls: vec![peer_url(number)],
+        advertise_client_urls: vec![client_url(number)],
+        initial_advertise_peer_urls: vec![peer_url(number)],
+        initial_cluster: members.collect(),
+        initial_cluster_token: TOKEN.into(),
+        initial_cluster_state: ClusterState::New,
+        heartbeat_interval: tick * settings.heartbeat_ticks as u32,
+        election_timeout: tick * settings.election_ticks as u32,
+        pre_vote: settings.pre_vote,
+        check_quorum: settings.check_quorum,
+        initial_election_tick_advance: settings.tick_advance,
+        snapshot_count: settings.snapshot_count.min(settings.checkpoint_every),
+        snapshot_catchup_entries: settings.snapshot_catchup,
+        snapshot_transfer_rate: settings.snapshot_rate.0,
+        snapshot_piece_bytes: settings.snapshot_piece.0 as usize,
+        raft_log_bytes: settings.raft_log_bytes.0 as usize,
+        quota_backend_bytes: Some(settings.quota.0).filter(|quota| 0 < *quota),
+        wal_segment_bytes: settings.segment_bytes.0 as u32,
+        backup_slice_versions: 32,
+        auth: AuthConfig {
+            tokens: if settings.auth_token == evenkeel_scenario::cluster::Tokens::Jwt {
+                Tokens::Jwt(Default::default())
+            } else {
+                Tokens::Simple
+            },
+            token_ttl: settings.auth_token_ttl.to_std(),
+            by_certificate: true,
+            ..AuthConfig::default()
+        },
+        value_cache_bytes: 256 * 1024,
+        watch_progress_notify_interval: settings.watch_progress.to_std(),
+        watch_fragment_bytes: Some(settings.watch_fragment.0 as usize),
+        watch_limits: watch_limits(settings),
+        auto_compaction: auto_compaction(settings),
+        lease_checkpoint_interval: Some(settings.lease_checkpoint.to_std()).filter(|interval| !interval.is_zero()),
+        checks: checks(settings),
+        mutants: mutant_config::of(settings, number),
+        ..Config::default()
+    };
+    limits::set(&settings.limits, &mut config);
+    config
+}
+
+/// Who is too damaged to start stays down: the oracles learn of a new member only from the step that makes one.
+fn checks(settings: &Settings) -> Checks {
+    let every = settings.corrupt_check.to_std();
+    if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::USUAL } }
+}
+
+/// No run lasts as long as a server waits between two compactions by revisions.
+fn auto_compaction(settings: &Settings) -> Option<Keep> {
+    let time = settings.auto_compaction.to_std();
+    let count = i64::try_from(settings.auto_compaction_revisions).unwrap_or(i64::MAX);
+    let revisions = (0 < count).then_some(Keep::Revisions { count, every: Duration::from_secs(1) });
+    if time.is_zero() { revisions } else { Some(Keep::Time(time)) }
+}
+
+/// As of a server that ships, unless a response carries less: then history is looked through in smaller parts as well.
+fn watch_limits(settings: &Settings) -> WatchLimits {
+    let (usual, events) = (WatchLimits::USUAL, settings.watch_batch as usize);
+    WatchLimits {
+        log_events: settings.watch_log as usize,
+        batch: PullLimit { events, ..usual.batch },
+        slice_events: usual.slice_events.min(events * 4),
+        keys_per_turn: usual.keys_per_turn.min(events * 4),
+        large_slices: usual.large_slices,
+    }
+}

@@ -1,0 +1,9 @@
+//! A cluster whose members run the server's own code on simulated machines.
+//!
+//! - [`members`] starts, kills, pauses and restarts the members.
+//! - [`observer`] turns the events that a member reports into observations for the checkers.
+//! - `contacts` tracks recent network traffic, to tell whether a leader has a reason to refuse a new member.
+
+mod contacts;
+pub mod members;
+pub mod observer;

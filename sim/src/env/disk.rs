@@ -1,0 +1,330 @@
+//! The model of a disk behind the server's `Disk` seam. One mount per life of a process; a crash ends it.
+
+use std::future::Future;
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_disk_model::{
+    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Pace, Store, SyncState, Ticket,
+};
+use evenkeel_scenario::Label;
+use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+use tokio::sync::Notify;
+
+use super::rng::Draws;
+use super::timer::SimTime;
+
+struct Shared {
+    store: Mutex<Store>,
+    draws: Draws,
+    time: SimTime,
+    /// Syncs without an end in sight look again.
+    unstuck: Notify,
+}
+
+impl Shared {
+    /// What `result` says at that time. Nobody waits when that is now.
+    fn at<T: Send + 'static>(
+        &self,
+        due: Duration,
+        result: impl FnOnce() -> T + Send + 'static,
+    ) -> Pin<Box<dyn Future<Output = T> + Send>> {
+        if due <= self.time.now() {
+            return Box::pin(std::future::ready(result()));
+        }
+        let time = self.time.clone();
+        Box::pin(async move {
+            time.alarm(due).await;
+            result()
+        })
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut Store, Duration) -> T) -> T {
+        let mut store = self.store.lock().expect("no panic while the disk is locked");
+        f(&mut store, self.time.now())
+    }
+}
+
+/// A member's disk. Outlives the member's processes.
+#[derive(Clone)]
+pub struct SimDisk(Arc<Shared>);
+
+impl SimDisk {
+    /// An empty disk. `name` is the middle of the labels of its decisions, `usual` its pace when it is healthy.
+    pub fn new(name: &str, draws: &Draws, usual: Pace) -> SimDisk {
+        let store = Mutex::new(Store::new(Arc::new(Labelled::new(name, draws)), usual));
+        SimDisk(Arc::new(Shared { store, draws: draws.clone(), time: SimTime::current(), unstuck: Notify::new() }))
+    }
+
+    /// The disk as a process sees it that starts now.
+    pub fn mount(&self) -> Arc<dyn Disk> {
+        Arc::new(Mount { disk: self.0.clone(), epoch: self.0.with(|store, _| store.epoch()) })
+    }
+
+    /// Crashes the machine: call it before the process is killed, so that destructors cannot write any more.
+    pub fn crash(&self, crash: Crash) -> CrashReport {
+        let report = self.0.with(|store, now| store.crash(now, crash));
+        self.0.unstuck.notify_waiters();
+        report
+    }
+
+    /// Loses everything, as a new disk in the place of a broken one: call it when no process runs.
+    pub fn wipe(&self) {
+        self.0.with(|store, _| store.wipe());
+    }
+
+    /// Copies everything as it is now, as a snapshot of a volume does it. One copy is kept.
+    pub fn copy(&self) {
+        self.0.with(|store, _| store.copy());
+    }
+
+    /// The copy takes the disk's place: call it when no process runs. False when there is none.
+    pub fn put_back(&self) -> bool {
+        self.0.with(|store, _| store.put_back())
+    }
+
+    /// Flips a bit of what was written, for good. The place is drawn under this label.
+    pub fn damage(&self, label: &str) {
+        let label = self.0.draws.label(label);
+        self.0.with(|store, _| store.damage(|bytes| self.0.draws.below(label, bytes)));
+    }
+
+    /// Changes the faults.
+    pub fn set_faults(&self, change: impl FnOnce(&mut Faults)) {
+        self.0.with(|store, now| store.set_faults(now, change));
+        self.0.unstuck.notify_waiters();
+    }
+
+    /// See [`Store::limit_files`].
+    pub fn limit_files(&self, files_max: usize) {
+        self.0.with(|store, _| store.limit_files(files_max));
+    }
+
+    /// See [`Store::is_durable`].
+    pub fn is_durable(&self, path: &str, offset: u64, len: u64) -> bool {
+        self.0.with(|store, now| store.is_durable(now, path, offset, len))
+    }
+
+    /// See [`Store::rot`].
+    pub fn rot(&self, path: &str, offset: u64, mask: u8) -> bool {
+        self.0.with(|store, _| store.rot(path, offset, mask))
+    }
+
+    /// See [`Store::move_file`].
+    pub fn move_file(&self, from: &str, to: &str) {
+        self.0.with(|store, _| store.move_file(from, to));
+    }
+
+    /// See [`Store::files`].
+    pub fn files(&self) -> Vec<(String, u64)> {
+        self.0.with(|store, _| store.files())
+    }
+
+    /// See [`Store::peek`].
+    pub fn peek(&self, path: &str, offset: u64, len: usize) -> Option<Bytes> {
+        self.0.with(|store, _| store.peek(path, offset, len))
+    }
+
+    /// See [`Store::used_len`].
+    pub fn used_len(&self, path: &str) -> u64 {
+        self.0.with(|store, _| store.used_len(path))
+    }
+
+    /// What the disk did so far.
+    pub fn counters(&self) -> Counters {
+        self.0.with(|store, _| store.counters())
+    }
+}
+
+struct Mount {
+    disk: Arc<Shared>,
+    epoch: u64,
+}
+
+impl Mount {
+    /// A call on a name: it happens now, and its caller hears of it when its time is over.
+    fn named<T: Send + 'static>(&self, call: impl FnOnce(&mut Store) -> io::Result<T>) -> Pending<T> {
+        let (result, due) = self.disk.with(|store, now| (call(store), now + store.name_time()));
+        self.disk.at(due, move || result)
+    }
+}
+
+impl Disk for Mount {
+    fn create_dir_all(&self, dir: &str) -> Pending {
+        self.named(|store| store.create_dir_all(self.epoch, dir))
+    }
+
+    fn list(&self, dir: &str) -> Pending<Vec<String>> {
+        self.named(|store| store.list(self.epoch, dir))
+    }
+
+    fn open(&self, path: &str, mode: OpenMode) -> Pending<Arc<dyn File>> {
+        let disk = self.disk.clone();
+        self.named(|store| {
+            let handle = store.open(self.epoch, path, mode)?;
+            Ok(Arc::new(OpenFile { disk, handle }) as Arc<dyn File>)
+        })
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Pending {
+        self.named(|store| store.rename(self.epoch, from, to))
+    }
+
+    fn remove(&self, path: &str) -> Pending {
+        self.named(|store| store.remove(self.epoch, path))
+    }
+
+    fn sync_dir(&self, dir: &str) -> Pending {
+        finish(&self.disk, self.disk.with(|store, now| store.begin_sync_dir(now, self.epoch, dir)))
+    }
+}
+
+struct OpenFile {
+    disk: Arc<Shared>,
+    handle: Handle,
+}
+
+impl OpenFile {
+    fn begin_sync(&self) -> io::Result<Ticket> {
+        self.disk.with(|store, now| store.begin_sync(now, &self.handle))
+    }
+
+    fn read_now(&self, range: Range<u64>) -> io::Result<Bytes> {
+        let mut buffer = vec![0; (range.end - range.start) as usize];
+        self.disk.with(|store, _| store.read(&self.handle, range.start, &mut buffer))?;
+        Ok(buffer.into())
+    }
+}
+
+impl File for OpenFile {
+    fn len(&self) -> Pending<u64> {
+        at_once(self.disk.with(|store, _| store.len(&self.handle)))
+    }
+
+    /// What is there when a read ends counts: whoever overwrites what somebody still reads is found out.
+    fn read(&self, ranges: Vec<Range<u64>>, _: ReadFor) -> Reading {
+        let (handle, due) =
+            self.disk.with(|store, now| (store.share(&self.handle), now + store.read_time(ranges.len())));
+        let file = OpenFile { disk: self.disk.clone(), handle };
+        self.disk.at(due, move || ranges.into_iter().map(|range| file.read_now(range)).collect())
+    }
+
+    fn write_at(&self, offset: u64, data: Bytes) -> Pending {
+        at_once(self.disk.with(|store, _| store.write(&self.handle, offset, data)))
+    }
+
+    fn set_len(&self, len: u64) -> Pending {
+        at_once(self.disk.with(|store, _| store.set_len(&self.handle, len)))
+    }
+
+    fn sync(&self) -> Pending {
+        finish(&self.disk, self.begin_sync())
+    }
+
+    fn write_at_and_sync(&self, offset: u64, data: Bytes) -> Pending {
+        let written = self.disk.with(|store, _| store.write(&self.handle, offset, data));
+        finish(&self.disk, written.and_then(|()| self.begin_sync()))
+    }
+}
+
+impl Drop for OpenFile {
+    fn drop(&mut self) {
+        // After a panic under the lock there is nothing left to keep tidy.
+        if let Ok(mut store) = self.disk.store.lock() {
+            store.close(&self.handle);
+        }
+    }
+}
+
+fn at_once<T: Send + 'static>(result: io::Result<T>) -> Pending<T> {
+    Box::pin(std::future::ready(result))
+}
+
+/// Waits for the end of a sync.
+fn finish(disk: &Arc<Shared>, begun: io::Result<Ticket>) -> Pending {
+    let ticket = match begun {
+        Ok(ticket) => ticket,
+        Err(error) => return at_once(Err(error)),
+    };
+    let disk = disk.clone();
+    Box::pin(async move {
+        loop {
+            let changed = disk.unstuck.notified();
+            match disk.with(|store, now| store.poll_sync(now, ticket)) {
+                SyncState::Done(result) => return result,
+                SyncState::Wait(Some(due)) => disk.time.alarm(due).await,
+                SyncState::Wait(None) => changed.await,
+            }
+        }
+    })
+}
+
+/// The choices of one disk, each kind under a label of its own (`disk/n1/sync`), so that a repro file can hold them.
+struct Labelled {
+    draws: Draws,
+    sync: Label,
+    read: Label,
+    name: Label,
+    error: Label,
+    keep: Label,
+    prefix: Label,
+    tear: Label,
+    op: Label,
+    sector: Label,
+    rot: Label,
+}
+
+impl Labelled {
+    fn new(name: &str, draws: &Draws) -> Labelled {
+        let label = |what: &str| draws.label(&format!("disk/{name}/{what}"));
+        Labelled {
+            draws: draws.clone(),
+            sync: label("sync"),
+            read: label("read"),
+            name: label("name"),
+            error: label("error"),
+            keep: label("keep"),
+            prefix: label("prefix"),
+            tear: label("tear"),
+            op: label("op"),
+            sector: label("sector"),
+            rot: label("rot"),
+        }
+    }
+
+    fn label(&self, choice: Choice) -> Label {
+        match choice {
+            Choice::Sync => self.sync,
+            Choice::Read => self.read,
+            Choice::Name => self.name,
+            Choice::Error => self.error,
+            Choice::Keep => self.keep,
+            Choice::Prefix => self.prefix,
+            Choice::Tear => self.tear,
+            Choice::Op => self.op,
+            Choice::Rot => self.rot,
+        }
+    }
+}
+
+impl Choices for Labelled {
+    fn below(&self, choice: Choice, count: u64) -> u64 {
+        self.draws.below(self.label(choice), count)
+    }
+
+    fn chance(&self, choice: Choice, share: f64) -> bool {
+        self.draws.chance(self.label(choice), share)
+    }
+
+    fn within(&self, choice: Choice, range: &Range<Duration>) -> Duration {
+        self.draws.within(self.label(choice), range)
+    }
+
+    fn keeps_sector(&self) -> bool {
+        self.draws.draw(self.sector) & 1 == 1
+    }
+}

@@ -1,0 +1,151 @@
+//! Byte streams between clients and members: who listens, who dials, and the ends that they read and write.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use evenkeel::env::Accepted;
+use evenkeel_client::{Connector, Duplex};
+use evenkeel_raft::NodeId;
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::mpsc;
+
+use super::pipe::Ending;
+use super::switchboard::End;
+use super::wires::{Side, Trouble, Wires};
+use crate::env::rng::Draws;
+use crate::env::timer::SimTime;
+
+/// Connections that wait to be accepted; more are refused.
+const BACKLOG: usize = 4096;
+/// An attempt to connect that met silence is made again after this.
+const DIAL_AGAIN: Duration = Duration::from_millis(100);
+
+/// The machine that has an address, and who listens there now.
+type Port = (NodeId, Option<mpsc::Sender<Accepted>>);
+
+struct Shared {
+    time: SimTime,
+    wires: Mutex<Wires>,
+    ports: Mutex<BTreeMap<String, Port>>,
+}
+
+/// The connections of one cluster's clients.
+#[derive(Clone)]
+pub struct Streams(Arc<Shared>);
+
+impl Streams {
+    pub(super) fn new(draws: &Draws) -> Streams {
+        let time = SimTime::current();
+        let wires = Mutex::new(Wires::new(time.clone(), draws.clone()));
+        Streams(Arc::new(Shared { time, wires, ports: Mutex::default() }))
+    }
+
+    pub(super) fn wires(&self) -> MutexGuard<'_, Wires> {
+        // Ends are dropped while a panic unwinds.
+        self.0.wires.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn ports(&self) -> MutexGuard<'_, BTreeMap<String, Port>> {
+        self.0.ports.lock().expect("one thread")
+    }
+
+    pub(super) fn listen(&self, machine: NodeId, url: &str) -> mpsc::Receiver<Accepted> {
+        let (backlog, accepted) = mpsc::channel(BACKLOG);
+        self.ports().insert(url.to_owned(), (machine, Some(backlog)));
+        accepted
+    }
+
+    pub(super) fn down(&self, machine: NodeId, end: End) {
+        self.wires().down(machine, end);
+        self.ports().values_mut().filter(|(at, _)| *at == machine).for_each(|(_, backlog)| *backlog = None);
+    }
+
+    /// Dials from a member's machine, or from that of the clients. There is no TLS: who accepts is told the `name` that a
+    /// certificate would have.
+    pub fn connector(&self, from: Option<NodeId>, name: Option<&str>) -> Arc<dyn Connector> {
+        Arc::new(Dialler { streams: self.clone(), from, name: name.map(Arc::from) })
+    }
+
+    /// Begins a trouble between a member and its clients, and names it.
+    pub fn trouble(&self, member: NodeId, trouble: Trouble) -> u64 {
+        self.wires().trouble(member, trouble)
+    }
+
+    /// Ends those troubles of a member that are `meant`, by their names; false when there were none.
+    pub fn relieve(&self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
+        self.wires().relieve(member, meant)
+    }
+}
+
+#[derive(Clone)]
+struct Dialler {
+    streams: Streams,
+    from: Option<NodeId>,
+    name: Option<Arc<str>>,
+}
+
+impl Dialler {
+    async fn dial(self, url: String) -> io::Result<Box<dyn Duplex>> {
+        let Dialler { streams, from, name } = self;
+        let (time, refused) = (&streams.0.time, io::ErrorKind::ConnectionRefused);
+        let member = streams.ports().get(&url).ok_or(refused)?.0;
+        loop {
+            let answered = streams.wires().handshake(member);
+            time.alarm(answered.unwrap_or(time.now() + DIAL_AGAIN)).await;
+            if answered.is_some() {
+                break;
+            }
+        }
+        let backlog = streams.ports()[&url].1.clone().ok_or(refused)?;
+        let place = backlog.try_reserve().map_err(|_| refused)?;
+        let id = streams.wires().open(from, member);
+        let [client, member] = Side::BOTH.map(|side| Box::new(Stream { streams: streams.clone(), id, side }));
+        place.send(Accepted { io: member, name });
+        Ok(client)
+    }
+}
+
+impl Connector for Dialler {
+    fn connect(&self, url: &str) -> BoxFuture<'static, io::Result<Box<dyn Duplex>>> {
+        Box::pin(self.clone().dial(url.to_owned()))
+    }
+}
+
+/// One end of a connection.
+struct Stream {
+    streams: Streams,
+    id: u64,
+    side: Side,
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.streams.wires().read(self.id, self.side, cx.waker(), into)
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.streams.wires().write(self.id, self.side, cx.waker(), bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.streams.wires().end(self.id, self.side, Ending::Closed);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.streams.wires().close(self.id, self.side, End::Refused);
+    }
+}

@@ -1,0 +1,167 @@
+//! The step `backup`: a member is asked for one, and it is restored into a new cluster beside the old, which goes on.
+//!
+//! The new members lose power as soon as they are restored. Then each is asked for all keys, at the backup's revision and at some
+//! before it, and the oracle compares.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel::config::Config;
+use evenkeel::config::auth::AuthConfig;
+use evenkeel::env::{Env, Nobody};
+use evenkeel::restore::{Options, restore};
+use evenkeel_check::backup::Shown;
+use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
+use evenkeel_check::{MemberId, Observation, Revision};
+use evenkeel_client::ConnectOptions;
+use evenkeel_disk_model::{Crash, Keep, Pace};
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_raft::NodeId;
+use evenkeel_scenario::verb;
+use madsim::runtime::{Handle, NodeHandle};
+
+use super::steps::{REQUEST_PATIENCE, Stage};
+use crate::cluster::connection::Connection;
+use crate::env::clock::SimClock;
+use crate::env::disk::SimDisk;
+use crate::env::net::{Quality, SimNet};
+use crate::env::runtime::{create_node, node_ip};
+use crate::env::secrets::SimSecrets;
+
+/// The machines of the new cluster.
+const MACHINES: [u8; 3] = [201, 202, 203];
+/// For a backup to come, and for the new cluster to serve.
+const PATIENCE: Duration = Duration::from_secs(20);
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// What messages and syncs take there.
+const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::from_millis(1);
+
+fn name(machine: u8) -> String {
+    format!("restored{machine}")
+}
+
+fn url(machine: u8, port: u16) -> Vec<String> {
+    vec![format!("http://{}:{port}", node_ip(machine))]
+}
+
+fn config(machine: u8) -> Config {
+    Config {
+        name: name(machine),
+        listen_client_urls: url(machine, 2379),
+        initial_advertise_peer_urls: url(machine, 2380),
+        initial_cluster: MACHINES.map(|machine| (name(machine), url(machine, 2380))).into(),
+        auth: AuthConfig { by_certificate: true, ..AuthConfig::default() },
+        wal_segment_bytes: 64 << 10,
+        ..Config::default()
+    }
+}
+
+/// A backup that has come whole, and the revision that it was said to have.
+async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
+    let mut pieces = connection.snapshot().await?;
+    let (mut file, mut last) = (Vec::new(), None);
+    while let Some(piece) = pieces.message::<pb::SnapshotResponse>().await? {
+        file.extend_from_slice(&piece.blob);
+        // The checksum follows the piece after which nothing remains.
+        if last.replace(piece.remaining_bytes) == Some(0) {
+            return Ok((file.into(), piece.header.unwrap_or_default().revision));
+        }
+    }
+    Err(tonic::Status::unavailable("the stream ended"))
+}
+
+impl Stage {
+    pub(super) async fn backup(&self, step: &verb::Backup, id: &str) {
+        for number in self.members(&step.node, id, &[]) {
+            let connection = &self.connections[number as usize - 1];
+            let (file, revision) = match connection.bounded(Box::pin(save(connection)), PATIENCE).await {
+                Some(Ok(saved)) => saved,
+                Some(Err(status)) => {
+                    connection.refused(&pb::SnapshotRequest {}, &status);
+                    return self.ended(id, Some(status.message()));
+                }
+                None => return self.ended(id, Some("no answer")),
+            };
+            let mut machines = self.cluster.restored.lock().await;
+            let machines =
+                machines.get_or_insert_with(|| MACHINES.map(|machine| create_node(&name(machine), machine)).into());
+            let found = self.restored(machines, file, revision, id).await;
+            for machine in machines {
+                Handle::current().kill(machine.id());
+                Handle::current().restart(machine.id());
+                *machine = Handle::current().get_node(machine.id()).expect("the machine exists");
+            }
+            self.run_log.observe(Observation::Restored { member: MemberId(number), found });
+        }
+        self.ended(id, None);
+    }
+
+    async fn restored(
+        &self,
+        machines: &[NodeHandle],
+        file: Bytes,
+        revision: i64,
+        id: &str,
+    ) -> Result<Vec<Shown>, String> {
+        let quality = Quality { latency: QUICK, loss: 0.0, duplicate: 0.0, reorder: 0.0, bandwidth: None };
+        let (net, mut members) = (SimNet::start(&self.draws, quality, Box::new(|_| {})), Vec::new());
+        for machine in MACHINES {
+            let disk = SimDisk::new(&name(machine), &self.draws, Pace { sync: QUICK, read: QUICK, name: QUICK });
+            let made = restore(&config(machine), &disk.mount(), &file, Options::default())
+                .await
+                .map_err(|error| error.to_string())?;
+            if made.revision != revision || made.warnings.iter().any(|warning| warning.contains("lease")) {
+                return Err(format!("it was said to be of r{revision}, and gives {made:?}"));
+            }
+            disk.crash(Crash::PowerLoss(Keep::Nothing));
+            net.add(NodeId(made.ids.member), &name(machine));
+            net.listens(NodeId(made.ids.member), &url(machine, 2380)[0]);
+            members.push((machine, NodeId(made.ids.member), disk));
+        }
+        for ((machine, member, disk), node) in members.into_iter().zip(machines) {
+            let env = Env {
+                disk: disk.mount(),
+                network: net.plug(member),
+                clock: Arc::new(SimClock::new(0)),
+                seed: self.draws.draw(self.draws.label(&format!("step/{id}/seed"))) ^ u64::from(machine),
+                secrets: Arc::new(SimSecrets(self.draws.clone())),
+                observer: Arc::new(Nobody),
+            };
+            let started = node.spawn(async move { evenkeel::serve(config(machine), env).await.map(drop) });
+            started.await.expect("nobody kills it").map_err(|error| error.to_string())?;
+        }
+        let mut found = Vec::new();
+        for machine in MACHINES {
+            found.extend(self.shown_by(&net, machine, revision, id).await?);
+        }
+        Ok(found)
+    }
+
+    /// The oldest revision, the backup's, and one between them.
+    async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
+        let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
+        let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());
+        let give_up = self.run_log.now() + PATIENCE;
+        let oldest = loop {
+            match connection.hash_kv(REQUEST_PATIENCE).await {
+                Ok(answer) => break answer.compact_revision.clamp(1, newest),
+                Err(why) if give_up < self.run_log.now() => {
+                    return Err(format!("the new cluster does not serve: {why}"));
+                }
+                Err(_) => self.run_log.time().sleep(LOOK_INTERVAL).await,
+            }
+        };
+        let between = oldest
+            + self.draws.below(self.draws.label(&format!("step/{id}/revision")), newest.abs_diff(oldest) + 1) as i64;
+        let mut found = Vec::new();
+        for revision in [oldest, between, newest].map(Revision) {
+            let read = Request::Range(Range { revision, serializable: true, ..Range::of(KeyRange::all()) });
+            match connection.call(&read, REQUEST_PATIENCE, &|_| MemberId(machine.into())).await {
+                Outcome::Ok(_, Body::Range(reply)) => found.push((revision, reply.kvs)),
+                other => return Err(format!("{revision} cannot be read: {other:?}")),
+            }
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,361 @@
+//! Steps that only a simulated world can play: links, disks and clocks that fail.
+
+use std::time::Duration;
+
+use evenkeel_disk_model::Crash;
+use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way};
+use evenkeel_scenario::{Link, Messages, Selector, Word};
+use serde_json::json;
+
+use super::steps::{DRIFT_BORNE, Stage};
+use crate::env::net::{Effect, Kinds, Rule, RuleId, Side, Trouble};
+
+/// Those who write that way.
+fn sides(way: Way) -> impl Iterator<Item = Side> {
+    let all = [(Way::Requests, Side::Client), (Way::Answers, Side::Member)];
+    all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
+}
+
+impl Stage {
+    /// Plays one of them.
+    pub(crate) async fn fault(&self, action: &Action, id: &str) {
+        let hold = action.hold().map(|hold| hold.to_std());
+        match action {
+            Action::Cut(cut) => self.network(&cut.link, cut.matching.as_ref(), Effect::Cut, hold, id).await,
+            Action::Slow(slow) => {
+                let effect = Effect::Slow(slow.add.low.to_std()..slow.add.high.to_std());
+                self.network(&slow.link, slow.matching.as_ref(), effect, hold, id).await;
+            }
+            Action::Drop(drop) => {
+                let effect = Effect::Drop(drop.share.0);
+                self.network(&drop.link, drop.matching.as_ref(), effect, hold, id).await;
+            }
+            Action::Dup(dup) => {
+                let effect = Effect::Duplicate(dup.share.0);
+                self.network(&dup.link, dup.matching.as_ref(), effect, hold, id).await;
+            }
+            Action::Reorder(reorder) => {
+                let effect = Effect::Reorder(reorder.share.0, reorder.by.low.to_std()..reorder.by.high.to_std());
+                self.network(&reorder.link, reorder.matching.as_ref(), effect, hold, id).await;
+            }
+            Action::Reset(reset) => {
+                let links = self.links(&reset.link, id);
+                self.hits(id, !links.is_empty());
+                for (from, to) in links {
+                    let (from, to) = (self.cluster.station(from), self.cluster.station(to));
+                    self.cluster.net.break_connection(from, to);
+                    if reset.refused {
+                        self.cluster.net.refuse_connection(from, to);
+                    }
+                }
+            }
+            Action::CutClients(cut) => self.clients(action, sides(cut.way).map(Trouble::Cut).collect(), id).await,
+            Action::SlowClients(slow) => {
+                let slowed = |side| Trouble::Slow(side, slow.add.low.to_std()..slow.add.high.to_std());
+                self.clients(action, sides(slow.way).map(slowed).collect(), id).await;
+            }
+            Action::ResetClients(_) => self.clients(action, vec![Trouble::Lost], id).await,
+            Action::DiskStep(disk) => self.disk(disk, hold, id).await,
+            Action::ClockStep(clock) => {
+                let members = self.members(&clock.node, id, &[]);
+                let is_trouble = clock.drift.is_some_and(|drift| DRIFT_BORNE < drift.abs());
+                if is_trouble {
+                    self.trouble();
+                }
+                for number in &members {
+                    let machine = self.cluster.machine(*number);
+                    let told =
+                        || json!({"node": number, "offset_ns": clock.offset.map(|by| by.0), "drift": clock.drift});
+                    self.run_log.aside("clock", told);
+                    if let Some(offset) = clock.offset {
+                        machine.clock.jump(offset.0);
+                    }
+                    if let Some(drift) = clock.drift {
+                        machine.clock.set_drift((drift * 1e6) as i32);
+                        machine.has_drifted.store(true, std::sync::atomic::Ordering::Relaxed);
+                    }
+                }
+                if let (Some(hold), Some(_)) = (hold, clock.drift) {
+                    self.run_log.time().sleep(hold).await;
+                    if self.is_calm() {
+                        return;
+                    }
+                    for number in &members {
+                        let drift = self.cluster.machine(*number).reset_drift();
+                        self.run_log.aside("clock", || json!({"node": number, "drift": drift}));
+                    }
+                    if is_trouble {
+                        self.relief();
+                    }
+                }
+            }
+            Action::Stall(stall) => self.stall(stall, hold, id).await,
+            Action::Swizzle(step) => self.swizzle(step, id).await,
+            Action::Users(step) => Box::pin(self.users(step, id)).await,
+            Action::Backup(step) => Box::pin(self.backup(step, id)).await,
+            other => unreachable!("{} is played elsewhere", other.verb()),
+        }
+    }
+
+    /// Begins troubles between members and their clients, and ends them when their time is over.
+    async fn clients(&self, action: &Action, troubles: Vec<Trouble>, id: &str) {
+        let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
+        self.trouble();
+        let mut begun = Vec::new();
+        for number in &members {
+            self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
+            begun
+                .extend(troubles.iter().map(|trouble| streams.trouble(self.cluster.station(*number), trouble.clone())));
+        }
+        if let Some(hold) = action.hold() {
+            self.run_log.time().sleep(hold.to_std()).await;
+        }
+        if action.goes_on() || self.is_calm() {
+            return;
+        }
+        for number in &members {
+            streams.relieve(self.cluster.station(*number), |trouble| begun.contains(&trouble));
+            self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
+        }
+        self.relief();
+        self.run_log.happened("heal", None);
+    }
+
+    /// Holds members up at a point until its time is over.
+    async fn stall(&self, step: &Stall, hold: Option<Duration>, id: &str) {
+        let members = self.members(&step.node, id, &[]);
+        let (share, by) = (self.draws.label(&format!("step/{id}/stalls")), self.draws.label(&format!("step/{id}/by")));
+        let (draws, wanted, range) = (self.draws.clone(), step.share.0, step.by.low.to_std()..step.by.high.to_std());
+        let wait =
+            move |node| (members.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
+        self.trouble();
+        let stall = self.run_log.points().stall(&step.point.0, Box::new(wait));
+        let Some(hold) = hold else { return };
+        self.run_log.time().sleep(hold).await;
+        if self.is_calm() {
+            return;
+        }
+        self.run_log.points().end(stall);
+        self.relief();
+        self.run_log.happened("heal", None);
+    }
+
+    /// Ends the faults of links, disks and clocks.
+    pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
+        self.run_log.points().release();
+        for rule in rules {
+            self.cluster.net.remove_rule(rule);
+        }
+        for machine in &self.cluster.machines {
+            machine.disk.set_faults(|faults| *faults = Default::default());
+            self.run_log.aside("disk_relief", || json!({"node": machine.number}));
+            machine.clock.set_drift(0);
+            if self.cluster.net.streams().relieve(self.cluster.station(machine.number), |_| true) {
+                self.run_log.aside("clients_relief", || json!({"node": machine.number}));
+            }
+        }
+    }
+
+    fn links(&self, link: &Link, label: &str) -> Vec<(u64, u64)> {
+        let (from, to) = if link.from == Selector::Others {
+            let to = self.members(&link.to, label, &[]);
+            (self.members(&link.from, label, &to), to)
+        } else {
+            let from = self.members(&link.from, label, &[]);
+            let to = self.members(&link.to, label, &from);
+            (from, to)
+        };
+        let mut links = Vec::new();
+        for a in &from {
+            for b in to.iter().filter(|b| *b != a) {
+                links.push((*a, *b));
+                if link.both {
+                    links.push((*b, *a));
+                }
+            }
+        }
+        links.sort_unstable();
+        links.dedup();
+        links
+    }
+
+    /// Begins a trouble on a link and ends it after `hold`.
+    async fn network(
+        &self,
+        link: &Link,
+        matching: Option<&Messages>,
+        effect: Effect,
+        hold: Option<Duration>,
+        label: &str,
+    ) {
+        let kinds = match matching {
+            None => Kinds::ALL,
+            Some(Messages(kinds)) => {
+                let names = kinds.iter().map(|kind| kind.name()).filter(|name| *name != "client");
+                Kinds::named(names).expect("the language and the network know the same kinds")
+            }
+        };
+        let rules: Vec<RuleId> = self
+            .links(link, label)
+            .into_iter()
+            .map(|(from, to)| {
+                let (from, to) = (self.cluster.station(from), self.cluster.station(to));
+                self.cluster.net.add_rule(Rule { from, to, kinds, effect: effect.clone() })
+            })
+            .collect();
+        self.hits(label, !rules.is_empty());
+        self.trouble();
+        self.remember(&rules);
+        if let Some(hold) = hold {
+            self.run_log.time().sleep(hold).await;
+            if self.is_calm() {
+                return;
+            }
+            for rule in rules {
+                self.cluster.net.remove_rule(rule);
+            }
+            self.relief();
+            self.run_log.happened("heal", None);
+        }
+    }
+
+    async fn disk(&self, step: &evenkeel_scenario::verb::DiskStep, hold: Option<Duration>, id: &str) {
+        let members = self.members(&step.node, id, &[]);
+        self.trouble();
+        {
+            let mut power = self.power.lock().expect("one thread");
+            power.torn = step.torn.unwrap_or(power.torn);
+            power.lose_unsynced = step.lose_unsynced.unwrap_or(power.lose_unsynced);
+        }
+        let mut copies = 0;
+        for number in &members {
+            let machine = self.cluster.machine(*number);
+            let mut told = String::new();
+            machine.disk.set_faults(|faults| {
+                let slow = [
+                    (&step.fsync, &mut faults.slow_sync),
+                    (&step.read, &mut faults.slow_read),
+                    (&step.names, &mut faults.slow_name),
+                ];
+                for (time, slow) in slow {
+                    *slow = time.as_ref().map(|time| time.low.to_std()..time.high.to_std()).or(slow.take());
+                }
+                if let Some(share) = step.rot {
+                    faults.rot = share.0;
+                }
+                match step.error {
+                    Some(DiskError::Eio) => (faults.write_error, faults.sync_error) = (step.share.0, step.share.0),
+                    Some(DiskError::Enospc) => faults.full = true,
+                    None => {}
+                }
+                told = faults.to_string();
+            });
+            self.run_log.aside("disk_trouble", || json!({"node": number, "what": told}));
+            if step.copied == Some(true) {
+                machine.disk.copy();
+            }
+            for nth in 0..step.damaged.unwrap_or(0) {
+                machine.disk.damage(&format!("step/{id}/damage{nth}"));
+            }
+            if let Some(how) = step.corrupt_tail {
+                self.corrupt_tail(*number, how, id).await;
+            }
+            if step.wiped == Some(true) || step.put_back == Some(true) {
+                self.cluster.kill(*number, Crash::Kill);
+                match step.put_back {
+                    Some(true) => copies += u64::from(machine.disk.put_back()),
+                    _ => machine.disk.wipe(),
+                }
+                self.cluster.start(*number);
+            }
+        }
+        if step.put_back == Some(true) {
+            self.hits(id, 0 < copies);
+        }
+        if let Some(hold) = hold {
+            self.run_log.time().sleep(hold).await;
+            if self.is_calm() {
+                return;
+            }
+            for number in &members {
+                let machine = self.cluster.machine(*number);
+                machine.reset_disk();
+                self.run_log.aside("disk_relief", || json!({"node": number}));
+                if machine.is_meant_to_run() && !machine.is_up() {
+                    self.cluster.kill(*number, Crash::Kill);
+                    self.cluster.start(*number);
+                }
+            }
+            self.relief();
+            self.run_log.happened("heal", None);
+        }
+    }
+
+    /// Restarts a member with a corrupt end of its WAL.
+    async fn corrupt_tail(&self, number: u64, how: TailFault, id: &str) {
+        let (machine, voters) = (self.cluster.machine(number), self.cluster.names.voters().len());
+        // The only voter may lose the writes of its last moments to corruption: that is the documented window.
+        let may_be_alone = voters < 2 || voters == 2 && self.is_operated();
+        let was_running = machine.is_meant_to_run();
+        if may_be_alone {
+            self.stop(number).await
+        } else {
+            self.cluster.kill(number, Crash::Kill)
+        }
+        if machine.is_meant_to_run() {
+            return;
+        }
+        let label = self.draws.label(&format!("step/{id}/bit"));
+        if !self.is_calm() && machine.look.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits)) {
+            self.run_log.happened("fault.corrupt_tail", Some(number));
+        }
+        if was_running {
+            self.cluster.start(number);
+        }
+    }
+
+    fn shuffled(&self, mut from: Vec<u64>, label: &str) -> Vec<u64> {
+        let label = self.draws.label(label);
+        let mut order = Vec::with_capacity(from.len());
+        while !from.is_empty() {
+            order.push(from.remove(self.draws.below(label, from.len() as u64) as usize));
+        }
+        order
+    }
+
+    /// Cuts members off one by one, and lets them back one by one in another order.
+    pub(super) async fn swizzle(&self, step: &Swizzle, id: &str) {
+        let members = self.members(&step.node, id, &[]);
+        self.trouble();
+        let mut cuts: Vec<(u64, Vec<RuleId>)> = Vec::new();
+        for (place, number) in self.shuffled(members.clone(), &format!("step/{id}/out")).into_iter().enumerate() {
+            if place > 0 {
+                self.run_log.time().sleep(self.gap(id, &step.gap)).await;
+            }
+            if self.is_calm() {
+                return;
+            }
+            let me = self.cluster.station(number);
+            let others =
+                self.cluster.numbers().filter(|other| *other != number).map(|other| self.cluster.station(other));
+            let both = others.flat_map(|other| [(me, other), (other, me)]);
+            let cut = |(from, to)| self.cluster.net.add_rule(Rule { from, to, kinds: Kinds::ALL, effect: Effect::Cut });
+            let rules: Vec<RuleId> = both.map(cut).collect();
+            self.remember(&rules);
+            cuts.push((number, rules));
+        }
+        let Some(hold) = step.hold else { return };
+        self.run_log.time().sleep(hold.to_std()).await;
+        for number in self.shuffled(members, &format!("step/{id}/back")) {
+            if self.is_calm() {
+                return;
+            }
+            for (_, rules) in cuts.iter().filter(|(cut, _)| *cut == number) {
+                rules.iter().for_each(|rule| _ = self.cluster.net.remove_rule(*rule));
+            }
+            self.run_log.time().sleep(self.gap(id, &step.gap)).await;
+        }
+        self.relief();
+        self.run_log.happened("heal", None);
+    }
+}

@@ -1,0 +1,22 @@
+//! Collects what happens in a run and passes it to the trace, the checkers and the scenario's expressions.
+//!
+//! - [`run_log`] receives every event. [`event_index`] lets expressions look events up by time and by name.
+//! - [`status`] tracks each member's state, and [`names`] maps member IDs to the names n1, n2 and so on.
+//! - [`stats`] measures the progress and latency of clients, and [`coverage`] records the feedback for guided fuzzing.
+//! - `traffic` checks the messages between members, which `message_peek` decodes in part.
+//! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
+//! - [`trace_text`] and [`ops_text`] format requests, responses and messages for traces.
+
+pub mod coverage;
+pub mod event_index;
+pub(crate) mod failpoints;
+#[cfg(any(madsim, test))]
+mod message_peek;
+pub mod names;
+pub mod ops_text;
+pub mod run_log;
+pub mod stats;
+pub mod status;
+pub mod trace_text;
+#[cfg(madsim)]
+pub mod traffic;

@@ -1,0 +1,91 @@
+//! What members tell each other, for the ledger: a promise that leaves before its bytes are durable is a violation.
+
+use bytes::Bytes;
+use evenkeel::env::MessageKind;
+use evenkeel_check::observation::{Observation, Promise};
+use evenkeel_check::{Index, MemberId, Term};
+use prost::Message;
+use serde_json::json;
+
+use super::message_peek::{Accepted, Glimpse, Said};
+use super::names::Names;
+use super::run_log::RunLog;
+use super::trace_text;
+use crate::env::net::{Fate, NetEvent};
+use crate::record::trace::Value;
+
+/// Reports one event of the network.
+pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
+    let (name, from, to, kind, bytes, id, fate) = match event {
+        NetEvent::Sent { id, from, to, kind, bytes, fate, .. } => (
+            if !matches!(fate, Fate::Arrives(_) | Fate::ArrivesTwice(_)) { "lost" } else { "send" },
+            from,
+            to,
+            kind,
+            bytes,
+            id,
+            fate.name(),
+        ),
+        NetEvent::Arrived { id, from, to, kind, bytes, taken, .. } => {
+            ("arrive", from, to, kind, bytes, id, if *taken { "taken" } else { "full" })
+        }
+        NetEvent::Troubled { id, rule } => {
+            return run_log.aside("trouble", || {
+                let (from, to) = (names.number(rule.from.0), names.number(rule.to.0));
+                let kinds: Vec<&str> = rule.kinds.names().collect();
+                json!({"id": id.0, "what": rule.effect.name(), "from": from, "to": to, "kinds": kinds})
+            });
+        }
+        NetEvent::Relieved { id } => return run_log.aside("relief", || json!({"id": id.0})),
+        NetEvent::Reset { member, peer, .. } => {
+            let fields = [("node", Value::U64(names.number(member.0))), ("peer", Value::U64(names.number(peer.0)))];
+            return run_log.log("reset", &fields);
+        }
+    };
+    let numbers = (names.number(from.0), names.number(to.0));
+    let fields = [
+        ("from", Value::U64(numbers.0)),
+        ("to", Value::U64(numbers.1)),
+        ("kind", Value::Text(kind.name())),
+        ("bytes", Value::U64(bytes.len() as u64)),
+    ];
+    run_log.log_with(name, &fields, || {
+        let mut told = if name == "arrive" { json!({}) } else { trace_text::message(bytes, names) };
+        (told["id"], told["fate"]) = ((*id).into(), fate.into());
+        told
+    });
+    if let NetEvent::Arrived { kind, taken: true, .. } = event {
+        run_log.coverage().message(numbers.0, numbers.1, *kind);
+    }
+    if let NetEvent::Sent { kind, bytes, .. } = event {
+        promised(run_log, names, MemberId(numbers.0), *kind, bytes);
+    }
+}
+
+fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind, bytes: &Bytes) {
+    if matches!(kind, MessageKind::Snapshot | MessageKind::Ask | MessageKind::Propose) {
+        return;
+    }
+    let Ok(Glimpse { to, raft: Some(said) }) = Glimpse::decode(&bytes[..]) else {
+        return;
+    };
+    let term = Term(said.term);
+    let promise = match said {
+        // Vouches for no entry: a member that knows a newer term says so to a leader that does not.
+        Said { append_accepted: Some(Accepted { matched: 0 }), .. } => return,
+        Said { append_accepted: Some(Accepted { matched }), .. } => {
+            Promise::AppendAccepted { matched: Index(matched), term }
+        }
+        // These vouch for nothing that a member could contradict after forgetting its newest term: whoever refused
+        // has not voted, and whoever answers a leader's heartbeat did not elect it by that.
+        Said { append_rejected: Some(_), .. }
+        | Said { heartbeat_response: Some(_), .. }
+        | Said { read_request: Some(_), .. } => return,
+        Said { vote_response: Some(said), .. } if said.pre_vote || !said.granted => return,
+        Said { vote_response: Some(_), .. } => Promise::VoteGranted { term, to: names.member(to) },
+        Said { vote_request: Some(said), .. } if said.pre_vote => return,
+        Said { vote_request: Some(_), .. } => Promise::VoteGranted { term, to: member },
+        _ => Promise::Message { term },
+    };
+    run_log.observe(Observation::Promised { member, promise });
+}

@@ -1,0 +1,536 @@
+//! The course of a run: boot, load and script, calm, last reads, verdict.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_check::observation::Observation;
+use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_check::{MemberId, Oracles, Violation};
+use evenkeel_scenario::cluster::Cluster as Settings;
+use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
+use evenkeel_scenario::step::Step;
+use evenkeel_scenario::{Action, Decisions, Monitor, Nanos, Resolved, RunLength, Selector, Value, monitor};
+use serde_json::json;
+
+use super::summary;
+use crate::catalog::mutant_config;
+use crate::cluster::connection::{Connection, ROOT};
+use crate::cluster::{self, Cluster, Ground};
+use crate::env::rng::Draws;
+use crate::env::timer::Time;
+use crate::nemesis::admin;
+use crate::nemesis::probes::RunProbes;
+use crate::nemesis::steps::{DRIFT_BORNE, Power, Stage};
+use crate::observe::coverage::Stands;
+use crate::observe::run_log::{MISSED, RunLog, TXN};
+use crate::record::{INCONCLUSIVE, SharedRecorder};
+use crate::workload::client::{self, Client, Shared};
+use crate::workload::users::Users;
+use crate::workload::{scripted, watcher};
+
+/// How often expectations and oracles are looked at.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Members that ended by themselves are started again so often, once the cluster must work.
+const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Members that are watched through the whole run where members' own word does not count.
+const AUDITS_MAX: usize = 3;
+
+/// The run ended too soon to show something.
+pub const UNDECIDED: &str = "undecided";
+/// Why a run that broke off says nothing about something.
+const BROKE_OFF: &str = "the run ended before";
+/// What the outcome of a step is called begins so; its id follows.
+pub const STEP_CLAIM: &str = "step ";
+/// A removed member's process does not end.
+const OVERSTAYS: &str = "overstays";
+
+mod final_checks;
+
+/// A promise of the system, or an expectation of the scenario, that was broken.
+#[derive(Clone, Debug)]
+pub struct Broken {
+    /// The oracle or expectation.
+    pub what: String,
+    /// When it was noticed.
+    pub at: Duration,
+    /// One sentence.
+    pub message: String,
+}
+
+impl Broken {
+    /// What an oracle says. A search that gave up is a failure of the testbed, and of no promise.
+    fn by(violation: &Violation) -> Broken {
+        Broken {
+            what: if violation.inconclusive { INCONCLUSIVE } else { violation.oracle }.to_owned(),
+            at: Duration::from_nanos(violation.at.nanos),
+            message: violation.to_string(),
+        }
+    }
+}
+
+/// What is known at the end of a run.
+#[derive(Debug)]
+pub struct Ended {
+    /// The first broken promise.
+    pub broken: Option<Broken>,
+    /// Simulated time that went by.
+    pub simulated: Duration,
+    /// What the run says about each expectation.
+    pub outcomes: Vec<(String, monitor::Outcome)>,
+    /// Values for comparisons between cells.
+    pub metrics: BTreeMap<String, Value>,
+    /// Whatever is worth counting.
+    pub counters: BTreeMap<String, u64>,
+    /// Where it came.
+    pub coverage: Vec<u32>,
+}
+
+/// Plays one resolved scenario to its end.
+pub async fn run(
+    resolved: Resolved,
+    metrics: Vec<(String, Expr)>,
+    decisions: Decisions,
+    recorder: SharedRecorder,
+    ground: Ground,
+) -> Ended {
+    if let Some(what) = not_simulated(&resolved) {
+        return Ended {
+            broken: Some(Broken { what: "not simulated yet".into(), at: Duration::ZERO, message: what }),
+            simulated: Duration::ZERO,
+            outcomes: Vec::new(),
+            metrics: BTreeMap::new(),
+            counters: BTreeMap::new(),
+            coverage: Vec::new(),
+        };
+    }
+    let mut course = Course::begin(resolved, Draws::new(decisions), recorder, &ground);
+    let broken = course.play().await;
+    let broken = match broken {
+        Some(broken) => Some(broken),
+        None => course.close().await,
+    };
+    let cluster = Arc::clone(&course.cluster);
+    let ended = course.end(broken, metrics);
+    cluster.end().await;
+    ended
+}
+
+struct Course {
+    resolved: Resolved,
+    run_log: RunLog,
+    cluster: Arc<Cluster>,
+    stage: Arc<Stage>,
+    view: RunProbes,
+    shared: Arc<Shared>,
+    stop: tokio::sync::watch::Sender<bool>,
+    finish: tokio::sync::watch::Sender<bool>,
+    load: Vec<tokio::task::JoinHandle<()>>,
+    monitors: Vec<Monitor>,
+    /// When `quiesce` was first seen to have ended all faults.
+    calm_since: Option<Duration>,
+    /// When the load ended.
+    loaded: Option<Duration>,
+}
+
+impl Course {
+    fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, ground: &Ground) -> Course {
+        let time = Time::current();
+        let oracles = Oracles::new(&oracle_config(&resolved)).expect("no oracle is switched off");
+        let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
+        run_log.points().learn(&resolved);
+        for (index, group) in resolved.clients.iter().enumerate() {
+            let mut run_log = run_log.lock();
+            run_log.stats.will_ask(index, client::asks(group));
+            if let Some(last) = group.knobs.ops.0.iter().map(|op| op.at).max() {
+                run_log.stats.will_stop(index, last.to_std());
+            }
+        }
+        let joiners = admin::joiners(&resolved.steps);
+        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, ground));
+        // Only where it is needed: calls that come with a certificate are not handed on to the leader.
+        let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
+        let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
+        let urls: Vec<String> = cluster.machines.iter().map(|machine| cluster.client_url(machine.number)).collect();
+        let connections: Vec<Connection> =
+            urls.iter().map(|url| Connection::pinned(url, options, time.clone())).collect();
+        run_log.lock().tells_branches = resolved.mentions(TXN);
+        let bound = client::Bound::default();
+        let view = RunProbes {
+            cluster: Arc::clone(&cluster),
+            run_log: run_log.clone(),
+            bound: Arc::clone(&bound),
+            groups: Arc::new(resolved.clients.iter().map(|group| group.id.clone()).collect()),
+        };
+        let disk = &resolved.cluster.disk;
+        let power = Power { lose_unsynced: disk.lose_unsynced, torn: disk.torn };
+        let (stop, stopped) = tokio::sync::watch::channel(false);
+        let (finish, finished) = tokio::sync::watch::channel(false);
+        let shared = Arc::new(Shared {
+            run_log: run_log.clone(),
+            names: cluster.names.clone(),
+            draws: draws.clone(),
+            connections: connections.clone(),
+            urls,
+            library: mutant_config::in_clients(&resolved.cluster, options(Some(ROOT))),
+            looks: cluster.machines.iter().map(|machine| machine.look.clone()).collect(),
+            stop: stopped,
+            finish: finished,
+            quiet: Default::default(),
+            watches: Default::default(),
+            newest: 1.into(),
+            compacted: Default::default(),
+            audited: Default::default(),
+            leases: Default::default(),
+            users: Arc::new(Users::of(&resolved)),
+            bound: Arc::clone(&bound),
+        });
+        let mut stage =
+            Stage::new(Arc::clone(&cluster), run_log.clone(), draws.clone(), connections, bound, view.clone(), power);
+        stage.users = shared.users.clone();
+        let stage = Arc::new(stage);
+        let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
+        let load = Vec::new();
+        let (calm_since, loaded) = Default::default();
+        Course { resolved, run_log, cluster, stage, view, shared, stop, finish, load, monitors, calm_since, loaded }
+    }
+
+    /// Runs load and script for the scenario's time, or until something is broken.
+    async fn play(&mut self) -> Option<Broken> {
+        // Before the members: a step may wait for a point of their very first steps.
+        // On the clients' machine: some steps are requests.
+        let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.stage).play(step.clone()));
+        let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
+        for number in self.cluster.numbers() {
+            self.cluster.start(number);
+            self.cluster.spawn(self.shared.connections[number as usize - 1].clone().open());
+        }
+        self.run_log.observe(Observation::Calm);
+        let mut next_client = 1;
+        for (index, group) in self.resolved.clients.iter().enumerate() {
+            let group = Arc::new(group.clone());
+            let (ops, leases) = (&group.knobs.ops.0, scripted::Leases::default());
+            for (place, op) in (0..).zip(ops) {
+                let client = Client::new(Arc::clone(&self.shared), Arc::clone(&group), index, next_client, place);
+                next_client += 1;
+                self.load.push(self.cluster.spawn(scripted::play(client, op.clone(), leases.clone())));
+            }
+            if !ops.is_empty() {
+                continue;
+            }
+            for place in 0..group.knobs.count {
+                let client = Client::new(Arc::clone(&self.shared), Arc::clone(&group), index, next_client, place);
+                next_client += 1;
+                self.load.push(self.cluster.spawn(client.run()));
+            }
+        }
+        if self.is_audited()
+            && let Some(group) = self.resolved.clients.first()
+        {
+            let group = Arc::new(group.clone());
+            for number in self.cluster.numbers().take(AUDITS_MAX) {
+                let (shared, place) = (Arc::clone(&self.shared), group.knobs.count);
+                let client = Client::new(shared, Arc::clone(&group), 0, next_client, place);
+                next_client += 1;
+                self.cluster.spawn(watcher::audit(client, MemberId(number)));
+            }
+        }
+        let mut script_done_at = None;
+        let mut revived = Duration::ZERO;
+        let mut drawn = BTreeMap::new();
+        loop {
+            self.run_log.time().sleep(LOOK_INTERVAL).await;
+            self.tell_draws(&mut drawn);
+            if let Some(broken) = self.look() {
+                return Some(broken);
+            }
+            self.note_state();
+            let now = self.run_log.now();
+            if revived + REVIVE_INTERVAL <= now {
+                self.stage.revive();
+                revived = now;
+            }
+            script.retain(|task| !task.is_finished());
+            if script.is_empty() {
+                script_done_at.get_or_insert(now);
+            }
+            let over = match self.resolved.run {
+                RunLength::For(length) => length.to_std() <= now,
+                RunLength::Settled { after_last, at_least, at_most } => {
+                    let settled = script_done_at.is_some_and(|done| done + after_last.to_std() <= now);
+                    at_most.to_std() <= now || (settled && at_least.to_std() <= now)
+                }
+            };
+            if over && !cluster::FROM_OUTSIDE {
+                return self.never_calm(now);
+            }
+            if over || self.settled(now) {
+                return None;
+            }
+        }
+    }
+
+    /// The script wanted the faults to end, and what it waited for did not come: nothing was shown about calm.
+    fn never_calm(&self, at: Duration) -> Option<Broken> {
+        let calms = |step: &&Step| matches!(step.action, Action::Quiesce(_));
+        let step = self.resolved.steps.iter().find(calms).filter(|_| !self.stage.is_calm())?;
+        let message = format!("the run is over, and step {} has not begun", step.id);
+        Some(Broken { what: UNDECIDED.to_owned(), at, message })
+    }
+
+    fn note_state(&self) {
+        let stands = |machine: &cluster::Machine| {
+            let up = machine.is_up();
+            machine.look.with(|seen| Stands {
+                up,
+                role: seen.standing.role,
+                term: seen.standing.term.0,
+                committed: seen.committed,
+                applied: seen.applied,
+                release: seen.release,
+            })
+        };
+        self.run_log.coverage().state(self.cluster.members().map(stands));
+    }
+
+    /// Calm has lasted as long as the scenario asks for at least, and nothing has still to come true.
+    fn settled(&mut self, now: Duration) -> bool {
+        let Some(settle) = self.resolved.settle else { return false };
+        if !self.stage.is_calm() {
+            return false;
+        }
+        let since = *self.calm_since.get_or_insert(now);
+        let waits = self.monitors.iter().any(Monitor::waits) || self.stage.anybody_leaves() || self.stage.is_operated();
+        since + settle.to_std() <= now && !waits
+    }
+
+    /// Which choices were made since it was told last, for who wants to change one of them.
+    fn tell_draws(&self, before: &mut BTreeMap<String, u64>) {
+        self.run_log.aside("draws", || {
+            self.stage.draws.with(|decisions| {
+                let new = decisions.drawn().filter(|(label, count)| before.get(*label) != Some(count));
+                let new: BTreeMap<String, u64> = new.map(|(label, count)| (label.to_owned(), count)).collect();
+                before.extend(new.clone());
+                json!({"count": decisions.count(), "labels": new})
+            })
+        });
+    }
+
+    /// What the oracles say, and the answers that nobody may give.
+    fn judged(&self) -> Option<Broken> {
+        // What a member thinks of itself no client sees.
+        let sees_inside = cluster::FROM_OUTSIDE || !self.resolved.is_black_box();
+        if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
+            return Some(Broken { what: oracle.to_owned(), at: self.run_log.now(), message });
+        }
+        if let Some((stray, cluster)) = self.shared.names.stray() {
+            let message = format!("an answer is signed by the cluster {stray:x}, and the first one was by {cluster:x}");
+            return Some(Broken { what: "cluster id".into(), at: self.run_log.now(), message });
+        }
+        if let Some(violation) = self.run_log.violation() {
+            return Some(Broken::by(&violation));
+        }
+        // A value that cannot be read is not served.
+        let rots = |step: &Step| matches!(&step.action, Action::DiskStep(disk) if disk.rot.is_some() || disk.damaged.is_some());
+        let told = self.shared.connections.iter().find_map(Connection::odd);
+        if let Some((code, message)) = told
+            && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
+        {
+            return Some(Broken { what: "answers".into(), at: self.run_log.now(), message });
+        }
+        None
+    }
+
+    fn look(&mut self) -> Option<Broken> {
+        if let Some(broken) = self.judged() {
+            return Some(broken);
+        }
+        if let Some(message) = self.stage.overstays() {
+            return Some(Broken { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
+        }
+        for monitor in &mut self.monitors {
+            match monitor.observe(&self.view) {
+                Ok(None) => {}
+                Ok(Some(violation)) => {
+                    let at = violation.at.to_std();
+                    return Some(Broken { what: violation.expect, at, message: violation.message });
+                }
+                Err(error) => {
+                    let what = monitor.id().to_owned();
+                    return Some(Broken { what, at: self.run_log.now(), message: error.to_string() });
+                }
+            }
+        }
+        None
+    }
+
+    fn end(mut self, mut broken: Option<Broken>, metrics: Vec<(String, Expr)>) -> Ended {
+        // Also when it broke off: clients that nobody can stop any more would not pause between their calls.
+        self.stop.send_replace(true);
+        // Of what was still to come a run says nothing that broke off.
+        let broke_off = broken.is_some() && self.loaded.is_none();
+        let mut outcomes = Vec::new();
+        for monitor in &mut self.monitors {
+            let id = monitor.id().to_owned();
+            let outcome = match broke_off && monitor.needs_the_end() {
+                true => Ok(monitor::Outcome::Untested(BROKE_OFF.to_owned())),
+                false => monitor.finish(&self.view),
+            };
+            match outcome {
+                Ok(monitor::Outcome::Undecided(_)) if broke_off => {
+                    outcomes.push((id, monitor::Outcome::Untested(BROKE_OFF.to_owned())));
+                }
+                Ok(outcome) => {
+                    if let monitor::Outcome::Violated(violation) = &outcome
+                        && broken.is_none()
+                    {
+                        let at = violation.at.to_std();
+                        // What had time left when the load ended: clients that ask for nothing are not served in time either.
+                        let is_late = monitor.has_deadline() && self.loaded.is_some_and(|loaded| loaded < at);
+                        let what = if is_late && !cluster::FROM_OUTSIDE { UNDECIDED.to_owned() } else { id.clone() };
+                        broken = Some(Broken { what, at, message: violation.message.clone() });
+                    }
+                    // Nothing was shown by a run that ended too soon. Not under the name of the expectation: a run that is
+                    // shrunk until it ends too soon does not fail for the same reason.
+                    if let monitor::Outcome::Undecided(why) = &outcome
+                        && broken.is_none()
+                        && !cluster::FROM_OUTSIDE
+                    {
+                        let message = format!("{id}: {why}");
+                        broken = Some(Broken { what: UNDECIDED.to_owned(), at: self.run_log.now(), message });
+                    }
+                    outcomes.push((id, outcome));
+                }
+                Err(error) if broken.is_none() => {
+                    broken = Some(Broken { what: id, at: self.run_log.now(), message: error.to_string() });
+                }
+                Err(_) => {}
+            }
+        }
+        outcomes.extend(self.stepped(broke_off));
+        if let Some(Broken { what, at, message }) = &broken {
+            self.run_log.broken(what, *at, message);
+        }
+        let mut memory = eval::Memory::default();
+        let values = metrics
+            .into_iter()
+            .map(|(name, expr)| (name, eval::value(&expr, &self.view, &mut memory).unwrap_or(Value::Missing)));
+        let metrics = values.collect();
+        let simulated = self.run_log.now();
+        let counters = self.counters();
+        let coverage = self.run_log.coverage().places();
+        Ended { broken, simulated, outcomes, metrics, counters, coverage }
+    }
+
+    /// Whether each step came to its turn, and hit somebody: else what the scenario claims about it says nothing.
+    fn stepped(&self, broke_off: bool) -> Vec<(String, monitor::Outcome)> {
+        let inner = self.run_log.lock();
+        let outcome = |step: &Step| {
+            let mut own = inner.happenings.named(STEP_EVENT).filter(|event| event.step.as_ref() == Some(&step.id));
+            let why = match own.next() {
+                None if broke_off => BROKE_OFF,
+                None => "its turn never came",
+                Some(first) if first.fields.contains_key(MISSED) && own.all(|it| it.fields.contains_key(MISSED)) => {
+                    "it hit nobody"
+                }
+                Some(_) => return monitor::Outcome::Held,
+            };
+            monitor::Outcome::Untested(why.to_owned())
+        };
+        self.resolved.steps.iter().map(|step| (format!("{STEP_CLAIM}{}", step.id), outcome(step))).collect()
+    }
+
+    fn counters(&self) -> BTreeMap<String, u64> {
+        let mut counters = BTreeMap::new();
+        for machine in &self.cluster.machines {
+            *counters.entry("syncs".to_owned()).or_default() += machine.syncs();
+        }
+        counters
+            .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
+        let inner = self.run_log.lock();
+        let until = self.loaded.unwrap_or_else(|| self.run_log.now());
+        counters.extend(summary::figures(&inner.happenings, &inner.stats, self.resolved.clients.len(), until));
+        for event in inner.happenings.iter() {
+            *counters.entry(format!("event {}", event.name)).or_default() += 1;
+        }
+        counters
+    }
+}
+
+/// What the language knows and this simulator does not do: a run that left it out in silence would claim too much.
+fn not_simulated(resolved: &Resolved) -> Option<String> {
+    use evenkeel_scenario::MessageKind;
+    if resolved.swarm.is_some() {
+        return Some("[swarm]: nothing is generated from it".into());
+    }
+    for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
+        if !matches!(plant.on, Selector::All | Selector::Node(_)) {
+            return Some(format!(
+                "{}: a bug is planted in all members or in one such as n2, not in {}",
+                plant.name, plant.on
+            ));
+        }
+    }
+    resolved.steps.iter().find_map(|step| {
+        let matching = match &step.action {
+            Action::Cut(cut) => &cut.matching,
+            Action::Slow(slow) => &slow.matching,
+            Action::Drop(drop) => &drop.matching,
+            Action::Dup(dup) => &dup.matching,
+            Action::Reorder(reorder) => &reorder.matching,
+            _ => return None,
+        };
+        let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
+        clients.then(|| {
+            format!("step {}: no client is on a link between members: use `cut_clients` or `slow_clients`", step.id)
+        })
+    })
+}
+
+/// The oracle behind a default expectation.
+fn oracle_of(expect: &str) -> Option<&'static str> {
+    use evenkeel_check::{availability, lease, ledger, linearizable, raft, state_hash, watch};
+    Some(match expect {
+        "linearizable" => linearizable::NAME,
+        "watch_ok" => watch::NAME,
+        "lease_ok" => lease::NAME,
+        "hash_agree" => state_hash::NAME,
+        "ledger" => ledger::NAME,
+        "heals" => availability::NAME,
+        "leaders_per_term" | "log_match" | "committed_never_lost" => raft::NAME,
+        _ => return None,
+    })
+}
+
+fn oracle_config(resolved: &Resolved) -> OracleConfig {
+    let Settings { nodes, tick, election_ticks, clock, check_quorum, watch_progress, .. } = &resolved.cluster;
+    let steps_drift = resolved.steps.iter().filter_map(|step| match &step.action {
+        Action::ClockStep(step) => step.drift,
+        _ => None,
+    });
+    // What must happen in time must do so in calm only, and a clock that crawls is no calm.
+    let crawls = |drift: &f64| *drift < -DRIFT_BORNE;
+    let drifts: Vec<f64> =
+        steps_drift.filter(|drift| !crawls(drift)).chain([clock.drift.low, clock.drift.high]).collect();
+    // From outside nobody knows whether a voter that was added has come up, and without it there may be no quorum.
+    let joins = resolved.steps.iter().any(|step| matches!(&step.action, Action::Member(_)));
+    let unseen = (resolved.is_black_box() && joins).then_some(evenkeel_check::availability::NAME);
+    let farthest = |sign: f64| drifts.iter().map(|drift| sign * drift).fold(0.0, f64::max);
+    cluster::oracles(OracleConfig {
+        voters: *nodes as usize,
+        election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
+        fast_ppm: (farthest(1.0) * 1e6) as u64,
+        slow_ppm: (farthest(-1.0) * 1e6) as u64,
+        // Who reads slowly all the time is late by as much as there is to read.
+        watch_reader_nanos: match resolved.clients.iter().any(|group| Nanos::ZERO < group.knobs.watch_pause.high) {
+            true => u64::MAX / 4,
+            false => watcher::PAUSES_MAX.as_nanos() as u64,
+        },
+        watch_progress_nanos: watch_progress.0 as u64,
+        black_box_only: resolved.is_black_box(),
+        off: resolved.opt_out.iter().filter_map(|out| oracle_of(out)).chain(unseen).map(str::to_owned).collect(),
+        stale_leader_nanos: if *check_quorum { OracleConfig::default().stale_leader_nanos } else { u64::MAX / 4 },
+        ..OracleConfig::default()
+    })
+}

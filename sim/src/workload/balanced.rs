@@ -1,0 +1,98 @@
+//! Clients that use the library as a program would: each has its own connections to all the members it knows, and the library
+//! chooses among them, tries again, and resumes watches.
+//!
+//! The oracles see what the program sees. A call is one operation however often it was sent, and a watch is one watch on however
+//! many members: a write that is done twice, a gap and a repetition are violations.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use evenkeel_check::history::WatchRequest;
+use evenkeel_check::{MemberId, Observation, Revision, StreamId, WatchKey};
+use evenkeel_client::Error;
+use evenkeel_client::raw::Channel;
+use evenkeel_proto::etcdserverpb as pb;
+use serde_json::json;
+
+use super::client::Client;
+use crate::cluster::convert;
+
+/// The library, and the members it was given.
+pub(super) struct Balancer {
+    channel: Channel,
+    members: Vec<u64>,
+}
+
+impl Client {
+    /// Its library, which is told when the members that are meant have changed.
+    pub(super) fn balancer(&self) -> Channel {
+        let meant = Some(self.meant(&self.group.knobs.on)).filter(|meant| !meant.is_empty());
+        let members = meant.unwrap_or_else(|| self.shared.names.voters());
+        let urls = || members.iter().map(|number| self.shared.urls[*number as usize - 1].clone()).collect::<Vec<_>>();
+        let mut balancer = self.balancer.lock().expect("one thread");
+        let balancer = balancer.get_or_insert_with(|| {
+            let options = self.shared.library.clone().with_seed(self.below("library", u64::MAX));
+            Balancer { channel: Channel::balanced(&urls(), options), members: members.clone() }
+        });
+        if balancer.members != members {
+            balancer.channel.set_endpoints(&urls());
+            balancer.members = members;
+        }
+        balancer.channel.clone()
+    }
+
+    /// Keeps a watch of the library until then.
+    pub(super) async fn watch_anywhere(&self, request: WatchRequest, until: Duration) {
+        let (run_log, mut finish) = (&self.shared.run_log, self.shared.finish.clone());
+        let watch = WatchKey(1 + self.shared.watches.fetch_add(1, Ordering::Relaxed));
+        let (create, stream) = (convert::watch(&request), StreamId(watch.0));
+        run_log.aside("watching", || json!({"watch": watch.0, "client": self.id.0}));
+        run_log.observe(Observation::WatchOpen { watch, stream, member: MemberId::ANY, request, resumes: None });
+        self.watched(watch, true);
+        tokio::select! {
+            biased;
+            _ = finish.wait_for(|finish| *finish) => {}
+            () = run_log.time().alarm(until) => {}
+            ended = self.read_watch(watch, create) => if let Err(error) = ended {
+                self.shared.connections[0].refused(&"Watch", error.status());
+            },
+        }
+        self.watched(watch, false);
+        run_log.observe(Observation::WatchClosed { watch });
+    }
+
+    /// An error when it could not be opened. After that it has no excuse but compaction.
+    async fn read_watch(&self, watch: WatchKey, create: pb::WatchCreateRequest) -> Result<(), Error> {
+        let run_log = &self.shared.run_log;
+        let signed = |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.signer(it));
+        let (watcher, mut answers) = self.balancer().watch(create).await?;
+        let mut last = signed(Some(watcher.header()));
+        run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });
+        let (compacted, reason) = loop {
+            let answer = match answers.message().await {
+                Ok(Some(answer)) if answer.canceled => break (answer.compact_revision, answer.cancel_reason),
+                Ok(Some(answer)) => answer,
+                Ok(None) => break (0, String::new()),
+                Err(error) => break (0, error.to_string()),
+            };
+            let header = signed(answer.header.as_ref());
+            if std::mem::replace(&mut last, header).member != header.member {
+                run_log.happened("watch_resumed", None);
+            }
+            if answer.events.is_empty() {
+                run_log.observe(Observation::WatchProgress { stream: StreamId(watch.0), watch: Some(watch), header });
+            } else {
+                let events = answer.events.into_iter().map(convert::event).collect();
+                run_log.observe(Observation::WatchEvents { watch, header, events, fragment: answer.fragment });
+                self.watched(watch, true);
+            }
+            run_log.time().sleep(self.at("watch-pause", &self.group.knobs.watch_pause).to_std()).await;
+        };
+        run_log.happened("watch_cancelled", None);
+        if compacted != 0 {
+            run_log.happened("watch_compacted", None);
+        }
+        run_log.observe(Observation::WatchCanceled { watch, compact_revision: Revision(compacted), reason });
+        Ok(())
+    }
+}

@@ -1,0 +1,16 @@
+//! The clients of a run. They send requests through the client library and record each call and its result.
+//!
+//! - [`client`] runs one client. `target` chooses the member that it calls, and `balanced` leaves that to the library.
+//! - [`watcher`], [`leases`], `transactions` and [`users`] add watches, leases, transactions and authentication.
+//! - [`scripted`] sends the operations that a scenario lists explicitly.
+//! - `keys` generates keys and values.
+
+mod balanced;
+pub mod client;
+pub(crate) mod keys;
+pub mod leases;
+pub mod scripted;
+mod target;
+mod transactions;
+pub mod users;
+pub mod watcher;

@@ -1,0 +1,107 @@
+//! Whom a client talks to: what its group's selector means to it at this moment.
+
+use std::time::Duration;
+
+use evenkeel_check::MemberId;
+use evenkeel_raft::ready::Role;
+use evenkeel_scenario::Selector;
+
+use super::client::Client;
+use crate::cluster::MemberObserver;
+
+/// Between two looks whether a name is bound.
+const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Client {
+    /// A member to talk to; any, if its library chooses.
+    pub fn member(&self) -> MemberId {
+        if self.group.knobs.balanced { MemberId::ANY } else { self.one_of(&self.group.knobs.on) }
+    }
+
+    /// One of those that a selector means.
+    pub(super) fn one_of(&self, selector: &Selector) -> MemberId {
+        match selector {
+            Selector::Any | Selector::All => self.any_voter(),
+            Selector::Node(number) => MemberId(*number),
+            Selector::Leader => self.leader().unwrap_or_else(|| self.any_voter()),
+            _ => match self.meant(selector)[..] {
+                // Nobody follows where nobody else belongs, and a name may never be bound.
+                [] => self.any_voter(),
+                [one] => MemberId(one),
+                ref several => MemberId(several[self.below("member", several.len() as u64) as usize]),
+            },
+        }
+    }
+
+    /// Whether the member that it talks to is still one of those it wants, as far as that can change.
+    pub(super) fn is_meant(&self, member: MemberId) -> bool {
+        match &self.group.knobs.on {
+            Selector::Any | Selector::All | Selector::Node(_) => true,
+            Selector::Leader => false, // It may have a successor.
+            selector => self.meant(selector).contains(&member.0),
+        }
+    }
+
+    /// Waits until the names are bound that stand in a selector. Once all faults have ended nobody binds any more, and they mean
+    /// anybody.
+    pub(super) async fn aims(&self, selector: &Selector) {
+        while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
+            self.pause(LOOK_INTERVAL).await;
+        }
+    }
+
+    fn is_bound(&self, selector: &Selector) -> bool {
+        match selector {
+            Selector::Bound(bound) => self.shared.bound.lock().expect("one thread").contains_key(&bound.name),
+            Selector::Several(parts) => parts.iter().all(|part| self.is_bound(part)),
+            _ => true,
+        }
+    }
+
+    /// The numbers of those that a selector means. Learners refuse clients: they are meant when nobody else is.
+    pub(super) fn meant(&self, selector: &Selector) -> Vec<u64> {
+        let voters = self.shared.names.voters();
+        let leader = self.leader().map(|leader| leader.0);
+        let followers = || voters.iter().copied().filter(|number| Some(*number) != leader).collect::<Vec<u64>>();
+        let meant = match selector {
+            Selector::Node(number) => return vec![*number],
+            Selector::Leader => leader.into_iter().collect(),
+            Selector::Follower => followers().into_iter().take(1).collect(),
+            Selector::Followers | Selector::RandomFollower => followers(),
+            Selector::Any | Selector::All | Selector::Others | Selector::SelfNode => voters.clone(),
+            Selector::Random(count) => self.own_choice(selector, &voters, *count as usize),
+            Selector::Minority => self.own_choice(selector, &voters, voters.len().saturating_sub(1) / 2),
+            Selector::Bound(bound) => {
+                self.shared.bound.lock().expect("one thread").get(&bound.name).cloned().unwrap_or_default()
+            }
+            Selector::Several(parts) => parts.iter().flat_map(|part| self.meant(part)).collect(),
+        };
+        let of_voters: Vec<u64> = meant.iter().copied().filter(|number| voters.contains(number)).collect();
+        if of_voters.is_empty() { meant } else { of_voters }
+    }
+
+    /// So many of them, drawn once for this client.
+    fn own_choice(&self, selector: &Selector, from: &[u64], count: usize) -> Vec<u64> {
+        let mut own = self.choices.lock().expect("one thread");
+        let chosen = own.entry(selector.to_string()).or_insert_with(|| {
+            let (mut left, mut chosen) = (from.to_vec(), Vec::new());
+            while chosen.len() < count && !left.is_empty() {
+                chosen.push(left.remove(self.below("members", left.len() as u64) as usize));
+            }
+            chosen
+        });
+        chosen.clone()
+    }
+
+    /// Learners refuse clients.
+    fn any_voter(&self) -> MemberId {
+        let voters = self.shared.names.voters();
+        MemberId(voters[self.below("member", voters.len() as u64) as usize])
+    }
+
+    fn leader(&self) -> Option<MemberId> {
+        let leads = |look: &&std::sync::Arc<MemberObserver>| look.standing().role == Role::Leader;
+        let leaders = self.shared.looks.iter().zip(1..).filter(|(look, _)| leads(look));
+        leaders.max_by_key(|(look, _)| look.standing().term).map(|(_, number)| MemberId(number))
+    }
+}

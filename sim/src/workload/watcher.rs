@@ -1,0 +1,483 @@
+//! A client's watches: opened, read at their own pace, resumed on another member when their stream breaks.
+//!
+//! One stream carries one watch or a few. A reader may be slow, and asks for progress at a pace of its own. It may cancel
+//! a watch, and open another one on the same stream. Watches
+//! outlive the load: whether an event is still missing when all is quiet is judged at the end of the run.
+//!
+//! An *audit* is a watch of everything, on one member, for the whole run. Where members' own word does not count, it is
+//! what names the operations whose answers were lost.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use evenkeel_check::history::*;
+use evenkeel_check::observation::Observation;
+use evenkeel_check::{MemberId, Revision, StreamId, WatchKey};
+use evenkeel_client::raw::Sender;
+use evenkeel_proto::etcdserverpb as pb;
+use evenkeel_scenario::Nanos;
+use futures_util::future::join_all;
+use serde_json::json;
+
+use super::client::Client;
+use crate::cluster::convert;
+
+/// A stream that neither answers nor breaks for so long is given up: a cut link is silent.
+const SILENCE_MAX: Duration = Duration::from_secs(4);
+/// The longest time between two progress requests, which double as pings.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// And the shortest.
+const PING_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Between two streams of one watch.
+const RESUME_PAUSE: Duration = Duration::from_millis(100);
+/// Times a stream is resumed before its client gives it up.
+const RESUMES_MAX: u32 = 50;
+/// Watches that share a stream, at most.
+const SHARED_MAX: u64 = 4;
+/// Watches that are opened on one stream in place of cancelled ones, at most.
+const OPENED_LATER_MAX: u64 = 6;
+/// A reader pauses so long at most, and of all streams of one chain together: who never reads gets nothing, and that is
+/// nobody's fault.
+const PAUSE_MAX: Duration = Duration::from_millis(700);
+/// Of all streams of one chain together.
+pub const PAUSES_MAX: Duration = Duration::from_secs(2);
+
+/// The id that stands for all watches of a stream.
+const ALL: i64 = -1;
+
+/// How a stream ended.
+enum End {
+    /// The client wanted it.
+    Wanted,
+    /// The server cancelled every watch on it: their history is gone.
+    Cancelled,
+    /// It broke.
+    Broken,
+}
+
+/// How a client reads its stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// Share of responses after which it pauses.
+    pauses: f64,
+    /// How long.
+    pause: Duration,
+    /// Between two progress requests.
+    ping: Duration,
+    /// How long it may still pause in all.
+    left: Duration,
+}
+
+impl Pace {
+    /// Hardly ever late.
+    pub const STEADY: Pace =
+        Pace { pauses: 0.02, pause: Duration::from_millis(500), ping: PING_INTERVAL, left: PAUSES_MAX };
+
+    fn draw(client: &Client) -> Pace {
+        let ping = client.between("watch-pace", PING_INTERVAL_MIN, PING_INTERVAL);
+        if client.chance("watch-pace", 0.75) {
+            return Pace { ping, ..Pace::STEADY };
+        }
+        let pause = client.between("watch-pace", Duration::ZERO, PAUSE_MAX);
+        Pace { pauses: 0.5, pause, ping, left: PAUSES_MAX }
+    }
+}
+
+/// Keeps a stream of watches for a while.
+pub async fn keep(client: Client) {
+    let count = if client.chance("watch-shared", 0.3) { 2 + client.below("watch-shared", SHARED_MAX - 1) } else { 1 };
+    let requests = (0..count).map(|_| draw(&client)).collect();
+    let until = client.shared.run_log.now() + client.between("watch", Duration::from_secs(3), Duration::from_secs(40));
+    follow(&client, requests, Pace::draw(&client), until, None).await;
+    client.kept[0].fetch_sub(1, Ordering::Relaxed);
+}
+
+/// From now on, from the future, from the past, or from where history may be gone.
+fn draw(client: &Client) -> WatchRequest {
+    let newest = client.shared.newest.load(Ordering::Relaxed);
+    let compacted = client.shared.compacted.load(Ordering::Relaxed);
+    let start = match client.below("watch", 10) {
+        0..2 => Revision(0),
+        2..4 => Revision(newest + client.at("watch-ahead", &client.group.knobs.watch_ahead).round().max(1.0) as i64),
+        4 => Revision((compacted + client.below("watch", 5) as i64 - 2).max(1)),
+        _ => Revision((newest - client.below("watch", 30) as i64).max(1)),
+    };
+    WatchRequest {
+        keys: if client.chance("watch", 0.4) { KeyRange::one(client.key()) } else { client.keys() },
+        start,
+        filters: WatchFilters { no_put: client.chance("watch", 0.05), no_delete: client.chance("watch", 0.1) },
+        prev_kv: client.chance("watch", 0.3),
+        progress_notify: client.chance("watch", 0.3),
+        fragment: client.chance("watch", 0.2),
+    }
+}
+
+/// Watches everything on one member until the run ends.
+pub async fn audit(client: Client, member: MemberId) {
+    let mut request = WatchRequest { keys: KeyRange::all(), start: Revision(1), ..WatchRequest::default() };
+    let mut before = None;
+    while !client.finished() {
+        let mut follow = Follow::new(&client, Pace::STEADY, true);
+        follow.open(member, &[(request.clone(), before.take())]);
+        let end = follow.run(member.0, Duration::MAX).await;
+        let line = &follow.lines[0];
+        if !line.cancelled {
+            client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
+        }
+        match end {
+            End::Cancelled => request.start = follow.compacted.max(Revision(1)),
+            End::Wanted | End::Broken => (request.start, before) = (line.next, Some(line.key)),
+        }
+        client.shared.run_log.time().sleep(RESUME_PAUSE).await;
+    }
+}
+
+/// Follows the watches of one stream, resumed together whenever it breaks; at first on the member `first`, if there is
+/// one.
+pub async fn follow(
+    client: &Client,
+    requests: Vec<WatchRequest>,
+    pace: Pace,
+    until: Duration,
+    first: Option<MemberId>,
+) {
+    if client.group.knobs.balanced && first.is_none_or(|first| first == MemberId::ANY) {
+        join_all(requests.into_iter().map(|request| client.watch_anywhere(request, until))).await;
+        return;
+    }
+    let mut follow = Follow::new(client, pace, false);
+    let mut wanted: Vec<(WatchRequest, Option<WatchKey>)> =
+        requests.into_iter().map(|request| (request, None)).collect();
+    for round in 0..RESUMES_MAX {
+        let member = first.filter(|_| round == 0).unwrap_or_else(|| client.one_of(&client.group.knobs.on));
+        follow.open(member, &wanted);
+        if round == 0 {
+            client.watched(*follow.first.insert(follow.lines[0].key), true);
+        }
+        let end = follow.run(member.0, until).await;
+        for line in follow.lines.iter().filter(|line| !line.cancelled) {
+            client.shared.run_log.observe(Observation::WatchClosed { watch: line.key });
+        }
+        match end {
+            End::Wanted | End::Cancelled => break,
+            End::Broken if client.finished() || until <= client.shared.run_log.now() => break,
+            End::Broken => {
+                let left = follow.lines.iter().filter(|line| !line.cancelled && !line.unwanted);
+                let again = |line: &Line| (WatchRequest { start: line.next, ..line.request.clone() }, Some(line.key));
+                wanted = left.map(again).collect();
+                if wanted.is_empty() {
+                    break;
+                }
+                client.shared.run_log.happened("watch_resumed", None);
+                client.shared.run_log.time().sleep(RESUME_PAUSE).await;
+            }
+        }
+    }
+    follow.watched(false);
+}
+
+/// One watch of a stream.
+struct Line {
+    key: WatchKey,
+    request: WatchRequest,
+    /// The server's name for it, once it is created.
+    id: Option<i64>,
+    /// Where a resumed watch has to begin; 0 while nothing is known.
+    next: Revision,
+    /// Its client asked for its end.
+    unwanted: bool,
+    cancelled: bool,
+}
+
+struct Follow<'a> {
+    client: &'a Client,
+    stream: StreamId,
+    /// The watch that it began with, before it was resumed. None for an audit.
+    first: Option<WatchKey>,
+    /// Whom it is to.
+    member: MemberId,
+    pace: Pace,
+    /// It reads as fast as it can, and what it saw is noted.
+    audits: bool,
+    lines: Vec<Line>,
+    /// Those the server has not named yet, in the order in which they were asked for.
+    created: VecDeque<usize>,
+    /// The last that the server said when it cancelled.
+    compacted: Revision,
+    /// What the client says on the stream.
+    requests: Option<Sender>,
+    opened_later: u64,
+    /// A response came in pieces.
+    fragmented: bool,
+}
+
+impl<'a> Follow<'a> {
+    fn new(client: &'a Client, pace: Pace, audits: bool) -> Follow<'a> {
+        Follow {
+            client,
+            stream: StreamId(0),
+            first: None,
+            member: MemberId(0),
+            pace,
+            audits,
+            lines: Vec::new(),
+            created: VecDeque::new(),
+            compacted: Revision(0),
+            requests: None,
+            opened_later: 0,
+            fragmented: false,
+        }
+    }
+
+    fn watched(&self, goes_on: bool) {
+        self.first.into_iter().for_each(|first| self.client.watched(first, goes_on));
+    }
+
+    fn open(&mut self, member: MemberId, wanted: &[(WatchRequest, Option<WatchKey>)]) {
+        self.lines.clear();
+        self.created.clear();
+        self.member = member;
+        for (request, resumes) in wanted {
+            self.note_open(request.clone(), *resumes);
+        }
+    }
+
+    fn note_open(&mut self, request: WatchRequest, resumes: Option<WatchKey>) {
+        let shared = &self.client.shared;
+        let watch = WatchKey(1 + shared.watches.fetch_add(1, Ordering::Relaxed));
+        if self.lines.is_empty() {
+            self.stream = StreamId(watch.0);
+        }
+        let (stream, member) = (self.stream, self.member);
+        shared.run_log.aside("watching", || json!({"watch": watch.0, "client": self.client.id.0}));
+        shared.run_log.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
+        self.created.push_back(self.lines.len());
+        let next = request.start;
+        self.lines.push(Line { key: watch, request, id: None, next, unwanted: false, cancelled: false });
+    }
+
+    /// Asks for the end of a watch, now and then.
+    fn cancel_some(&mut self) {
+        let share = self.client.group.knobs.watch_cancels.0;
+        if self.audits || share <= 0.0 || !self.client.chance("watch-cancel", share) {
+            return;
+        }
+        let place = self.client.below("watch-cancel", self.lines.len() as u64) as usize;
+        let line = &mut self.lines[place];
+        let (Some(watch_id), Some(requests)) = (line.id, &self.requests) else { return };
+        if !line.unwanted && !line.cancelled && requests.send(&cancel_request(watch_id)).is_ok() {
+            line.unwanted = true;
+            self.client.shared.run_log.observe(Observation::WatchCancel { watch: line.key });
+        }
+    }
+
+    /// Opens another watch on the stream, sometimes, for one that its client cancelled.
+    fn open_another(&mut self) {
+        let Some(requests) = self.requests.clone() else { return };
+        if self.opened_later == OPENED_LATER_MAX || !self.client.chance("watch-again", 0.7) {
+            return;
+        }
+        let request = draw(self.client);
+        if requests.send(&create(&request)).is_ok() {
+            self.opened_later += 1;
+            self.note_open(request, None);
+        }
+    }
+
+    async fn run(&mut self, member: u64, until: Duration) -> End {
+        let shared = &self.client.shared;
+        let time = shared.run_log.time();
+        let connection = &shared.connections[member as usize - 1];
+        let impatient = !shared.quiet.load(Ordering::Relaxed);
+        let opened = tokio::select! {
+            biased;
+            opened = connection.watch() => opened,
+            () = time.sleep(SILENCE_MAX), if impatient => return End::Broken,
+        };
+        let (requests, mut incoming) = match opened {
+            Ok(opened) => opened,
+            Err(error) => {
+                connection.refused(&"Watch", error.status());
+                return End::Broken;
+            }
+        };
+        if self.lines.iter().any(|line| requests.send(&create(&line.request)).is_err()) {
+            return End::Broken;
+        }
+        self.requests = Some(requests.clone());
+        // Some ask at once how far they are, before they have what they missed.
+        let from_the_past = self.lines.iter().any(|line| line.request.start.0 != 0);
+        if !self.audits && from_the_past && self.client.chance("eager-progress", 0.25) {
+            let _ = requests.send(&progress_request());
+        }
+        let mut heard = shared.run_log.now();
+        let mut ping = shared.run_log.now() + self.pace.ping;
+        let mut finish = shared.finish.clone();
+        loop {
+            let now = shared.run_log.now();
+            if until <= now {
+                return End::Wanted;
+            }
+            let silence = if impatient { heard + SILENCE_MAX } else { until };
+            let alarm = ping.min(silence).min(until);
+            tokio::select! {
+                biased;
+                () = async { let _ = finish.wait_for(|finish| *finish).await.is_ok(); } => return End::Wanted,
+                message = incoming.message() => match message {
+                    Ok(Some(message)) => {
+                        heard = shared.run_log.now();
+                        if let Some(end) = self.take(message) {
+                            return end;
+                        }
+                        let own = &self.client.group.knobs.watch_pause;
+                        if !self.audits && Nanos::ZERO < own.high {
+                            time.sleep(self.client.at("watch-pause", own).to_std()).await;
+                            continue;
+                        }
+                        let may_pause = !self.audits && self.pace.pause <= self.pace.left;
+                        if may_pause && self.client.chance("slow-watch", self.pace.pauses) {
+                            self.pace.left -= self.pace.pause;
+                            time.sleep(self.pace.pause).await;
+                        }
+                    }
+                    Ok(None) => return End::Broken,
+                    Err(error) => {
+                        connection.refused(&"Watch", error.status());
+                        return End::Broken;
+                    }
+                },
+                () = time.alarm(alarm) => {
+                    let now = shared.run_log.now();
+                    if heard + SILENCE_MAX <= now && impatient {
+                        return End::Broken;
+                    }
+                    if ping <= now {
+                        ping = now + self.pace.ping;
+                        let _ = requests.send(&progress_request());
+                        self.cancel_some();
+                    }
+                }
+            }
+        }
+    }
+
+    /// The watch that the server calls this.
+    fn line(&mut self, id: i64) -> Option<&mut Line> {
+        self.lines.iter_mut().rev().find(|line| line.id == Some(id))
+    }
+
+    /// Nobody asked for this.
+    fn stray(&self, message: &pb::WatchResponse) -> Option<End> {
+        let (stream, member, watch_id) = (self.stream, self.member, message.watch_id);
+        let what = kind_of(message);
+        self.client.shared.run_log.observe(Observation::WatchStray { stream, member, watch_id, what });
+        None
+    }
+
+    /// Records one response. Tells when the stream has ended with it.
+    fn take(&mut self, message: pb::WatchResponse) -> Option<End> {
+        let end = self.note(message);
+        if self.audits {
+            self.client.shared.audited.fetch_max(self.lines[0].next.0, Ordering::Relaxed);
+        }
+        end
+    }
+
+    fn note(&mut self, message: pb::WatchResponse) -> Option<End> {
+        let client = self.client;
+        let (run_log, names) = (&client.shared.run_log, &client.shared.names);
+        let header = convert::header(message.header.as_ref(), |header| names.signer(header));
+        if message.created
+            && let Some(place) = self.created.pop_front()
+        {
+            self.lines[place].id = Some(message.watch_id);
+        }
+        if self.line(message.watch_id).is_none() && message.watch_id != ALL {
+            return self.stray(&message);
+        }
+        if message.created && !message.canceled {
+            let Some(line) = self.line(message.watch_id) else { return self.stray(&message) };
+            run_log.observe(Observation::WatchCreated { watch: line.key, watch_id: message.watch_id, header });
+            if line.next.0 == 0 {
+                line.next = header.revision.next();
+            }
+            return None;
+        }
+        if message.canceled {
+            let Some(line) = self.line(message.watch_id) else { return self.stray(&message) };
+            line.cancelled = true;
+            let (key, unwanted) = (line.key, line.unwanted);
+            self.compacted = Revision(message.compact_revision);
+            if !unwanted {
+                run_log.happened("watch_cancelled", None);
+            }
+            if message.compact_revision != 0 {
+                run_log.happened("watch_compacted", None);
+            }
+            run_log.observe(Observation::WatchCanceled {
+                watch: key,
+                compact_revision: Revision(message.compact_revision),
+                reason: message.cancel_reason,
+            });
+            run_log.observe(Observation::WatchClosed { watch: key });
+            if unwanted {
+                self.open_another();
+            }
+            return self.lines.iter().all(|line| line.cancelled).then_some(End::Cancelled);
+        }
+        if message.events.is_empty() {
+            let mut watch = None;
+            if message.watch_id == ALL {
+                let alive = self.lines.iter_mut().filter(|line| line.id.is_some() && !line.cancelled);
+                alive.for_each(|line| line.next = line.next.max(header.revision.next()));
+            } else {
+                let line = self.line(message.watch_id)?;
+                line.next = line.next.max(header.revision.next());
+                watch = Some(line.key);
+            }
+            run_log.observe(Observation::WatchProgress { stream: self.stream, watch, header });
+            return None;
+        }
+        if self.line(message.watch_id).is_none() {
+            return self.stray(&message);
+        }
+        if message.fragment && !std::mem::replace(&mut self.fragmented, true) {
+            run_log.happened("watch_fragment", None);
+        }
+        self.watched(true);
+        let events: Vec<Event> = message.events.into_iter().map(convert::event).collect();
+        let line = self.line(message.watch_id)?;
+        // A connection may break between two fragments: then the whole response is asked for again.
+        if let Some(last) = events.last().filter(|_| !message.fragment) {
+            line.next = line.next.max(last.kv.modified.next());
+        }
+        run_log.observe(Observation::WatchEvents { watch: line.key, header, events, fragment: message.fragment });
+        None
+    }
+}
+
+/// What a message is, in words.
+fn kind_of(message: &pb::WatchResponse) -> &'static str {
+    match (message.created, message.canceled, message.events.is_empty()) {
+        (true, ..) => "the creation",
+        (_, true, _) => "the end",
+        (.., true) => "a bookmark",
+        _ => "events",
+    }
+}
+
+fn progress_request() -> pb::WatchRequest {
+    let progress = pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+    pb::WatchRequest { request_union: Some(progress) }
+}
+
+fn cancel_request(watch_id: i64) -> pb::WatchRequest {
+    let cancel = pb::watch_request::RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id });
+    pb::WatchRequest { request_union: Some(cancel) }
+}
+
+fn create(request: &WatchRequest) -> pb::WatchRequest {
+    let create = convert::watch(request);
+    pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) }
+}
