@@ -273,8 +273,11 @@ fn every_file_belongs_to_a_crate() {
     assert!(orphans.is_empty(), "in no module tree: {orphans:#?}");
 }
 
-/// The rooms of `server/src`, from the top. A room may import those on the floors below it, and no other.
-const FLOORS: &[&[&str]] = &[
+/// The layers of a crate, from the top. Each layer lists its top-level modules. A module may import from the layers
+/// below its own, but not from those above or from another module of the same layer.
+type Layers = &'static [&'static [&'static str]];
+
+const SERVER_LAYERS: Layers = &[
     &["main", "process"],
     &["lib"],
     &["restore", "offline"],
@@ -292,25 +295,51 @@ const FLOORS: &[&[&str]] = &[
     &["error", "release"],
 ];
 
-fn floor_of(room: &str) -> Option<usize> {
-    FLOORS.iter().position(|rooms| rooms.contains(&room))
+const SIM_LAYERS: Layers = &[
+    &["main"],
+    &["lib"],
+    &["cli"],
+    &["report"],
+    &["search"],
+    &["triage"],
+    &["runner"],
+    &["run", "generate"],
+    &["nemesis"],
+    &["workload"],
+    &["cluster"],
+    &["observe"],
+    &["env", "catalog"],
+    &["record"],
+    &["os"],
+    &["error"],
+];
+
+/// The crates that have layers: the source directory, its layers, and the file that describes them.
+const LAYERED_CRATES: &[(&str, Layers, &str)] =
+    &[("server/src/", SERVER_LAYERS, "ARCHITECTURE.md"), ("sim/src/", SIM_LAYERS, "sim/src/lib.rs")];
+
+fn layer_of(layers: Layers, module: &str) -> Option<usize> {
+    layers.iter().position(|modules| modules.contains(&module))
 }
 
-/// Reports every path from the crate's root that leads to no room below. Unit tests may name what they like.
+/// Reports every path from the crate's root that does not lead to a lower layer. Unit tests are exempt.
 fn imports_that_do_not_run_down(source: &Source, report: &mut dyn FnMut(usize, &str)) {
-    let Some(path) = source.path.strip_prefix("server/src/").filter(|_| !source.is_test) else { return };
+    let layered = LAYERED_CRATES
+        .iter()
+        .find_map(|&(directory, layers, document)| Some((source.path.strip_prefix(directory)?, layers, document)));
+    let Some((path, layers, document)) = layered.filter(|_| !source.is_test) else { return };
     let module: Vec<&str> = path.trim_end_matches(".rs").trim_end_matches("/mod").split('/').collect();
-    let room = module[0];
-    let Some(own) = floor_of(room) else {
-        return report(1, "this is in no room: move it into one, or give it a floor here and in ARCHITECTURE.md");
+    let importer = module[0];
+    let Some(own) = layer_of(layers, importer) else {
+        return report(1, &format!("this file is in no layer: move it, or add `{importer}` here and in {document}"));
     };
     let roots = ["crate::".to_owned(), "super::".repeat(module.len())];
     for (number, line) in source.production() {
         for after in roots.iter().flat_map(|root| line.split(root.as_str()).skip(1)) {
-            // Empty for `crate::{` and `crate::*`, which hide the room.
-            let named = after.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
-            if named != room && floor_of(named).is_none_or(|floor| floor <= own) {
-                report(number, &format!("`{room}` may name only rooms below it: see ARCHITECTURE.md"));
+            // The name is empty for `crate::{` and `crate::*`, which hide the imported module.
+            let imported = after.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap();
+            if imported != importer && layer_of(layers, imported).is_none_or(|layer| layer <= own) {
+                report(number, &format!("`{importer}` may import only from the layers below it: see {document}"));
             }
         }
     }
@@ -324,21 +353,27 @@ fn imports_run_down() {
 #[test]
 fn an_import_that_runs_up_is_found_however_it_is_written() {
     for (path, text, is_found) in [
-        ("disk/log.rs", "use crate::state::State;", false),
-        ("disk/log.rs", "use super::stored::Stored;", false),
-        ("disk/log.rs", "#[cfg(test)]\nmod tests {\n    use crate::serve;\n}", false),
-        ("disk/log.rs", "use crate::pipeline::Parts;", true),
-        ("disk/log.rs", "let x = crate::env::f(crate::leader::g());", true),
-        ("disk/log.rs", "use crate::{leader, state};", true),
-        ("disk/log.rs", "use crate::Server;", true),
-        ("disk/log.rs", "use super::super::leader;", true),
-        ("disk/mod.rs", "use super::leader;", true),
-        ("disk/mod.rs", "#[cfg(test)]\nmod tests;\nuse crate::leader;", true),
-        ("service/kv.rs", "use crate::pipeline::Parts;", true),
-        ("pipeline/log.rs", "use crate::service::Parts;", true),
-        ("member.rs", "", true),
+        ("server/src/disk/log.rs", "use crate::state::State;", false),
+        ("server/src/disk/log.rs", "use super::stored::Stored;", false),
+        ("server/src/disk/log.rs", "#[cfg(test)]\nmod tests {\n    use crate::serve;\n}", false),
+        ("server/src/disk/log.rs", "use crate::pipeline::Parts;", true),
+        ("server/src/disk/log.rs", "let x = crate::env::f(crate::leader::g());", true),
+        ("server/src/disk/log.rs", "use crate::{leader, state};", true),
+        ("server/src/disk/log.rs", "use crate::Server;", true),
+        ("server/src/disk/log.rs", "use super::super::leader;", true),
+        ("server/src/disk/mod.rs", "use super::leader;", true),
+        ("server/src/disk/mod.rs", "#[cfg(test)]\nmod tests;\nuse crate::leader;", true),
+        ("server/src/service/kv.rs", "use crate::pipeline::Parts;", true),
+        ("server/src/pipeline/log.rs", "use crate::service::Parts;", true),
+        ("server/src/member.rs", "", true),
+        ("sim/src/cli/commands/run.rs", "use crate::runner::plan::Plan;", false),
+        ("sim/src/triage/shrink/mod.rs", "use crate::cli::args::Parallel;", true),
+        ("sim/src/generate/load.rs", "use crate::run::lifecycle;", true),
+        ("sim/src/env/disk.rs", "use crate::config::Config;", true),
+        ("sim/src/world.rs", "", true),
+        ("sim/check/src/raft.rs", "use crate::Violation;", false),
     ] {
-        let source = Source { path: format!("server/src/{path}"), text: text.into(), is_test: false };
+        let source = Source { path: path.into(), text: text.into(), is_test: false };
         let mut found = false;
         imports_that_do_not_run_down(&source, &mut |_, _| found = true);
         assert_eq!(found, is_found, "{path}: {text}");
