@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 /// Why a command could not do its work.
 #[derive(Debug)]
-pub enum CliError {
+pub enum Error {
     /// Wrong usage or an invalid file; the text says what to do.
     Usage(String),
     /// The testbed cannot do its work on this machine, or in this build; the text says what it met.
@@ -13,17 +13,17 @@ pub enum CliError {
     Output(io::Error),
 }
 
-impl fmt::Display for CliError {
+impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CliError::Usage(message) | CliError::GaveUp(message) => f.write_str(message),
-            CliError::Output(error) => write!(f, "{error}"),
+            Error::Usage(message) | Error::GaveUp(message) => f.write_str(message),
+            Error::Output(error) => write!(f, "{error}"),
         }
     }
 }
 
-impl From<io::Error> for CliError {
-    fn from(error: io::Error) -> CliError {
-        CliError::Output(error)
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::Output(error)
     }
 }

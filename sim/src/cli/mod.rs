@@ -11,7 +11,7 @@ mod output;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::output::note;
 use crate::record::World;
 use args::{Command, parse};
@@ -33,28 +33,28 @@ pub fn main(world: &World) -> ExitCode {
 
 /// Does what `args` say and returns the exit code. Results go to `out`, progress and complaints to standard error.
 pub fn execute(args: &[String], world: &World, out: &mut dyn Write) -> u8 {
-    let salted = || crate::os::fork::check_salt().map_err(CliError::Usage);
+    let salted = || crate::os::fork::check_salt().map_err(Error::Usage);
     let result = match parse(args) {
         Ok(command) => salted().and_then(|_| obey(command, world, out)),
-        Err(help) if !help.use_stderr() => write!(out, "{help}").map(|()| true).map_err(CliError::Output),
-        Err(slip) => Err(CliError::Usage(slip.to_string())),
+        Err(help) if !help.use_stderr() => write!(out, "{help}").map(|()| true).map_err(Error::Output),
+        Err(slip) => Err(Error::Usage(slip.to_string())),
     };
     match result {
         Ok(true) => EXIT_HELD,
         Ok(false) => EXIT_FAILED,
-        Err(CliError::Usage(message) | CliError::GaveUp(message)) => {
+        Err(Error::Usage(message) | Error::GaveUp(message)) => {
             note(format_args!("{message}"));
             EXIT_USAGE
         }
         // Whoever read us has stopped: not our failure, but nobody can rely on it as success either.
-        Err(CliError::Output(error)) => {
+        Err(Error::Output(error)) => {
             note(format_args!("cannot write the results: {error}"));
             EXIT_USAGE
         }
     }
 }
 
-fn obey(command: Command, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+fn obey(command: Command, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     match command {
         Command::Run(args) => run::run(args, world, out),
         Command::CheckDeterminism(args) => determinism::check(&args, world, out),

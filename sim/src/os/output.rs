@@ -7,11 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::error::CliError;
+use crate::error::Error;
 
 /// Refuses a file that cannot be written, before hours are spent on what is to be in it. What it holds stays; where there is
 /// none, none is left behind.
-pub fn writable(path: &Path) -> Result<(), CliError> {
+pub fn writable(path: &Path) -> Result<(), Error> {
     // Pipes and devices are opened once, by who writes: a reader may be gone after the first time.
     if fs::metadata(path).is_ok_and(|is| !is.is_file() && !is.is_dir()) {
         return Ok(());
@@ -25,8 +25,8 @@ pub fn writable(path: &Path) -> Result<(), CliError> {
 }
 
 /// That a file cannot be written, and why.
-pub fn unwritable(path: &Path, error: &io::Error) -> CliError {
-    CliError::Usage(format!("cannot write {}: {error}", path.display()))
+pub fn unwritable(path: &Path, error: &io::Error) -> Error {
+    Error::Usage(format!("cannot write {}: {error}", path.display()))
 }
 
 /// A file without a name of its own yet, as readable to others as any: to take another one's place when it is whole.

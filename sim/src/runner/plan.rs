@@ -6,7 +6,7 @@ use evenkeel_scenario::{Cell, Decisions, Problem, Scenario};
 
 use super::input::{self, OUTAGES_DIR, SCENARIOS_DIR, read_text};
 use super::repro_file::Repro;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::World;
 
 /// So many cells of a matrix are named.
@@ -59,7 +59,7 @@ pub struct Plan {
 
 impl Plan {
     /// Reads and checks the files at `paths`. Each file runs with `seeds`, or with its own seeds if that is `None`.
-    pub fn new(paths: &[String], seeds: Option<Range<u64>>, world: &World) -> Result<Plan, CliError> {
+    pub fn new(paths: &[String], seeds: Option<Range<u64>>, world: &World) -> Result<Plan, Error> {
         Plan::of_cells(paths, seeds, &CellChoice::default(), world)
     }
 
@@ -69,7 +69,7 @@ impl Plan {
         seeds: Option<Range<u64>>,
         cell: &CellChoice,
         world: &World,
-    ) -> Result<Plan, CliError> {
+    ) -> Result<Plan, Error> {
         let mut files = Vec::new();
         let mut problems = Vec::new();
         for path in find(paths)? {
@@ -86,11 +86,11 @@ impl Plan {
             }
         }
         if !problems.is_empty() {
-            return Err(CliError::Usage(render_problems(&problems)));
+            return Err(Error::Usage(render_problems(&problems)));
         }
         if files.iter().all(|file| file.chosen.is_empty()) {
             let scenarios: Vec<&Scenario> = files.iter().map(|file| &file.scenario).collect();
-            return Err(CliError::Usage(no_such_cell(cell, &scenarios)));
+            return Err(Error::Usage(no_such_cell(cell, &scenarios)));
         }
         files.retain(|file| !file.chosen.is_empty());
         Ok(Plan { files })
@@ -108,7 +108,7 @@ impl Plan {
 }
 
 /// The scenario files that paths lead to; without paths those in `scenarios/`.
-pub fn find(paths: &[String]) -> Result<Vec<String>, CliError> {
+pub fn find(paths: &[String]) -> Result<Vec<String>, Error> {
     let mut default = vec![SCENARIOS_DIR.to_owned()];
     default.extend(input::is_dir(OUTAGES_DIR).then(|| OUTAGES_DIR.to_owned()));
     let mut files = Vec::new();
@@ -117,9 +117,9 @@ pub fn find(paths: &[String]) -> Result<Vec<String>, CliError> {
             files.push(path.clone());
             continue;
         }
-        let found = input::toml_files(path).map_err(|error| CliError::Usage(format!("cannot read {path}: {error}")))?;
+        let found = input::toml_files(path).map_err(|error| Error::Usage(format!("cannot read {path}: {error}")))?;
         if found.is_empty() {
-            return Err(CliError::Usage(format!("there is no scenario (*.toml) in {path}")));
+            return Err(Error::Usage(format!("there is no scenario (*.toml) in {path}")));
         }
         files.extend(found.iter().map(|path| path.display().to_string()));
     }
@@ -131,12 +131,12 @@ pub fn find(paths: &[String]) -> Result<Vec<String>, CliError> {
 type Checked = Result<Scenario, Vec<Problem>>;
 
 /// Reads one file, a scenario or a repro. Refused files come back as their problems.
-pub fn load(path: &str, world: &World) -> Result<Checked, CliError> {
+pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
     Ok(load_recorded(path, world)?.0)
 }
 
 /// As [`load`], with the choices of the run in a repro.
-fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), CliError> {
+fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
     let checked = check(&text, path, world).and_then(|scenario| {
         let late = if recorded.is_none() { scenario.check_moments() } else { Vec::new() };
@@ -146,22 +146,22 @@ fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions
 }
 
 /// The text of a file, or of the scenario with this name.
-pub fn text_of(path: &str) -> Result<String, CliError> {
+pub fn text_of(path: &str) -> Result<String, Error> {
     read_text(path).map_err(|error| {
         let near = input::nearest(path).filter(|_| error.kind() == std::io::ErrorKind::NotFound);
         let hint = near.map_or(String::new(), |near| format!("; did you mean {}?", near.display()));
-        CliError::Usage(format!("cannot read {path}: {error}{hint}"))
+        Error::Usage(format!("cannot read {path}: {error}{hint}"))
     })
 }
 
 /// The text of the scenario in a file, and if it is a repro file, the choices of its run.
-pub fn read(path: &str) -> Result<(String, Option<Decisions>), CliError> {
+pub fn read(path: &str) -> Result<(String, Option<Decisions>), Error> {
     let text = text_of(path)?;
     if !Repro::is_repro(&text) {
         return Ok((text, None));
     }
     let repro = Repro::parse(&text).and_then(|repro| Ok((repro.decisions()?, repro.run.scenario)));
-    let (decisions, scenario) = repro.map_err(|error| CliError::Usage(format!("{path} is no repro file: {error}")))?;
+    let (decisions, scenario) = repro.map_err(|error| Error::Usage(format!("{path} is no repro file: {error}")))?;
     Ok((scenario, Some(decisions)))
 }
 
@@ -178,8 +178,8 @@ pub fn check(text: &str, path: &str, world: &World) -> Checked {
 }
 
 /// [`check`], where one text that is wrong ends the command.
-pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, CliError> {
-    check(text, path, world).map_err(|problems| CliError::Usage(render_problems(&problems)))
+pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, Error> {
+    check(text, path, world).map_err(|problems| Error::Usage(render_problems(&problems)))
 }
 
 /// Problems one below the other.
@@ -196,15 +196,15 @@ pub fn cell_key(cell: &Cell) -> String {
 }
 
 /// The only cell of a scenario that was chosen.
-pub fn one_cell(scenario: &Scenario, choice: Option<&CellChoice>, path: &str) -> Result<Cell, CliError> {
+pub fn one_cell(scenario: &Scenario, choice: Option<&CellChoice>, path: &str) -> Result<Cell, Error> {
     let none = CellChoice::default();
     let choice = choice.unwrap_or(&none);
     let mut cells = scenario.cells();
     cells.retain(|cell| fits(cell, choice));
     match &cells[..] {
         [cell] => Ok(cell.clone()),
-        [] => Err(CliError::Usage(no_such_cell(choice, &[scenario]))),
-        several => Err(CliError::Usage(format!("{path}: {}", several_cells(several)))),
+        [] => Err(Error::Usage(no_such_cell(choice, &[scenario]))),
+        several => Err(Error::Usage(format!("{path}: {}", several_cells(several)))),
     }
 }
 

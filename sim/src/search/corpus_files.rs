@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::Corpus;
 use crate::generate::corpus::Entry;
 use crate::os::output::beside;
@@ -17,7 +17,7 @@ const ENTRIES: &str = "entries.ndjson";
 const PLACES: &str = "places.json";
 
 /// Writes a corpus; a reader finds the whole old one or the whole new one in each file.
-pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), CliError> {
+pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), Error> {
     fs::create_dir_all(dir)?;
     let replace = |name: &str, write: &dyn Fn(&mut dyn Write) -> std::io::Result<()>| {
         let mut file = beside(dir)?;
@@ -36,10 +36,10 @@ pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), CliError> {
 }
 
 /// Reads corpora, the later ones for what the earlier ones lack.
-pub fn load(dirs: &[PathBuf]) -> Result<Corpus, CliError> {
+pub fn load(dirs: &[PathBuf]) -> Result<Corpus, Error> {
     let mut corpus = Corpus::default();
     for dir in dirs {
-        let refused = |name: &str, error: String| CliError::Usage(format!("{}: {error}", dir.join(name).display()));
+        let refused = |name: &str, error: String| Error::Usage(format!("{}: {error}", dir.join(name).display()));
         let open =
             |name: &str| File::open(dir.join(name)).map(BufReader::new).map_err(|e| refused(name, e.to_string()));
         let hits: BTreeMap<u32, u32> =
@@ -47,7 +47,7 @@ pub fn load(dirs: &[PathBuf]) -> Result<Corpus, CliError> {
         let read = |(number, line): (usize, std::io::Result<String>)| {
             serde_json::from_str::<Entry>(&line?).map_err(|error| refused(ENTRIES, format!("line {number}: {error}")))
         };
-        let entries: Vec<Entry> = (1..).zip(open(ENTRIES)?.lines()).map(read).collect::<Result<_, CliError>>()?;
+        let entries: Vec<Entry> = (1..).zip(open(ENTRIES)?.lines()).map(read).collect::<Result<_, Error>>()?;
         corpus.merge(&hits, entries);
     }
     Ok(corpus)

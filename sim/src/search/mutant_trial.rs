@@ -13,7 +13,7 @@ use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 use super::mutant_rate::UntilFound;
 use super::unfinished::Unfinished;
 use crate::catalog::mutants::{self, Plant};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::scenario::{ENDS, parse};
 use crate::generate::{Corpus, Guide, Guided, Profile};
 use crate::os::fork::{Limits, run_all};
@@ -312,7 +312,7 @@ fn trial(
     source: Source<'_>,
     world: &World,
     score: &mut Score,
-) -> Result<(Duration, Option<Find>), CliError> {
+) -> Result<(Duration, Option<Find>), Error> {
     loop {
         while let Some(find) = trial.find(plant, score) {
             if score.confirm(&find, control(judged, &find.job, source, world)) {
@@ -331,13 +331,7 @@ fn trial(
 }
 
 /// All trials of one bug.
-pub fn try_out(
-    plant: &Plant,
-    judged: Box,
-    effort: Effort,
-    source: Source<'_>,
-    world: &World,
-) -> Result<Score, CliError> {
+pub fn try_out(plant: &Plant, judged: Box, effort: Effort, source: Source<'_>, world: &World) -> Result<Score, Error> {
     let unplanted = Planted::default();
     let mut score = Score::default();
     for number in 0..effort.trials {

@@ -3,7 +3,7 @@
 //! A search goes on over failures, which is what it is for. But where no process can be started, or each ends without an
 //! answer, it would go on for ever and come to nothing: something is wrong with this machine, or with this build.
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::{RunReport, Verdict};
 
 /// So many unfinished runs in a row end a search.
@@ -37,9 +37,9 @@ impl Unfinished {
     }
 
     /// An error when it is; `what` was run.
-    pub fn give_up(&self, what: &str) -> Result<(), CliError> {
+    pub fn give_up(&self, what: &str) -> Result<(), Error> {
         match &self.last {
-            Some((seed, message)) if self.is_hopeless() => Err(CliError::GaveUp(format!(
+            Some((seed, message)) if self.is_hopeless() => Err(Error::GaveUp(format!(
                 "GIVEN UP: {} runs of {what} in a row could not be finished, which is not the fault of their seeds. The \
                  last one, seed {seed}: {message}\n\
                  Look at memory (free -m), processes and files (ulimit -u, ulimit -n) and temporary files \

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::variants::{Change, Ground};
 use super::{draws, trace_diff};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::trace_reader::{self, Line};
 
 /// Draws before the failure of which another value is tried.
@@ -38,7 +38,7 @@ pub fn find_twin(
     lines: &[Line],
     drawn: &[draws::Drawn],
     until: Instant,
-) -> Result<Value, CliError> {
+) -> Result<Value, Error> {
     let stages = stages(ground, resolved, drawn);
     let (mut tried, mut same, mut left) = (0, 0, stages.len() as u32);
     for candidates in stages {

@@ -14,7 +14,7 @@ use super::replay::load;
 use crate::cli::args::Format;
 use crate::cli::output::table::{Table, average};
 use crate::cli::output::text::what_and_when;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::{RunReport, World};
 use crate::runner::attempt::{Attempt, LOG_EVENTS_MAX};
 use crate::runner::plan::{checked, find};
@@ -105,7 +105,7 @@ struct Figure {
 
 /// Measures and prints; true when every run ended as it should. A target that is missed is told, and no failure: it
 /// says as much about the machine.
-pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let repros = read_repros(&args.repros)?;
     let mut bench = Bench { world, figures: Vec::new(), wrong: Vec::new() };
     bench.speed(args.seeds)?;
@@ -121,10 +121,10 @@ pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<boo
 }
 
 /// Reads them before anything is measured: that takes minutes.
-fn read_repros(paths: &[String]) -> Result<Vec<(String, Repro)>, CliError> {
+fn read_repros(paths: &[String]) -> Result<Vec<(String, Repro)>, Error> {
     if let Some(path) = paths.iter().find(|path| !Path::new(path).exists() && !crate::runner::input::is_dir(path)) {
         let message = "run from the repository's root, or give repro files with --repros PATH";
-        return Err(CliError::Usage(format!("there is no {path} here: {message}")));
+        return Err(Error::Usage(format!("there is no {path} here: {message}")));
     }
     find(paths)?.into_iter().map(|file| load(&file).map(|repro| (file, repro))).collect()
 }
@@ -166,7 +166,7 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn speed(&mut self, seeds: u64) -> Result<(), CliError> {
+    fn speed(&mut self, seeds: u64) -> Result<(), Error> {
         let loaded = self.passing(self.attempts(LOADED, seeds, None)?);
         let (simulated, cpu) = (simulated(&loaded), cpu(&loaded));
         let how = format!("{seeds} seeds: three members, 50 operations/s, all oracles");
@@ -200,13 +200,13 @@ impl Bench<'_> {
     }
 
     /// The most memory that one run of so many seconds needs, in MiB.
-    fn peak(&mut self, scenario: (&str, &str), seconds: u64) -> Result<f64, CliError> {
+    fn peak(&mut self, scenario: (&str, &str), seconds: u64) -> Result<f64, Error> {
         let reports = self.passing(self.attempts(scenario, 1, Some(seconds))?);
         Ok(reports.iter().map(|report| report.memory_bytes).max().unwrap_or(0) as f64 / f64::from(1 << 20))
     }
 
     /// One process that plays for so much longer needs hardly more memory than one that does not.
-    fn memory(&mut self, name: &'static str, grows: &Growth, long: u64) -> Result<(), CliError> {
+    fn memory(&mut self, name: &'static str, grows: &Growth, long: u64) -> Result<(), Error> {
         let short = long / grows.times;
         let (before, after) = (self.peak(grows.scenario, short)?, self.peak(grows.scenario, long)?);
         self.figures.push(Figure {
@@ -221,11 +221,11 @@ impl Bench<'_> {
     }
 
     /// From the order to play a repro file to its last event: a run ends with its failure.
-    fn replay(&mut self, repros: &[(String, Repro)]) -> Result<(), CliError> {
+    fn replay(&mut self, repros: &[(String, Repro)]) -> Result<(), Error> {
         let mut slowest = (Duration::ZERO, "");
         for (file, repro) in repros {
             let began = Instant::now();
-            let attempt = Attempt::of(repro, file).map_err(CliError::Usage)?;
+            let attempt = Attempt::of(repro, file).map_err(Error::Usage)?;
             let report = attempt.run(&Extras { trace: None, window: Some(0..LOG_EVENTS_MAX) }, self.world);
             slowest = slowest.max((began.elapsed(), file.as_str()));
             if !as_expected(repro, &report) {
@@ -243,7 +243,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn attempts(&self, (file, text): (&str, &str), seeds: u64, seconds: Option<u64>) -> Result<Vec<Attempt>, CliError> {
+    fn attempts(&self, (file, text): (&str, &str), seeds: u64, seconds: Option<u64>) -> Result<Vec<Attempt>, Error> {
         let scenario = checked(text, file, self.world)?;
         let attempt = |seed| {
             let mut resolved = scenario.resolve(&scenario.cells()[0], &mut Decisions::new(seed));

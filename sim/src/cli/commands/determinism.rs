@@ -15,7 +15,7 @@ use crate::cli::args::{Parallel, Selection};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, count};
 use crate::cli::output::text::{failure, replay_command};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::fork::{Place, SALT, poll_readable, set_nonblocking, with_fixed_layout};
 use crate::record::trace::{CHECKPOINT_EVENTS, ChainSummary, Window};
 use crate::record::{RunReport, Verdict, World};
@@ -43,7 +43,7 @@ pub struct CheckArgs {
 }
 
 /// Runs a selection twice; true when every run was the same both times.
-pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
     let orders = Orders {
         files: plan.files.iter().map(|file| file.path.clone()).collect(),
@@ -134,7 +134,7 @@ fn surroundings(twins: &[Greeting; 2]) -> Vec<String> {
 }
 
 /// Hands the same orders to two fresh processes in different surroundings, and each pair of answers to `pair`.
-fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[Greeting; 2], CliError> {
+fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[Greeting; 2], Error> {
     let mut workers = [Worker::start(orders, Twin::Plain)?, Worker::start(orders, Twin::Moved)?];
     let mut waiting: [BTreeMap<(usize, usize, u64), Answer>; 2] = Default::default();
     while workers.iter().any(|worker| worker.answers.is_some()) {
@@ -157,10 +157,10 @@ fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[G
         dead |= !worker.process.wait()?.success();
     }
     if dead || waiting.iter().any(|waiting| !waiting.is_empty()) {
-        return Err(CliError::Usage("a worker process ended before its work was done".to_owned()));
+        return Err(Error::Usage("a worker process ended before its work was done".to_owned()));
     }
     let [first, second] = workers.map(|worker| worker.greeting);
-    first.zip(second).map(Into::into).ok_or_else(|| CliError::Usage("a worker process did not say a word".to_owned()))
+    first.zip(second).map(Into::into).ok_or_else(|| Error::Usage("a worker process did not say a word".to_owned()))
 }
 
 /// Which of the two.
@@ -234,7 +234,7 @@ impl Worker {
 }
 
 /// Says where two runs of one seed parted.
-fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), CliError> {
+fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
     if matches!(first.report.verdict, Verdict::Error { .. }) {
         out.write_all(failure(&first.report).as_bytes())?;
         return Ok(());

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::merge;
 use crate::cli::args::Selection;
 use crate::cli::output::campaign::wanted;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::output::{note, unwritable, writable};
 use crate::os::program::SIM;
 use crate::record::{Verdict, World, trace_reader};
@@ -42,7 +42,7 @@ pub struct ExportArgs {
 }
 
 /// Writes a run in the format of another tool.
-pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.out.as_deref().map(writable).transpose()?;
     let scratch = tempfile::tempdir()?;
     let traced = if args.file.extension().is_some_and(|extension| extension == "toml") {
@@ -52,7 +52,7 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
     } else {
         args.file.clone()
     };
-    let refused = |error: std::io::Error| CliError::Usage(format!("{}: {error}", args.file.display()));
+    let refused = |error: std::io::Error| Error::Usage(format!("{}: {error}", args.file.display()));
     let model = understand(&trace_reader::read(&traced).map_err(refused)?);
     match &args.out {
         None => write(&model, args.format, out)?,
@@ -65,7 +65,7 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
     Ok(true)
 }
 
-fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), CliError> {
+fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     let mut selection = Selection::of(vec![args.file.display().to_string()]);
     selection.seed = args.seed;
     let plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
@@ -74,7 +74,7 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), CliError> {
     let jobs: Vec<_> = jobs.into_iter().filter(|job| args.seed.is_some() || job.seed == file.seeds.start).collect();
     let [job] = jobs[..] else {
         let cells: Vec<_> = file.chosen.iter().map(|cell| file.cells[*cell].clone()).collect();
-        return Err(CliError::Usage(format!("{}: {}", file.path, several_cells(&cells))));
+        return Err(Error::Usage(format!("{}: {}", file.path, several_cells(&cells))));
     };
     let extras = Extras { trace: Some(path.to_owned()), ..Extras::default() };
     let mut cut = None;
@@ -83,7 +83,7 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), CliError> {
             cut = Some(message.clone());
         }
     });
-    cut.map_or(Ok(()), |message| Err(CliError::Usage(format!("the run did not come to its end: {message}"))))
+    cut.map_or(Ok(()), |message| Err(Error::Usage(format!("the run did not come to its end: {message}"))))
 }
 
 /// What to show.
@@ -101,7 +101,7 @@ pub struct CampaignArgs {
 }
 
 /// Writes a campaign as a page.
-pub fn campaign(args: &CampaignArgs, world: &World) -> Result<bool, CliError> {
+pub fn campaign(args: &CampaignArgs, world: &World) -> Result<bool, Error> {
     writable(&args.report)?;
     let gallery = args.gallery.as_deref().map(gallery).transpose()?.unwrap_or_default();
     let mut summary = Summary::default();
@@ -142,8 +142,8 @@ fn links(scenario: &Path, page: &Path) -> Vec<(String, &'static str)> {
 }
 
 /// The lines of `mutants --format json`. A file without any is another one.
-fn gallery(path: &Path) -> Result<Vec<Value>, CliError> {
-    let refused = |error: String| CliError::Usage(format!("{}: {error}", path.display()));
+fn gallery(path: &Path) -> Result<Vec<Value>, Error> {
+    let refused = |error: String| Error::Usage(format!("{}: {error}", path.display()));
     let file = File::open(path).map_err(|error| refused(error.to_string()))?;
     let read = |(number, line): (usize, std::io::Result<String>)| {
         serde_json::from_str(&line?).map_err(|error| refused(format!("line {number}: {error}")))

@@ -20,7 +20,7 @@ use evenkeel_scenario::{Selector, nearest};
 use crate::cli::args::{self, Parallel};
 use crate::cli::output::campaign;
 use crate::cli::output::progress::Progress;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::scenario::parse;
 use crate::generate::{Draft, Guide, Guided, Profile, draft, generate};
 use crate::os::interrupt;
@@ -92,7 +92,7 @@ pub struct Source {
 
 impl Source {
     /// The bugs, if they exist.
-    fn planted(&self, world: &World) -> Result<Planted, CliError> {
+    fn planted(&self, world: &World) -> Result<Planted, Error> {
         let known = (world.mutants)();
         let plant = |name: &String| {
             if known.contains(&name.as_str()) {
@@ -100,7 +100,7 @@ impl Source {
             }
             let hint = nearest(name, known.iter().copied())
                 .map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
-            Err(CliError::Usage(format!("unknown mutant \"{name}\"{hint}; all of them: {SIM} mutants --list")))
+            Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; all of them: {SIM} mutants --list")))
         };
         self.mutant.iter().map(plant).collect::<Result<_, _>>().map(Planted)
     }
@@ -143,10 +143,10 @@ pub struct FuzzArgs {
 }
 
 /// Runs a campaign; true when nothing failed.
-pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let planted = args.source.planted(world)?;
     let profile = args.source.profile;
-    let begin = || Ok::<_, CliError>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
+    let begin = || Ok::<_, Error>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
     let guide = args.guided.then(begin).transpose()?;
     let keep = Keep::begin(args.out.as_deref())?;
     Build::current(); // What runs here, and not what the sources will be when something fails.
@@ -213,7 +213,7 @@ struct Search<'a> {
     /// It was ended from outside, before its last seed.
     is_cut: bool,
     unfinished: Unfinished,
-    written: Result<(), CliError>,
+    written: Result<(), Error>,
 }
 
 impl<'a> Search<'a> {
@@ -326,7 +326,7 @@ impl<'a> Search<'a> {
     }
 
     /// Writes what is to be kept, when nothing is under way any more.
-    fn save(&mut self) -> Result<(), CliError> {
+    fn save(&mut self) -> Result<(), Error> {
         std::mem::replace(&mut self.written, Ok(()))?;
         let Shard { index, of } = self.args.shard;
         let shard = result_footer::Shard { campaign: self.campaign.clone(), first: self.args.first, of, index };
@@ -354,7 +354,7 @@ pub struct GenerateArgs {
 }
 
 /// Prints the scenario of a seed.
-pub fn print(args: &GenerateArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn print(args: &GenerateArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let planted = args.source.planted(world)?;
     out.write_all(draft(args.source.profile, args.seed, &planted).text().as_bytes())?;
     Ok(true)

@@ -5,7 +5,7 @@ use std::io::Write;
 use evenkeel_scenario::Scenario;
 
 use crate::cli::output::table::Table;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::World;
 use crate::runner::input::{bundled_names, bundled_text};
 use crate::runner::plan::{find, load, render_problems, text_of};
@@ -19,7 +19,7 @@ pub struct LintArgs {
 }
 
 /// Checks files; every problem of every file is told.
-pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let files = find(paths)?;
     let mut problems = Vec::new();
     for path in &files {
@@ -28,7 +28,7 @@ pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool
         }
     }
     if !problems.is_empty() {
-        return Err(CliError::Usage(render_problems(&problems)));
+        return Err(Error::Usage(render_problems(&problems)));
     }
     let noun = if files.len() == 1 { "file" } else { "files" };
     writeln!(out, "{} {noun}, no problems", files.len())?;
@@ -44,14 +44,14 @@ pub struct SchemaArgs {
 }
 
 /// Prints the schema.
-pub fn schema(args: &SchemaArgs, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn schema(args: &SchemaArgs, out: &mut dyn Write) -> Result<bool, Error> {
     let text = if args.repro { crate::runner::repro_schema::text() } else { evenkeel_scenario::schema::text() };
     out.write_all(text.as_bytes())?;
     Ok(true)
 }
 
 /// Names the points in the code.
-pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["point", "where"]);
     for (name, place) in world.points {
         table.row([(*name).to_owned(), (*place).to_owned()]);
@@ -61,7 +61,7 @@ pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
 }
 
 /// Names the limits.
-pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["limit", ">usual", ">least", "what it bounds"]);
     for limit in (world.limits)() {
         table.row([limit.name.to_owned(), limit.usual.to_string(), limit.least.to_string(), limit.about]);
@@ -71,7 +71,7 @@ pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
 }
 
 /// Names the scenarios.
-pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["scenario", ">cells", ">seeds", "about"]);
     let mut problems = Vec::new();
     let paths = if bundled { bundled_names().collect() } else { find(&[])? };
@@ -88,12 +88,12 @@ pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, CliError> {
         }
     }
     out.write_all(table.render().as_bytes())?;
-    if problems.is_empty() { Ok(true) } else { Err(CliError::Usage(render_problems(&problems))) }
+    if problems.is_empty() { Ok(true) } else { Err(Error::Usage(render_problems(&problems))) }
 }
 
 /// Prints a scenario as it came with the program: not from the disk, where a shell may just have emptied the file to write
 /// it there.
-pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, Error> {
     out.write_all(bundled_text(name).map_or_else(|| text_of(name), Ok)?.as_bytes())?;
     Ok(true)
 }

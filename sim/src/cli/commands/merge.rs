@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf, absolute};
 use serde::de::IgnoredAny;
 
 use crate::cli::output::campaign;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::output::{beside, writable};
 use crate::os::program::SIM;
 use crate::record::World;
@@ -39,7 +39,7 @@ pub struct MergeArgs {
 
 /// Puts the results of parts together; true when nothing failed, what was run twice was the same both times, and no
 /// part is missing.
-pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.out.as_deref().map(writable).transpose()?;
     let mut summary = Summary::default();
     let mut twice = Twice::default();
@@ -118,7 +118,7 @@ impl Twice {
         }
     }
 
-    fn tell(&self, files: &[PathBuf], out: &mut dyn Write) -> Result<(), CliError> {
+    fn tell(&self, files: &[PathBuf], out: &mut dyn Write) -> Result<(), Error> {
         let Twice { same, different, incomparable, .. } = self;
         let all = same + different + incomparable;
         if all == 0 {
@@ -152,7 +152,7 @@ impl Twice {
 
 /// Reads a file of results line by line: each run, and the byte it begins at. Paths in it become those from here. Tells the
 /// parts that it holds: one, unless somebody put files together.
-pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, CliError> {
+pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, Error> {
     let mut file = open(path)?;
     let (mut parts, mut runs) = (Vec::new(), 0);
     let (mut bytes, mut at, mut number) = (Vec::new(), 0, 0_u64);
@@ -191,12 +191,12 @@ fn write(
     files: &[PathBuf],
     lines: impl Iterator<Item = (usize, u64)>,
     closing: impl FnOnce(u64) -> Option<Closing>,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let failed = |error| refused(path, &format!("cannot be written: {error}"));
     let mut out = BufWriter::new(beside(folder).map_err(failed)?);
     let mut open: Vec<(BufReader<File>, u64)> =
-        files.iter().map(|path| Ok((self::open(path)?, 0))).collect::<Result<_, CliError>>()?;
+        files.iter().map(|path| Ok((self::open(path)?, 0))).collect::<Result<_, Error>>()?;
     let (mut text, mut runs) = (String::new(), 0);
     for (place, at) in lines {
         let (file, next) = &mut open[place];
@@ -220,7 +220,7 @@ fn write(
     Ok(())
 }
 
-fn open(path: &Path) -> Result<BufReader<File>, CliError> {
+fn open(path: &Path) -> Result<BufReader<File>, Error> {
     if path.is_dir() {
         return Err(refused(path, "is a directory; its results are in results.ndjson"));
     }
@@ -234,6 +234,6 @@ fn parse(text: &str, path: &Path) -> Result<Line, String> {
     Ok(line)
 }
 
-fn refused(path: &Path, error: &str) -> CliError {
-    CliError::Usage(format!("{}: {error}", path.display()))
+fn refused(path: &Path, error: &str) -> Error {
+    Error::Usage(format!("{}: {error}", path.display()))
 }

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::catalog::mutants::{GALLERY, Origin, Plant};
 use crate::cli::args::{Format, Parallel};
 use crate::cli::output::table::{Table, duration};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::{self, Profile};
 use crate::os::output::note;
 use crate::record::World;
@@ -84,7 +84,7 @@ fn planted(name: &str) -> Result<&'static Plant, String> {
 
 /// Tries the gallery out and says what came of it. True when every known bug that was tried is found, and nothing
 /// harmless.
-pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if args.list {
         let mut table = Table::new(&["name", "from", "what it does"]);
         for plant in GALLERY {
@@ -100,7 +100,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         return Ok(true);
     }
     let fixed = args.scenario.as_deref().map(|path| plan::load(path, world)).transpose()?;
-    let fixed = fixed.transpose().map_err(|problems| CliError::Usage(plan::render_problems(&problems)))?;
+    let fixed = fixed.transpose().map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
     if let Some(cells) = fixed.as_ref().map(Scenario::cells).filter(|cells| 1 < cells.len()) {
         let first = plan::cell_key(&cells[0]);
         note(format_args!("of {} cells of its matrix the first is played: {first}", cells.len()));

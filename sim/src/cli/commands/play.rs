@@ -2,7 +2,7 @@
 
 use std::io::{self, Read, Write};
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::World;
 use crate::record::real_outcome::Orders;
 
@@ -10,21 +10,21 @@ use crate::record::real_outcome::Orders;
 pub const COMMAND: &str = "play";
 
 /// Plays what is ordered on standard input.
-pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
     let orders: Orders =
-        serde_json::from_str(&text).map_err(|error| CliError::Usage(format!("these are no orders: {error}")))?;
+        serde_json::from_str(&text).map_err(|error| Error::Usage(format!("these are no orders: {error}")))?;
     answer(&orders, world, out)
 }
 
 #[cfg(madsim)]
-fn answer(_: &Orders, _: &World, _: &mut dyn Write) -> Result<bool, CliError> {
-    Err(CliError::Usage("this build simulates; another one plays".to_owned()))
+fn answer(_: &Orders, _: &World, _: &mut dyn Write) -> Result<bool, Error> {
+    Err(Error::Usage("this build simulates; another one plays".to_owned()))
 }
 
 #[cfg(not(madsim))]
-fn answer(orders: &Orders, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+fn answer(orders: &Orders, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     use crate::record::real_outcome::Played;
     use crate::run::real;
     use crate::runner::plan::Plan;
@@ -33,7 +33,7 @@ fn answer(orders: &Orders, world: &World, out: &mut dyn Write) -> Result<bool, C
     let plan = Plan::new(std::slice::from_ref(&orders.path), None, world)?;
     let file = &plan.files[0];
     let Some(cell) = file.cells.get(orders.cell) else {
-        return Err(CliError::Usage(format!("{} has no cell number {}", orders.path, orders.cell)));
+        return Err(Error::Usage(format!("{} has no cell number {}", orders.path, orders.cell)));
     };
     let mut skipped = Vec::new();
     let report = run_with(&file.scenario, cell, orders.seed, &Extras::default(), |input| {

@@ -18,7 +18,7 @@ use super::play;
 use crate::cli::args::Format;
 use crate::cli::output::parity;
 use crate::cli::output::progress::Progress;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate;
 use crate::os::fork::poll_readable;
 use crate::record::real_outcome::{Orders, Played};
@@ -47,8 +47,8 @@ pub fn run(
     format: Format,
     world: &World,
     out: &mut dyn Write,
-) -> Result<bool, CliError> {
-    let server = server.canonicalize().map_err(|error| CliError::Usage(format!("{}: {error}", server.display())))?;
+) -> Result<bool, Error> {
+    let server = server.canonicalize().map_err(|error| Error::Usage(format!("{}: {error}", server.display())))?;
     if seeds.is_none() {
         plan.files.iter_mut().for_each(|file| file.seeds.end = file.seeds.start + 1);
     }
@@ -127,9 +127,9 @@ fn cargo(verb: &str) -> Command {
 }
 
 #[cfg(madsim)]
-fn build_player() -> Result<(), CliError> {
+fn build_player() -> Result<(), Error> {
     if crate::os::program::is_installed() {
-        return Err(CliError::Usage(
+        return Err(Error::Usage(
             "--real builds a second program: clone the repository, and use `cargo sim` there".into(),
         ));
     }
@@ -140,9 +140,9 @@ fn build_player() -> Result<(), CliError> {
     match cargo("build").status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
-            Err(CliError::Usage(format!("the player cannot be built ({status}): is this the repository's folder?")))
+            Err(Error::Usage(format!("the player cannot be built ({status}): is this the repository's folder?")))
         }
-        Err(error) => Err(CliError::Usage(format!("the player cannot be built: {error}"))),
+        Err(error) => Err(Error::Usage(format!("the player cannot be built: {error}"))),
     }
 }
 
@@ -155,7 +155,7 @@ fn player() -> io::Result<Command> {
 
 /// This build plays.
 #[cfg(not(madsim))]
-fn build_player() -> Result<(), CliError> {
+fn build_player() -> Result<(), Error> {
     Ok(())
 }
 
@@ -182,7 +182,7 @@ struct Player {
 }
 
 impl Player {
-    fn start(orders: &Orders, patience: Duration) -> Result<Player, CliError> {
+    fn start(orders: &Orders, patience: Duration) -> Result<Player, Error> {
         let mut command = player()?;
         crate::os::fork::dies_with_its_parent(&mut command);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -192,7 +192,7 @@ impl Player {
     }
 
     /// What it played. One that hangs or dies has played nothing, which is the failure of its run and of no other.
-    fn end(mut self, cell: &Cell) -> Result<Played, CliError> {
+    fn end(mut self, cell: &Cell) -> Result<Played, Error> {
         let nothing = |why| {
             let report = unfinished(&self.orders.path, cell, self.orders.seed, why);
             Played { report, skipped: Vec::new() }

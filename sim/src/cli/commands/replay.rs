@@ -13,7 +13,7 @@ use self::until::Until;
 use crate::cli::args::Parallel;
 use crate::cli::output::page::{self, PageArgs, Shown};
 use crate::cli::output::text::{quoted, what_and_when, what_and_where};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate;
 use crate::os::output::{note, writable};
 use crate::os::program::SIM;
@@ -69,15 +69,15 @@ pub struct OneRun {
 }
 
 /// Replays a repro and compares; true when it ends as the file says, and passes without the bug planted in it.
-pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if is_dir(&args.file) {
         if args.until.is_some() || args.trace.is_some() || args.page.report.is_some() {
-            return Err(CliError::Usage(format!("{} is a directory: these options need one file", args.file)));
+            return Err(Error::Usage(format!("{} is a directory: these options need one file", args.file)));
         }
         return dir::replay(Path::new(&args.file), args.parallel.jobs(), world, out);
     }
     let repro = load(&args.file)?;
-    let attempt = Attempt::of(&repro, &args.file).map_err(CliError::Usage)?;
+    let attempt = Attempt::of(&repro, &args.file).map_err(Error::Usage)?;
     args.trace.iter().chain(&args.page.report).try_for_each(|path| writable(path))?;
     let window: Window = 0..LOG_EVENTS_MAX;
     let scratch = tempfile::tempdir()?;
@@ -87,7 +87,7 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
         write_page(&attempt, &report, trace, args.page.report_seconds, page, world)?;
     }
     if let Some(until) = &args.until {
-        let end = until.count(&report).map_err(|wrong| CliError::Usage(format!("--until: {wrong}")))?;
+        let end = until.count(&report).map_err(|wrong| Error::Usage(format!("--until: {wrong}")))?;
         for (n, line) in report.window[..end].iter().enumerate().skip(end.saturating_sub(LINES_SHOWN as usize)) {
             writeln!(out, "  {n:>6} {line}")?;
         }
@@ -142,7 +142,7 @@ pub fn write_page(
     seconds: u64,
     to: &Path,
     world: &World,
-) -> Result<(), CliError> {
+) -> Result<(), Error> {
     let scenario = checked(&attempt.text, &attempt.file, world)?;
     let shown = Shown {
         scenario: &scenario,
@@ -165,7 +165,7 @@ fn other_seed(repro: &Repro, attempt: &Attempt, world: &World) -> Option<u64> {
 }
 
 /// Tells the story of a run.
-pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let attempt = attempt(&run, world)?;
     let (report, events) = attempt.run_told(world)?;
     if let Some(message) = unfinished(&report) {
@@ -187,7 +187,7 @@ fn unfinished(report: &RunReport) -> Option<&str> {
 }
 
 /// The same run without the bugs that are planted in it, if there are any.
-pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, CliError> {
+pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Error> {
     let scenario = checked(&attempt.text, &attempt.file, world)?;
     let mut resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut attempt.decisions.clone());
     let planted = std::mem::take(&mut resolved.cluster.mutants);
@@ -195,19 +195,16 @@ pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Cl
 }
 
 /// Reads a repro file.
-pub fn load(path: &str) -> Result<Repro, CliError> {
+pub fn load(path: &str) -> Result<Repro, Error> {
     let text = plan::text_of(path)?;
     if !Repro::is_repro(&text) {
-        return Err(CliError::Usage(format!(
-            "{path} is no repro file; next, for a scenario: {SIM} run {}",
-            quoted(path)
-        )));
+        return Err(Error::Usage(format!("{path} is no repro file; next, for a scenario: {SIM} run {}", quoted(path))));
     }
-    Repro::parse(&text).map_err(|error| CliError::Usage(format!("{path} is no repro file: {error}")))
+    Repro::parse(&text).map_err(|error| Error::Usage(format!("{path} is no repro file: {error}")))
 }
 
 /// That run. Of a repro file with a seed of its own choice, as `run` does it: another run of its scenario.
-pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, CliError> {
+pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
     let OneRun { file: path, seed, cell } = run;
     let (text, recorded) = plan::read(path)?;
     let scenario = checked(&text, path, world)?;
@@ -224,7 +221,7 @@ pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, CliError> {
         (None, Some(seed)) => Decisions::new(*seed),
         (_, None) => match scenario.seed_range() {
             seeds if seeds.end - seeds.start == 1 => Decisions::new(seeds.start),
-            _ => return Err(CliError::Usage(format!("{path} is a scenario: give its --seed"))),
+            _ => return Err(Error::Usage(format!("{path} is a scenario: give its --seed"))),
         },
     };
     let text = generate::resolve(&scenario, &cell, &mut decisions.clone()).to_toml();

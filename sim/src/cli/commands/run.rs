@@ -12,7 +12,7 @@ use crate::cli::args::{Format, Parallel, Selection};
 use crate::cli::output::page::{self, PageArgs};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::{json, text};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::output::{note, writable};
 use crate::record::{RunReport, World};
 use crate::runner::aggregate::{Scope, Told, judge_file, means, summary};
@@ -113,14 +113,14 @@ pub struct RunArgs {
 }
 
 /// Runs a selection and says what came of it; true when everything held.
-pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let RunArgs { selection, cell, parallel, format, strict, trace, page, real } = args;
     let plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
     if let Some(server) = real {
         if page.report.is_some() {
             let message = "--report shows a simulated run: give it without --real for the page, and with --real \
                            --format json for all that the real servers showed";
-            return Err(CliError::Usage(message.to_owned()));
+            return Err(Error::Usage(message.to_owned()));
         }
         return real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out);
     }
@@ -128,7 +128,7 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Cl
     if trace.is_some() && all.len() != 1 {
         let message =
             format!("--trace needs a single run, these are {}: give --seed and, with a matrix, --cell", all.len());
-        return Err(CliError::Usage(message));
+        return Err(Error::Usage(message));
     }
     trace.iter().chain(&page.report).try_for_each(|path| writable(path))?;
     let start = Instant::now();
@@ -165,7 +165,7 @@ fn execute(
     format: Format,
     world: &World,
     out: &mut dyn Write,
-) -> Result<Vec<FileResult>, CliError> {
+) -> Result<Vec<FileResult>, Error> {
     let mut results: Vec<FileResult> = plan
         .files
         .iter()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::replay::{OneRun, attempt};
 use crate::cli::args::Parallel;
 use crate::cli::output::text::quoted_path;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::interrupt;
 use crate::os::output::{note, unwritable, writable};
 use crate::os::program::SIM;
@@ -35,14 +35,14 @@ pub struct ShrinkArgs {
 }
 
 /// Shrinks a failing run to a repro file; false when the run does not fail.
-pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.out.as_deref().map(writable).transpose()?;
     let attempt = attempt(&args.run, world)?;
     let file = std::fs::canonicalize(&args.run.file).ok();
     let is_in_place = file.is_some() && args.out.as_ref().and_then(|out| std::fs::canonicalize(out).ok()) == file;
     if is_in_place && !Repro::is_repro(&read_text(&args.run.file)?) {
         let message = format!("{} would be lost: give --out another name, for the repro file", args.run.file);
-        return Err(CliError::Usage(message));
+        return Err(Error::Usage(message));
     }
     interrupt::heed()?;
     let scenario = checked(&attempt.text, &args.run.file, world)?;
@@ -53,8 +53,8 @@ pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     };
     let outcome = match shrink(&scenario, &scenario.cells()[0], &attempt.decisions, world, limits) {
         Ok(outcome) => outcome,
-        Err(ShrinkError::Broken(message)) => return Err(CliError::Usage(message)),
-        Err(ShrinkError::Trace(error)) => return Err(CliError::Output(error)),
+        Err(ShrinkError::Broken(message)) => return Err(Error::Usage(message)),
+        Err(ShrinkError::Trace(error)) => return Err(Error::Output(error)),
         Err(error) => {
             writeln!(out, "{}: {}", args.run.file, why_not(&error))?;
             return Ok(false);

@@ -7,7 +7,7 @@ use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::fork::Place;
 use crate::record::trace::Window;
 use crate::record::{RunReport, World};
@@ -49,11 +49,11 @@ pub struct Answer {
 }
 
 /// Runs the orders on standard input.
-pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
     let orders: Orders =
-        serde_json::from_str(&text).map_err(|error| CliError::Usage(format!("these are no orders: {error}")))?;
+        serde_json::from_str(&text).map_err(|error| Error::Usage(format!("these are no orders: {error}")))?;
     let plan = Plan::new(&orders.files, None, world)?;
     let jobs = orders.jobs.into_iter().map(|(file, cell, seed)| Job { file, cell, seed });
     let extras = Extras { trace: None, window: orders.window };

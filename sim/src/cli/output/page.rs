@@ -9,7 +9,7 @@ use evenkeel_scenario::{Cell, Decisions, Scenario};
 use serde_json::Value;
 
 use super::text::replay_command;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate;
 use crate::os::output::unwritable;
 use crate::record::signature::Signature;
@@ -36,7 +36,7 @@ pub struct PageArgs {
 }
 
 /// Writes the page of one run of a plan.
-pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), CliError> {
+pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: &World) -> Result<(), Error> {
     let scratch = tempfile::tempdir()?;
     let traced = scratch.path().join("trace.ndjson");
     let extras = Extras { trace: Some(traced.clone()), ..Extras::default() };
@@ -57,7 +57,7 @@ pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: 
 }
 
 /// Writes the page of a run that was played with a trace.
-pub fn write_page(shown: &Shown<'_>, path: &Path, world: &World) -> Result<(), CliError> {
+pub fn write_page(shown: &Shown<'_>, path: &Path, world: &World) -> Result<(), Error> {
     let page = page(shown, world)?;
     fs::write(path, page).map_err(|error| unwritable(path, &error))
 }
@@ -81,7 +81,7 @@ pub struct Shown<'a> {
 }
 
 /// The page of a run.
-fn page(shown: &Shown<'_>, world: &World) -> Result<String, CliError> {
+fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
     let Shown { scenario, cell, report, traced, .. } = *shown;
     let lines = trace_reader::read(traced)?;
     let events = events::read(BufReader::new(fs::File::open(traced)?))?;

@@ -14,7 +14,7 @@ use super::keep::{First, Found};
 use crate::cli::commands::replay;
 use crate::cli::commands::shrink::{sizes, why_not};
 use crate::cli::output::text::quoted_path;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::scenario::parse;
 use crate::os::output::note;
 use crate::os::program::SIM;
@@ -72,7 +72,7 @@ pub fn shrunk(first: &First, time: Duration, parallel: usize, world: &World) -> 
 }
 
 /// What came of it, or the error or panic that ended it, in words.
-fn caught<T>(work: impl FnOnce() -> Result<T, CliError>) -> Result<T, String> {
+fn caught<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, String> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(panic) => {
@@ -82,7 +82,7 @@ fn caught<T>(work: impl FnOnce() -> Result<T, CliError>) -> Result<T, String> {
     }
 }
 
-fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> Result<Told, CliError> {
+fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> Result<Told, Error> {
     let First { draft, found, .. } = first;
     let scenario = parse(draft);
     let limits = Limits { parallel, time, tell: &mut |line| note(format_args!("  {line}")) };
@@ -92,14 +92,14 @@ fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> R
     };
     let path = found.shrunk();
     fs::write(&path, outcome.repro.to_toml())
-        .map_err(|error| CliError::Usage(format!("cannot write {}: {error}", path.display())))?;
+        .map_err(|error| Error::Usage(format!("cannot write {}: {error}", path.display())))?;
     let page = caught(|| write_page(&outcome.repro, &path, &found.path(PAGE), world));
     Ok(Told::Shrunk { sizes: sizes(&outcome), no_page: page.err() })
 }
 
 /// Plays what the file `path` holds once more, and shows it.
-fn write_page(repro: &Repro, path: &Path, html: &Path, world: &World) -> Result<(), CliError> {
-    let attempt = Attempt::of(repro, &path.display().to_string()).map_err(CliError::Usage)?;
+fn write_page(repro: &Repro, path: &Path, html: &Path, world: &World) -> Result<(), Error> {
+    let attempt = Attempt::of(repro, &path.display().to_string()).map_err(Error::Usage)?;
     let traced = tempfile::NamedTempFile::new()?;
     let report = attempt.run(&Extras { trace: Some(traced.path().to_owned()), window: None }, world);
     replay::write_page(&attempt, &report, traced.path(), PAGE_SECONDS, html, world)

@@ -13,7 +13,7 @@ use evenkeel_scenario::Cell;
 use super::first::Told;
 use super::place::{self, FAILURES, Place};
 use crate::cli::output::text::quoted_path;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::generate::Draft;
 use crate::generate::scenario::parse;
 use crate::os::program::SIM;
@@ -94,7 +94,7 @@ pub struct First {
 
 impl Keep {
     /// Makes the directory ready, if one is given.
-    pub fn begin(dir: Option<&Path>) -> Result<Keep, CliError> {
+    pub fn begin(dir: Option<&Path>) -> Result<Keep, Error> {
         let place = dir.map(place::ready).transpose()?;
         Ok(Keep { dir: dir.map(Path::to_owned), place, kinds: BTreeMap::new() })
     }
@@ -106,7 +106,7 @@ impl Keep {
         line: &mut Line,
         report: &RunReport,
         draft: impl FnOnce() -> Draft,
-    ) -> Result<Option<First>, CliError> {
+    ) -> Result<Option<First>, Error> {
         let kept = match &line.failure {
             Some(failure) => self.failure(failure.clone(), line, report, draft)?,
             None => None,
@@ -132,7 +132,7 @@ impl Keep {
         line: &Line,
         report: &RunReport,
         draft: impl FnOnce() -> Draft,
-    ) -> Result<Option<(First, bool)>, CliError> {
+    ) -> Result<Option<(First, bool)>, Error> {
         let failures = self.dir()?.join(FAILURES);
         let kind = self.kinds.entry(signature.clone()).or_default();
         kind.runs += 1;
@@ -159,7 +159,7 @@ impl Keep {
         Ok(Some((First { signature, draft, found }, kind.found.len() == 1)))
     }
 
-    fn dir(&mut self) -> Result<&Path, CliError> {
+    fn dir(&mut self) -> Result<&Path, Error> {
         if self.dir.is_none() {
             let dir = tempfile::Builder::new().prefix("evenkeel-fuzz-").tempdir()?.keep();
             fs::create_dir(dir.join(FAILURES))?;
@@ -206,7 +206,7 @@ impl Keep {
     }
 
     /// Writes the last line of the results.
-    pub fn close(&mut self, closing: Closing) -> Result<(), CliError> {
+    pub fn close(&mut self, closing: Closing) -> Result<(), Error> {
         if let Some(Place { results, .. }) = &mut self.place {
             serde_json::to_writer(&mut *results, &closing).map_err(io::Error::from)?;
             results.write_all(b"\n")?;
@@ -215,7 +215,7 @@ impl Keep {
     }
 
     /// Writes what is held back.
-    pub fn flush(&mut self) -> Result<(), CliError> {
+    pub fn flush(&mut self) -> Result<(), Error> {
         Ok(self.place.as_mut().map_or(Ok(()), |place| place.results.flush())?)
     }
 }

@@ -8,7 +8,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::output::note;
 
 /// The file of results.
@@ -29,8 +29,8 @@ pub struct Place {
 }
 
 /// Makes the directory ready, which no other campaign may be writing to.
-pub fn ready(dir: &Path) -> Result<Place, CliError> {
-    let failed = |error: io::Error| CliError::Usage(format!("cannot write to {}: {error}", dir.display()));
+pub fn ready(dir: &Path) -> Result<Place, Error> {
+    let failed = |error: io::Error| Error::Usage(format!("cannot write to {}: {error}", dir.display()));
     fs::create_dir_all(dir).map_err(failed)?;
     let lock = locked(dir)?;
     let (results, failures) = (dir.join(RESULTS), dir.join(FAILURES));
@@ -45,13 +45,13 @@ pub fn ready(dir: &Path) -> Result<Place, CliError> {
     Ok(Place { results: BufWriter::new(results), _lock: lock })
 }
 
-fn locked(dir: &Path) -> Result<File, CliError> {
-    let failed = |error: io::Error| CliError::Usage(format!("cannot write to {}: {error}", dir.display()));
+fn locked(dir: &Path) -> Result<File, Error> {
+    let failed = |error: io::Error| Error::Usage(format!("cannot write to {}: {error}", dir.display()));
     let file = File::open(dir).map_err(failed)?;
     match file.try_lock() {
         // Where directories cannot be locked, two campaigns in one are not found out.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(CliError::Usage(format!(
+        Err(TryLockError::WouldBlock) => Err(Error::Usage(format!(
             "another campaign is writing to {}: give each one, and each shard, a directory of its own",
             dir.display()
         ))),
@@ -63,16 +63,16 @@ fn count(dir: &Path) -> io::Result<usize> {
 }
 
 /// A new directory for what is there.
-fn earlier(dir: &Path) -> Result<PathBuf, CliError> {
+fn earlier(dir: &Path) -> Result<PathBuf, Error> {
     for number in 1..=EARLIER_MAX {
         let path = dir.join(format!("earlier-{number}"));
         match fs::create_dir(&path) {
             Ok(()) => return Ok(path),
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-            Err(error) => return Err(CliError::Usage(format!("cannot write to {}: {error}", dir.display()))),
+            Err(error) => return Err(Error::Usage(format!("cannot write to {}: {error}", dir.display()))),
         }
     }
-    Err(CliError::Usage(format!(
+    Err(Error::Usage(format!(
         "{} holds results, and those of {EARLIER_MAX} campaigns before them: remove some of {0}/earlier-*, or give --out a \
          new directory",
         dir.display()

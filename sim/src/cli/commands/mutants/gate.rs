@@ -8,7 +8,7 @@ use std::io::Write;
 
 use crate::catalog::mutants::{GALLERY, Origin, Plant};
 use crate::cli::output::table::{Table, duration};
-use crate::error::CliError;
+use crate::error::Error;
 use crate::record::World;
 use crate::runner::plan::check;
 use crate::search::mutant_trial::{Box, Effort, Source, run_seeds, try_out};
@@ -81,7 +81,7 @@ const QUIET_RUNS: u64 = 6;
 const CANARY_RUNS: u64 = 3;
 
 /// True when every known bug is found, the canary by every run, and nothing harmless by any.
-pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["bug", "must", "did", "by", ">runs", ">core time"]);
     let mut holds = true;
     let mut line = |plant: &Plant, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use super::{load, unplanted};
 use crate::cli::output::table::Table;
-use crate::error::CliError;
+use crate::error::Error;
 use crate::os::program::SIM;
 use crate::record::signature::Signature;
 use crate::record::trace::Window;
@@ -31,10 +31,10 @@ struct Kept {
 }
 
 /// Replays all files of a directory; true when each ends as it says, and passes without the bug planted in it.
-pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Write) -> Result<bool, CliError> {
+pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let paths = toml_files(directory)?;
     if paths.is_empty() {
-        return Err(CliError::Usage(format!("{} holds no repro files", directory.display())));
+        return Err(Error::Usage(format!("{} holds no repro files", directory.display())));
     }
     let (mut kept, mut attempts) = (Vec::new(), Vec::new());
     let (mut unread, mut scenarios) = (Vec::new(), 0);
@@ -71,7 +71,7 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
     let good = kept.iter().filter(|kept| kept.is_good()).count();
     let all = kept.len() + unread.len();
     if all == 0 {
-        return Err(CliError::Usage(format!("there is no repro in {}: nothing was played", directory.display())));
+        return Err(Error::Usage(format!("there is no repro in {}: nothing was played", directory.display())));
     }
     writeln!(out, "{good} of {all} end as they say, and by their planted bug alone")?;
     if 0 < scenarios {
@@ -82,13 +82,13 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
 }
 
 /// What a file holds: its run, and that without the planted bug, if there is one. None when it is a plain scenario.
-fn read(path: &str, world: &World) -> Result<Option<(Repro, Attempt, Option<Attempt>)>, CliError> {
+fn read(path: &str, world: &World) -> Result<Option<(Repro, Attempt, Option<Attempt>)>, Error> {
     let is_repro = read_text(path).is_ok_and(|text| Repro::is_repro(&text));
     if !is_repro && plan::load(path, world).is_ok_and(|checked| checked.is_ok()) {
         return Ok(None);
     }
     let repro = load(path)?;
-    let attempt = Attempt::of(&repro, path).map_err(|error| CliError::Usage(format!("{path}: {error}")))?;
+    let attempt = Attempt::of(&repro, path).map_err(|error| Error::Usage(format!("{path}: {error}")))?;
     let without = unplanted(&attempt, world)?;
     Ok(Some((repro, attempt, without)))
 }
