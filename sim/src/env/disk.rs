@@ -1,4 +1,5 @@
-//! The model of a disk behind the server's `Disk` seam. One mount per life of a process; a crash ends it.
+//! The simulated implementation of the server's `Disk` trait. Each process incarnation has its own mount, which a crash
+//! invalidates.
 
 use std::future::Future;
 use std::io;
@@ -22,12 +23,12 @@ struct Shared {
     store: Mutex<Store>,
     draws: Draws,
     time: SimTime,
-    /// Syncs without an end in sight look again.
+    /// Wakes the stalled syncs, so that they check their state again.
     unstuck: Notify,
 }
 
 impl Shared {
-    /// What `result` says at that time. Nobody waits when that is now.
+    /// Returns a future that evaluates `result` at the time `due`, or immediately if that time has come.
     fn at<T: Send + 'static>(
         &self,
         due: Duration,
@@ -49,45 +50,46 @@ impl Shared {
     }
 }
 
-/// A member's disk. Outlives the member's processes.
+/// A member's disk. It outlives the member's processes.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Shared>);
 
 impl SimDisk {
-    /// An empty disk. `name` is the middle of the labels of its decisions, `usual` its pace when it is healthy.
+    /// Creates an empty disk. Its random draws have the labels `disk/{name}/…`, and `usual` gives its latencies when it
+    /// is healthy.
     pub fn new(name: &str, draws: &Draws, usual: Pace) -> SimDisk {
         let store = Mutex::new(Store::new(Arc::new(Labelled::new(name, draws)), usual));
         SimDisk(Arc::new(Shared { store, draws: draws.clone(), time: SimTime::current(), unstuck: Notify::new() }))
     }
 
-    /// The disk as a process sees it that starts now.
+    /// Mounts the disk for a process that is starting.
     pub fn mount(&self) -> Arc<dyn Disk> {
         Arc::new(Mount { disk: self.0.clone(), epoch: self.0.with(|store, _| store.epoch()) })
     }
 
-    /// Crashes the machine: call it before the process is killed, so that destructors cannot write any more.
+    /// Applies a crash to the disk. Call this before killing the process, so that its destructors cannot write.
     pub fn crash(&self, crash: Crash) -> CrashReport {
         let report = self.0.with(|store, now| store.crash(now, crash));
         self.0.unstuck.notify_waiters();
         report
     }
 
-    /// Loses everything, as a new disk in the place of a broken one: call it when no process runs.
+    /// Erases all data, as if the disk had been replaced. Call this only while no process is running.
     pub fn wipe(&self) {
         self.0.with(|store, _| store.wipe());
     }
 
-    /// Copies everything as it is now, as a snapshot of a volume does it. One copy is kept.
+    /// Copies the current contents, like a volume snapshot. Only the latest copy is kept.
     pub fn copy(&self) {
         self.0.with(|store, _| store.copy());
     }
 
-    /// The copy takes the disk's place: call it when no process runs. False when there is none.
+    /// Restores the copy, or returns false if there is none. Call this only while no process is running.
     pub fn put_back(&self) -> bool {
         self.0.with(|store, _| store.put_back())
     }
 
-    /// Flips a bit of what was written, for good. The place is drawn under this label.
+    /// Permanently flips one bit of the written data. The position is drawn under `label`.
     pub fn damage(&self, label: &str) {
         let label = self.0.draws.label(label);
         self.0.with(|store, _| store.damage(|bytes| self.0.draws.below(label, bytes)));
@@ -134,7 +136,7 @@ impl SimDisk {
         self.0.with(|store, _| store.used_len(path))
     }
 
-    /// What the disk did so far.
+    /// Returns the disk's operation counters.
     pub fn counters(&self) -> Counters {
         self.0.with(|store, _| store.counters())
     }
@@ -146,7 +148,7 @@ struct Mount {
 }
 
 impl Mount {
-    /// A call on a name: it happens now, and its caller hears of it when its time is over.
+    /// Performs a directory operation immediately, and returns its result after the simulated latency.
     fn named<T: Send + 'static>(&self, call: impl FnOnce(&mut Store) -> io::Result<T>) -> Pending<T> {
         let (result, due) = self.disk.with(|store, now| (call(store), now + store.name_time()));
         self.disk.at(due, move || result)
@@ -205,7 +207,7 @@ impl File for OpenFile {
         at_once(self.disk.with(|store, _| store.len(&self.handle)))
     }
 
-    /// What is there when a read ends counts: whoever overwrites what somebody still reads is found out.
+    /// Reads the data at completion time, which exposes code that overwrites data during a read.
     fn read(&self, ranges: Vec<Range<u64>>, _: ReadFor) -> Reading {
         let (handle, due) =
             self.disk.with(|store, now| (store.share(&self.handle), now + store.read_time(ranges.len())));
@@ -233,7 +235,7 @@ impl File for OpenFile {
 
 impl Drop for OpenFile {
     fn drop(&mut self) {
-        // After a panic under the lock there is nothing left to keep tidy.
+        // If a panic has poisoned the lock, there is no need to close the handle.
         if let Ok(mut store) = self.disk.store.lock() {
             store.close(&self.handle);
         }
@@ -244,7 +246,7 @@ fn at_once<T: Send + 'static>(result: io::Result<T>) -> Pending<T> {
     Box::pin(std::future::ready(result))
 }
 
-/// Waits for the end of a sync.
+/// Waits for a sync to complete.
 fn finish(disk: &Arc<Shared>, begun: io::Result<Ticket>) -> Pending {
     let ticket = match begun {
         Ok(ticket) => ticket,
@@ -263,7 +265,8 @@ fn finish(disk: &Arc<Shared>, begun: io::Result<Ticket>) -> Pending {
     })
 }
 
-/// The choices of one disk, each kind under a label of its own (`disk/n1/sync`), so that a repro file can hold them.
+/// The random choices of one disk. Each kind has its own label, such as `disk/n1/sync`, so that a repro file can record
+/// it.
 struct Labelled {
     draws: Draws,
     sync: Label,

@@ -1,8 +1,9 @@
 //! The deterministic runtime of one run.
 //!
-//! A run gets a thread of its own: the random state of the standard library's maps belongs to the thread, and the
-//! runtime can seed it only where nothing has used it yet. [`SALT`](crate::os::fork::SALT) in the environment changes it once
-//! more: nothing that happens may depend on the order of such a map, and `check-determinism` makes sure.
+//! Each run has its own thread, because the standard library's hash maps take their random state from the thread, and
+//! the runtime can seed that state only before its first use. The environment variable [`SALT`](crate::os::fork::SALT)
+//! changes the state further. A run must not depend on the iteration order of a hash map, which `check-determinism`
+//! verifies.
 
 use std::future::Future;
 use std::net::{IpAddr, Ipv4Addr};
@@ -13,25 +14,26 @@ use madsim::runtime::{Handle, NodeHandle, Runtime};
 
 use super::timer::SimTime;
 
-/// Stack of the run's thread.
+/// The stack size of the run's thread.
 const STACK_BYTES: usize = 64 << 20;
 
-/// How often the list of finished tasks is swept; the runtime never does it by itself.
+/// The interval at which finished tasks are removed from the runtime's list. The runtime does not do this
+/// automatically.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
 
-/// What the runtime must know.
+/// The settings of the runtime.
 #[derive(Clone, Debug)]
 pub struct RuntimeOptions {
     /// The seed of everything that is not a labelled decision: the order of ready tasks, and libraries' randomness.
     pub seed: u64,
-    /// A run that is longer panics.
+    /// The limit on simulated time. A run that exceeds it panics.
     pub limit: Duration,
 }
 
-/// Runs `world` to its end, on a fresh thread.
+/// Runs `world` to completion on a new thread.
 ///
 /// # Panics
-/// With the panic of any task, and when the run is longer than the limit or can never go on.
+/// Panics if any task panics, if the run exceeds the time limit, or if it deadlocks.
 pub fn run<T, F, Fut>(options: RuntimeOptions, world: F) -> T
 where
     T: Send + 'static,
@@ -41,7 +43,7 @@ where
     run_salted(options, crate::os::fork::salt(), world)
 }
 
-/// As [`run`], with another order of the standard library's maps than this process was given.
+/// Like [`run`], but `salt` replaces this process's salt, which changes the iteration order of hash maps.
 pub fn run_salted<T, F, Fut>(options: RuntimeOptions, salt: u16, world: F) -> T
 where
     T: Send + 'static,
@@ -66,17 +68,17 @@ where
     }
 }
 
-/// Gives the maps that this thread makes from now on another order than `seed` alone does.
+/// Changes the iteration order of the hash maps that this thread creates from now on.
 #[expect(clippy::disallowed_types, reason = "it is the default hasher that is to be changed")]
 fn salt_maps(seed: u64, salt: u16) {
-    // The first runtime of a thread seeds its maps.
+    // The first runtime that a thread creates seeds the thread's hash maps.
     drop(Runtime::with_seed_and_config(seed, Config::default()));
-    // tokio takes the seed of its own random generator, by which waiters of a channel are chosen, from a hasher made when
-    // the generator is asked for first. It may not be another one for another salt: so it is asked for now.
+    // tokio chooses among a channel's waiters with its own RNG, which it seeds from a new hasher on first use. That
+    // seed must not depend on the salt, so use the RNG before applying the salt.
     let (_sender, mut receiver) = tokio::sync::watch::channel(());
     let mut change = std::pin::pin!(receiver.changed());
     let _ = change.as_mut().poll(&mut std::task::Context::from_waker(std::task::Waker::noop()));
-    // Each map's keys are those of the map before, and one.
+    // Each new `RandomState` increments the thread's hash key by one.
     for _ in 0..salt {
         let _ = std::hash::RandomState::new();
     }

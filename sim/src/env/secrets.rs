@@ -1,6 +1,7 @@
-//! Secrets that are none: tokens follow the seed, a hash is the password itself, and a signature a checksum.
+//! The simulated implementation of the server's `Secrets` trait. It provides no security: tokens derive from the seed,
+//! a password's hash is the password itself, and a signature is a checksum.
 //!
-//! What is simulated is the time that a hash takes, in which passwords change and leaders fall.
+//! The duration of hashing is simulated, because passwords and leaders can change during that time.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -14,12 +15,12 @@ use super::timer::Time;
 
 const HASH_TIME: Range<Duration> = Duration::from_millis(5)..Duration::from_millis(120);
 
-/// Those of all members of a run.
+/// The implementation that all members of a run use.
 pub struct SimSecrets(pub Draws);
 
 impl Secrets for SimSecrets {
     fn random(&self) -> u128 {
-        // With the number of the choice: tokens stay apart where a shrunk run has set all choices to 0.
+        // Include the number of draws so far, so that tokens stay unique when shrinking has set all draws to 0.
         let drawn = self.0.draw(self.0.label("secrets/token"));
         u128::from(drawn) << 64 | u128::from(self.0.with(|decisions| decisions.count()))
     }

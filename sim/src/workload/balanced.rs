@@ -1,8 +1,9 @@
-//! Clients that use the library as a program would: each has its own connections to all the members it knows, and the library
-//! chooses among them, tries again, and resumes watches.
+//! Balanced clients, which use the client library as an application would. Each has its own connections to the members
+//! that it knows, and the library chooses a member, retries requests and resumes watches.
 //!
-//! The oracles see what the program sees. A call is one operation however often it was sent, and a watch is one watch on however
-//! many members: a write that is done twice, a gap and a repetition are violations.
+//! The checkers see what the application sees. A call is one operation, however often the library sends it, and a watch
+//! is one watch, however many members serve it. A write that is applied twice, a missing event and a repeated event are
+//! therefore violations.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,14 +18,14 @@ use serde_json::json;
 use super::client::Client;
 use crate::cluster::convert;
 
-/// The library, and the members it was given.
+/// A balanced channel of the client library, and the members that are its endpoints.
 pub(super) struct Balancer {
     channel: Channel,
     members: Vec<u64>,
 }
 
 impl Client {
-    /// Its library, which is told when the members that are meant have changed.
+    /// Returns this client's balanced channel. Updates its endpoints if the group's selector now matches other members.
     pub(super) fn balancer(&self) -> Channel {
         let meant = Some(self.meant(&self.group.knobs.on)).filter(|meant| !meant.is_empty());
         let members = meant.unwrap_or_else(|| self.shared.names.voters());
@@ -41,7 +42,7 @@ impl Client {
         balancer.channel.clone()
     }
 
-    /// Keeps a watch of the library until then.
+    /// Runs a watch through the client library until the time `until`.
     pub(super) async fn watch_anywhere(&self, request: WatchRequest, until: Duration) {
         let (run_log, mut finish) = (&self.shared.run_log, self.shared.finish.clone());
         let watch = WatchKey(1 + self.shared.watches.fetch_add(1, Ordering::Relaxed));
@@ -61,7 +62,8 @@ impl Client {
         run_log.observe(Observation::WatchClosed { watch });
     }
 
-    /// An error when it could not be opened. After that it has no excuse but compaction.
+    /// Opens the watch and records its responses. Returns an error only if the watch could not be opened. Any later end
+    /// is recorded as a cancellation, for which compaction is the only valid reason.
     async fn read_watch(&self, watch: WatchKey, create: pb::WatchCreateRequest) -> Result<(), Error> {
         let run_log = &self.shared.run_log;
         let signed = |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.signer(it));

@@ -1,6 +1,6 @@
-//! Clients: each a task that sends one request at a time through the client library, at its group's rate.
+//! Workload clients. Each is a task that sends one request at a time through the client library, at its group's rate.
 //!
-//! Watches and leases live beside the requests, in tasks of their own ([`super::watcher`], [`super::leases`]).
+//! Watches and leases run in separate tasks ([`super::watcher`], [`super::leases`]).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -25,63 +25,66 @@ use crate::env::rng::Draws;
 use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 
-/// Watches that one client keeps open at most.
+/// The maximum number of watch streams that one client keeps open.
 const WATCHES_MAX: u64 = 3;
-/// Share of operations after which a client turns to another member without a reason.
+/// The probability that a client switches to another member after an operation, even if the operation succeeded.
 const MOVES: f64 = 0.05;
-/// An answer that takes longer than this is no longer waited for before the next request.
+/// If a response takes longer than this, the client sends its next request without waiting for it.
 const LATE_AFTER: Duration = Duration::from_millis(50);
-/// So many requests of one group at most are unanswered; shared out among its clients.
+/// The maximum number of late operations in one group. It is divided evenly among the group's clients.
 const LATE_MAX: u64 = 64;
-/// Times a read is sent again.
+/// The maximum number of retries of a read.
 const RETRIES_MAX: u32 = 5;
-/// So long after it has failed, about.
+/// The average delay before a retry.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// A client goes on under another number, this much higher, while an answer is outstanding.
+/// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one
+/// outstanding operation.
 pub const LINE: u64 = 10_000;
 
-/// What all clients of a run share.
+/// State that all clients of a run share.
 pub struct Shared {
-    /// The record.
+    /// The record of the run.
     pub run_log: RunLog,
-    /// Who is who.
+    /// Maps member IDs to member numbers.
     pub names: Names,
-    /// The run's choices.
+    /// The source of the run's random choices.
     pub draws: Draws,
-    /// One per member, n1 first.
+    /// One connection per member, starting with n1.
     pub connections: Vec<Connection>,
-    /// Their addresses, likewise.
+    /// One client URL per member, starting with n1.
     pub urls: Vec<String>,
-    /// How balanced clients connect.
+    /// The connection options of balanced clients.
     pub library: ConnectOptions,
-    /// One per member, n1 first.
+    /// One observer per member, starting with n1.
     pub looks: Vec<Arc<MemberObserver>>,
-    /// Set when clients are to end.
+    /// Set when clients must stop sending requests.
     pub stop: tokio::sync::watch::Receiver<bool>,
-    /// Set when watches are to end, too.
+    /// Set when watches must end too.
     pub finish: tokio::sync::watch::Receiver<bool>,
-    /// All is healed and nobody asks for anything but events: a silent stream is not given up any more, but judged.
+    /// Set when all faults are healed and only watches are still running. A stream that is opened after that is not
+    /// abandoned for being silent, so that the checkers can detect missing events.
     pub quiet: std::sync::atomic::AtomicBool,
-    /// Watch streams and watches so far.
+    /// The number of watches opened so far. Watch keys and stream IDs are derived from it.
     pub watches: AtomicU64,
     /// The newest revision any client has seen.
     pub newest: AtomicI64,
-    /// The newest revision below which a client asked to compact.
+    /// The highest revision that a client has requested a compaction at.
     pub compacted: AtomicI64,
-    /// The first revision that no audit has come to.
+    /// The first revision that no audit watch has reached yet.
     pub audited: AtomicI64,
-    /// Leases that somebody was granted, the last ones.
+    /// The most recently granted leases.
     pub leases: leases::Known,
-    /// Those that clients log in as.
+    /// The users that clients authenticate as.
     pub users: Arc<Users>,
-    /// Members by the names that `bind` gave them.
+    /// The member numbers for each name that `bind` has defined.
     pub bound: Bound,
 }
 
-/// Names given by `bind`, and whom they mean.
+/// Maps each name defined by `bind` to member numbers.
 pub type Bound = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 
-/// What a group can be counted on to ask for, sooner or later; and then it does so when it is told to.
+/// Returns the kinds of request that a group is certain to send eventually. Once all faults have ended, its clients
+/// send these first.
 pub fn asks(group: &Group) -> Vec<Asked> {
     let wants = |operations: &[Operation]| {
         group.knobs.mix.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
@@ -98,33 +101,33 @@ pub fn asks(group: &Group) -> Vec<Asked> {
 /// One client.
 #[derive(Clone)]
 pub struct Client {
-    /// The common part.
+    /// The state shared by all clients.
     pub shared: Arc<Shared>,
-    /// Its group and the group's place in the scenario.
+    /// The client's group.
     pub group: Arc<Group>,
-    /// See `group`.
+    /// The index of the group in the scenario.
     pub group_index: usize,
-    /// Its number in the run.
+    /// The client's ID in this run.
     pub id: ClientId,
-    /// What its labels begin with.
+    /// The prefix of the labels of its random draws.
     pub label: Arc<str>,
-    /// Its unique values so far.
+    /// The number of unique values that it has generated.
     pub values: Arc<AtomicU64>,
-    /// Watches and leases it keeps.
+    /// The number of its running watch tasks and lease tasks, in that order.
     pub kept: Arc<[AtomicU64; 2]>,
-    /// Operations whose answer it no longer waits for.
+    /// The number of its operations that are still outstanding in the background.
     late: Arc<AtomicU64>,
     labels: Arc<Mutex<BTreeMap<&'static str, Label>>>,
-    /// The members it drew for itself, by the selector.
+    /// The members that it chose for each random selector.
     pub(super) choices: Bound,
-    /// Its last login, if it is a user.
+    /// Its latest login, if it authenticates as a user.
     pub(super) session: Arc<Mutex<Option<Session>>>,
-    /// Its own connections, if it is balanced.
+    /// Its own channel, if it is a balanced client.
     pub(super) balancer: Arc<Mutex<Option<Balancer>>>,
 }
 
 impl Client {
-    /// A client of a group.
+    /// Creates the client with the index `place` in `group`.
     pub fn new(shared: Arc<Shared>, group: Arc<Group>, group_index: usize, id: u64, place: u64) -> Client {
         let label = format!("client/{}/{place}", group.id).into();
         let (values, kept, late, labels, choices, session, balancer) = Default::default();
@@ -144,28 +147,28 @@ impl Client {
         }
     }
 
-    /// The label of this client's own choices about `what`.
+    /// Returns the label of this client's random draws for the purpose `what`.
     fn about(&self, what: &'static str) -> Label {
         let mut labels = self.labels.lock().expect("one thread");
         *labels.entry(what).or_insert_with(|| self.shared.draws.label(&format!("{}/{what}", self.label)))
     }
 
-    /// A number below `count`, from this client's own choices about `what`.
+    /// Draws a number below `count` for the purpose `what`.
     pub fn below(&self, what: &'static str, count: u64) -> u64 {
         self.shared.draws.below(self.about(what), count)
     }
 
-    /// True with this probability.
+    /// Returns true with the probability `share`.
     pub fn chance(&self, what: &'static str, share: f64) -> bool {
         self.shared.draws.chance(self.about(what), share)
     }
 
-    /// A duration between both.
+    /// Draws a duration between `low` and `high`.
     pub fn between(&self, what: &'static str, low: Duration, high: Duration) -> Duration {
         self.shared.draws.within(self.about(what), &(low..high))
     }
 
-    /// One value of a spread, from this client's own choices about `what`.
+    /// Draws a value from `spread` for the purpose `what`.
     pub fn at<T: Scalar>(&self, what: &'static str, spread: &Spread<T>) -> T {
         spread.at(self.shared.draws.draw(self.about(what)))
     }
@@ -180,7 +183,7 @@ impl Client {
         *self.shared.finish.borrow()
     }
 
-    /// Waits, but not past the end of the load.
+    /// Sleeps for `duration`, or until the load ends.
     pub async fn pause(&self, duration: Duration) {
         let mut stop = self.shared.stop.clone();
         tokio::select! {
@@ -190,7 +193,7 @@ impl Client {
         }
     }
 
-    /// A key of the group's.
+    /// Chooses one of the group's keys.
     pub fn key(&self) -> Bytes {
         let keys = self.group.knobs.keys;
         let place = match self.group.knobs.key_shape {
@@ -205,7 +208,7 @@ impl Client {
         keys::name(self.group.knobs.key_form, place)
     }
 
-    /// Some neighbouring keys, or all.
+    /// Chooses a range of neighbouring keys, or all keys.
     pub fn keys(&self) -> KeyRange {
         let keys = self.group.knobs.keys;
         match self.below("span", 4) {
@@ -222,7 +225,7 @@ impl Client {
         }
     }
 
-    /// A value that nobody else writes.
+    /// Generates a value that is unique in the run.
     pub fn value(&self) -> Bytes {
         let sequence = self.values.fetch_add(1, Ordering::Relaxed);
         let size = self.group.knobs.value_size.at(self.shared.draws.draw(self.about("size"))).0;
@@ -252,7 +255,8 @@ impl Client {
         (op, outcome)
     }
 
-    /// For `watch_stall`: the stream that began with this watch begins or has events; or it ends, unless it `goes_on`.
+    /// Records activity for the `watch_stall` measurement. `first` is the first watch of the stream. `goes_on` is true
+    /// when the stream starts or receives events, and false when it ends.
     pub(super) fn watched(&self, first: WatchKey, goes_on: bool) {
         let run_log = &self.shared.run_log;
         run_log.lock().stats.watched(self.group_index, first, run_log.now(), goes_on);
@@ -280,14 +284,14 @@ impl Client {
             }
             let now = self.shared.run_log.now();
             if due < now {
-                due = now; // a slow answer is not made up for by a burst
+                due = now; // Do not send a burst to catch up after a slow response.
             }
             self.pause(due.saturating_sub(now)).await;
         }
     }
 
-    /// Does one operation. When its answer takes long, it is waited for in the background, and the client goes on as
-    /// another one, up to a limit: load does not stop because one member is silent.
+    /// Performs one operation. If the response is late, returns `None` and leaves the operation running in the
+    /// background, so that one unresponsive member does not stop the load. [`LATE_MAX`] limits such operations.
     async fn answered(&self, member: MemberId) -> Option<Outcome> {
         let client = self.clone();
         let mut step = Box::pin(async move { client.step(member).await });
@@ -324,7 +328,7 @@ impl Client {
 
     async fn step(&self, member: MemberId) -> Outcome {
         let prev_kv = self.chance("prev_kv", 0.2);
-        // With all faults over, what must work is tried first.
+        // Once all faults have ended, first send the requests that must now succeed.
         match self.shared.run_log.owed(self.group_index) {
             Some(Asked::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
             Some(Asked::Read) => {
@@ -370,8 +374,9 @@ impl Client {
         self.call_again(member, request).await
     }
 
-    /// As clients usually do: a read that a member does not answer goes to others, for a while. Of a write nobody knows
-    /// whether it was done, so it is not sent again. Each attempt is an operation of its own.
+    /// Sends a request. If the group enables retries and a read finds its member unavailable, retries the read on a
+    /// newly chosen member, as typical clients do. A write is never retried, because it may have been applied. Each
+    /// attempt is recorded as a separate operation.
     async fn call_again(&self, member: MemberId, request: Request) -> Outcome {
         let mut outcome = self.call(member, request.clone()).await.1;
         if !self.group.knobs.retry || !matches!(request, Request::Range(_)) {
@@ -397,7 +402,7 @@ impl Client {
         Range { serializable, ..Range::of(keys) }
     }
 
-    /// A read of several keys, with one of the many things a range can be asked.
+    /// Generates a range request over several keys, with randomly chosen options.
     fn range(&self) -> Range {
         let mut range = self.read(self.keys());
         let newest = self.shared.newest.load(Ordering::Relaxed);
@@ -424,7 +429,8 @@ impl Client {
         range
     }
 
-    /// In any order, and sometimes cut off: but not without an order, for then the limit comes before the target.
+    /// Chooses a sort order, a sort target and sometimes a limit. There is no limit without a sort order, because the
+    /// limit would then be applied before sorting by the target.
     fn sorted(&self, range: &mut Range) {
         use SortTarget::*;
         range.sort_order = [SortOrder::None, SortOrder::Ascend, SortOrder::Descend][self.below("sort", 3) as usize];
@@ -440,7 +446,7 @@ impl Client {
         if a != b {
             success.push(TxnOp::Put(Put { key: b.clone(), value: self.value(), ..Put::default() }));
         }
-        // Some look back so far that compaction may have been there.
+        // Some transactions read an old revision, which may have been compacted.
         let back = if self.chance("txn-past", 0.25) { self.below("txn-past", 25) as i64 } else { 0 };
         let past = if back == 0 { 0 } else { (self.shared.newest.load(Ordering::Relaxed) - back).max(1) };
         success.push(TxnOp::Range(Range { revision: Revision(past), ..Range::of(self.keys()) }));
@@ -480,7 +486,7 @@ impl Client {
 
     fn compaction(&self) -> Option<Revision> {
         let newest = self.shared.newest.load(Ordering::Relaxed);
-        // Often at the head, so that nothing but the present is left.
+        // Often compact at the newest revision, so that no history remains.
         let revision = newest - self.below("compact", 20).saturating_sub(6) as i64;
         let before = self.shared.compacted.fetch_max(revision, Ordering::Relaxed);
         (before < revision && revision > 1).then_some(Revision(revision))

@@ -1,20 +1,22 @@
-//! What keys and values look like. Stores compare bytes, so names that lie close together, or at the ends of the order,
-//! find what well-behaved ones do not: a key that another one begins with, the smallest and the largest byte, long ones.
+//! Generates keys and values.
+//!
+//! Stores compare keys as bytes, so unusual keys find bugs that regular ones miss: keys that are prefixes of other
+//! keys, keys with the smallest and the largest byte, and long keys.
 
 use bytes::Bytes;
 use evenkeel_check::history::KeyRange;
 use evenkeel_scenario::client::KeyForm;
 
-/// Bytes of short keys.
+/// The bytes that short binary keys consist of.
 const ALPHABET: [u8; 5] = [0x00, 0xff, b'a', 0x01, 0xfe];
-/// What comes after a stem; no two nested keys are the same, for none of these begins with the stem's letter.
+/// The suffixes of nested keys. None starts with the letter that the stems consist of, so all nested keys differ.
 const ENDS: [&[u8]; 8] = [b"", b"/", b"b", b"\0", b"\xff", b"0", b"//", b"b\0"];
-/// Different stems.
+/// The number of different stems of nested keys.
 const STEMS: u64 = 8;
-/// Bytes that long keys have in common, and how many more they have at most.
+/// The length of the prefix that long keys share, and the bound on the additional padding.
 const LONG: (u64, u64) = (60, 240);
 
-/// The key at this place; another place has another key.
+/// Returns the key with the index `place`. Different indexes give different keys.
 pub fn name(form: KeyForm, place: u64) -> Bytes {
     match form {
         KeyForm::Plain => format!("k/{place:04}").into(),
@@ -42,30 +44,31 @@ pub fn name(form: KeyForm, place: u64) -> Bytes {
     }
 }
 
-/// From the smaller of two places' keys to the larger one, which is left out.
+/// Returns the range between the keys with the indexes `from` and `to`. It includes the smaller key and excludes the
+/// larger one.
 pub fn between(form: KeyForm, from: u64, to: u64) -> KeyRange {
     let (from, to) = (name(form, from), name(form, to));
     if from < to { KeyRange::span(from, to) } else { KeyRange::span(to, from) }
 }
 
-/// All keys that begin with this one, as clients ask for them: up to what comes after the last of them.
+/// Returns the range of all keys with the prefix `key`, encoded as etcd clients encode it.
 pub fn beginning_with(key: &Bytes) -> KeyRange {
     let mut end = key.to_vec();
     while end.pop_if(|last| *last == u8::MAX).is_some() {}
     match end.last_mut() {
         Some(last) => *last += 1,
-        None => end.push(0), // Nothing comes after them.
+        None => end.push(0), // The range has no upper bound.
     }
     KeyRange::span(key.clone(), end)
 }
 
-/// The value with other bytes where it is filled up.
+/// Replaces the padding of a value with pseudo-random bytes.
 pub fn noisy(value: &Bytes, seed: u64) -> Bytes {
     let tag = value.iter().position(|byte| *byte == b'.').unwrap_or(value.len());
     let mut noise = seed | 1;
     let fill = (tag..value.len()).map(|place| {
         if place == tag {
-            return b'.'; // So that tags stay apart.
+            return b'.'; // Keep the delimiter, so that the tag remains readable.
         }
         noise = noise.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(0x1405_7b7e_f767_814f);
         (noise >> 56) as u8

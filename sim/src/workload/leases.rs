@@ -1,5 +1,5 @@
-//! A client's lease: granted, attached to keys, kept alive for a while, then revoked or left to expire. And what clients
-//! ask about anybody's leases.
+//! The lease workload. A client grants a lease, attaches keys to it, keeps it alive for a while, and then revokes it or
+//! lets it expire. Clients also send requests about other clients' leases.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -12,17 +12,17 @@ use futures_util::future::Either;
 
 use super::client::Client;
 
-/// Leases that are remembered, so that others ask about them.
+/// The number of recent leases that are remembered for other clients to use.
 const KNOWN_MAX: usize = 16;
-/// The first of the numbers that clients choose.
+/// The first lease ID that clients choose themselves.
 const CHOSEN: i64 = 1_000;
 
-/// Leases that were granted to anybody, the newest last.
+/// The leases most recently granted to any client, oldest first.
 #[derive(Default)]
 pub struct Known(Mutex<VecDeque<LeaseId>>);
 
 impl Known {
-    /// Somebody was granted this one.
+    /// Records that `lease` was granted.
     pub fn granted(&self, lease: LeaseId) {
         let mut known = self.0.lock().expect("one thread");
         if known.contains(&lease) {
@@ -41,7 +41,7 @@ impl Known {
 }
 
 impl Client {
-    /// What a put is attached to.
+    /// Chooses the lease to attach a put to, which may be none.
     pub(super) fn some_lease(&self) -> LeaseId {
         let share = self.group.knobs.attach.0;
         if share <= 0.0 || !self.chance("attach", share) {
@@ -50,12 +50,12 @@ impl Client {
         self.any_lease()
     }
 
-    /// One that was granted, or none.
+    /// Chooses a recently granted lease, or `LeaseId::NONE` if there is none.
     fn any_lease(&self) -> LeaseId {
         self.shared.leases.at(self.below("which-lease", KNOWN_MAX as u64)).unwrap_or(LeaseId::NONE)
     }
 
-    /// The name that a new lease is to have.
+    /// Chooses the ID to request for a new lease. `LeaseId::NONE` lets the server choose.
     fn chosen_lease(&self) -> LeaseId {
         match self.group.knobs.lease_names {
             0 => LeaseId::NONE,
@@ -67,7 +67,7 @@ impl Client {
         self.at("lease-ttl", &self.group.knobs.lease_ttl).to_std().as_secs().max(1) as i64
     }
 
-    /// Something about leases that concerns nobody in particular.
+    /// Generates a random lease request, which may concern any client's lease.
     pub(super) fn about_leases(&self) -> Request {
         let chosen = self.chosen_lease();
         let lease = if chosen != LeaseId::NONE && self.chance("lease-any", 0.5) { chosen } else { self.any_lease() };
@@ -81,9 +81,10 @@ impl Client {
     }
 }
 
-/// Keeps a lease alive. When that takes too long, another member is asked as well, and the first good answer counts.
+/// Sends a keep-alive. If the group enables hedging and the request fails or is slow, sends a second one to a newly
+/// chosen member. The first successful response is returned.
 async fn renew(client: &Client, lease: LeaseId) -> Outcome {
-    // Each goes on to its end, whatever becomes of the other.
+    // Each request has its own task, so it completes even if the other one finishes first.
     let ask = || {
         let client = client.clone();
         let asked = async move { client.call(client.member(), Request::LeaseKeepAlive { lease }).await.1 };
@@ -108,7 +109,7 @@ async fn renew(client: &Client, lease: LeaseId) -> Outcome {
     }
 }
 
-/// Lives one lease from grant to end.
+/// Runs the lifecycle of one lease, starting with its grant.
 pub async fn keep(client: Client) {
     live(&client).await;
     client.kept[1].fetch_sub(1, Ordering::Relaxed);
@@ -120,7 +121,7 @@ async fn live(client: &Client) {
     let (_, outcome) = client.call(client.member(), Request::LeaseGrant { lease: wished, ttl }).await;
     let (lease, ttl) = match outcome {
         Outcome::Ok(_, Body::LeaseGrant { lease, ttl }) => (lease, ttl),
-        // Somebody else has it: two live with it then.
+        // Another client already holds this ID, so both clients use the lease.
         Outcome::DefinitelyNot(Refusal::LeaseExists) => (wished, ttl),
         _ => return,
     };

@@ -1,7 +1,7 @@
-//! The listed operations of a group: each is sent at its time by a client of its own.
+//! Scripted operations, which a scenario lists explicitly. Each is sent at its scheduled time by a separate client.
 //!
-//! Nothing is drawn but a member where none is named. So one operation can be taken from the list without changing what
-//! the others ask.
+//! The only random choice is the member, if the operation names none. Removing one operation from the list therefore
+//! does not change the requests of the others.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,16 +16,16 @@ use super::client::Client;
 use super::watcher;
 use crate::cluster::convert;
 
-/// The leases of a group by the names its operations give them.
+/// Maps the lease names in a group's operations to lease IDs.
 pub type Leases = Arc<Mutex<BTreeMap<String, LeaseId>>>;
 
-/// Waits for the time of one operation and does it.
+/// Waits until the operation's scheduled time and then performs it.
 pub async fn play(client: Client, op: Op, leases: Leases) {
     client.shared.run_log.time().alarm(op.at.to_std()).await;
     if client.stopped() {
         return;
     }
-    // An operation that names nobody goes where its group talks to.
+    // An operation that names no member uses its group's selector.
     let on = if op.on == Selector::Any { &client.group.knobs.on } else { &op.on };
     client.aims(on).await;
     let member = if op.on == Selector::Any { client.member() } else { client.one_of(on) };
@@ -48,7 +48,8 @@ impl Scripted {
         self.leases.lock().expect("one thread").get(name).copied()
     }
 
-    /// Whether all leases are there that a transaction attaches keys to: without them it would be another one.
+    /// Returns whether every lease that the transaction attaches keys to is known. Sending it without one of them would
+    /// change its meaning.
     fn has_leases_of(&self, txn: &ops::Txn) -> bool {
         txn.then.iter().chain(&txn.otherwise).all(|ask| match ask {
             Ask::Put { lease: Some(name), .. } => self.lease(name).is_some(),
@@ -62,7 +63,7 @@ impl Scripted {
     }
 
     async fn ask(self, ask: Ask) {
-        // A lease that was never granted leaves nothing to ask.
+        // Skip an operation that refers to a lease that was never granted.
         let request = match ask {
             Ask::Put { lease: Some(name), .. } | Ask::KeepAlive(name) | Ask::Revoke(name) | Ask::TimeToLive(name)
                 if self.lease(&name).is_none() =>
@@ -84,7 +85,7 @@ impl Scripted {
                     Outcome::Ok(_, Body::LeaseGrant { lease, .. }) => {
                         self.leases.lock().expect("one thread").insert(name, lease);
                     }
-                    // Somebody else has it, or it may have been granted.
+                    // The lease already exists or may have been granted, so keep its name.
                     Outcome::DefinitelyNot(Refusal::LeaseExists) | Outcome::Unknown(_) => {}
                     _ => _ = self.leases.lock().expect("one thread").remove(&name),
                 }

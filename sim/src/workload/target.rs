@@ -1,4 +1,4 @@
-//! Whom a client talks to: what its group's selector means to it at this moment.
+//! Target selection: resolves a group's selector to the member that a client sends its next request to.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use evenkeel_scenario::Selector;
 use super::client::Client;
 use crate::cluster::MemberObserver;
 
-/// Between two looks whether a name is bound.
+/// The interval between checks of whether a name is bound.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Client {
-    /// A member to talk to; any, if its library chooses.
+    /// Chooses the member for a request. Returns `MemberId::ANY` for a balanced client, whose library chooses.
     pub fn member(&self) -> MemberId {
         if self.group.knobs.balanced { MemberId::ANY } else { self.one_of(&self.group.knobs.on) }
     }
 
-    /// One of those that a selector means.
+    /// Chooses one of the members that `selector` matches.
     pub(super) fn one_of(&self, selector: &Selector) -> MemberId {
         match selector {
             Selector::Any | Selector::All => self.any_voter(),
             Selector::Node(number) => MemberId(*number),
             Selector::Leader => self.leader().unwrap_or_else(|| self.any_voter()),
             _ => match self.meant(selector)[..] {
-                // Nobody follows where nobody else belongs, and a name may never be bound.
+                // A single-member cluster has no followers, and a name may never be bound.
                 [] => self.any_voter(),
                 [one] => MemberId(one),
                 ref several => MemberId(several[self.below("member", several.len() as u64) as usize]),
@@ -33,17 +33,17 @@ impl Client {
         }
     }
 
-    /// Whether the member that it talks to is still one of those it wants, as far as that can change.
+    /// Returns whether the client can keep using `member`, or must resolve its selector again.
     pub(super) fn is_meant(&self, member: MemberId) -> bool {
         match &self.group.knobs.on {
             Selector::Any | Selector::All | Selector::Node(_) => true,
-            Selector::Leader => false, // It may have a successor.
+            Selector::Leader => false, // The leader may have changed.
             selector => self.meant(selector).contains(&member.0),
         }
     }
 
-    /// Waits until the names are bound that stand in a selector. Once all faults have ended nobody binds any more, and they mean
-    /// anybody.
+    /// Waits until all names in `selector` are bound. Stops waiting once all faults have ended, because no step binds a
+    /// name after that. An unbound name then matches any voter.
     pub(super) async fn aims(&self, selector: &Selector) {
         while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
             self.pause(LOOK_INTERVAL).await;
@@ -58,7 +58,8 @@ impl Client {
         }
     }
 
-    /// The numbers of those that a selector means. Learners refuse clients: they are meant when nobody else is.
+    /// Returns the numbers of the members that `selector` matches. Learners reject client requests, so they are
+    /// included only if no voter matches.
     pub(super) fn meant(&self, selector: &Selector) -> Vec<u64> {
         let voters = self.shared.names.voters();
         let leader = self.leader().map(|leader| leader.0);
@@ -80,7 +81,7 @@ impl Client {
         if of_voters.is_empty() { meant } else { of_voters }
     }
 
-    /// So many of them, drawn once for this client.
+    /// Returns `count` members out of `from`. The choice is made once per client and selector.
     fn own_choice(&self, selector: &Selector, from: &[u64], count: usize) -> Vec<u64> {
         let mut own = self.choices.lock().expect("one thread");
         let chosen = own.entry(selector.to_string()).or_insert_with(|| {
@@ -93,7 +94,7 @@ impl Client {
         chosen.clone()
     }
 
-    /// Learners refuse clients.
+    /// Chooses a random voter. Learners reject client requests.
     fn any_voter(&self) -> MemberId {
         let voters = self.shared.names.voters();
         MemberId(voters[self.below("member", voters.len() as u64) as usize])

@@ -1,5 +1,5 @@
-//! Transactions of everything that one may hold: guards of all kinds, both branches, reads of the past and of revisions
-//! that do not exist, reads that any member may answer alone, deletes, transactions inside transactions, leases.
+//! Generates random transactions that use every feature: all kinds of comparison, both branches, reads of past and
+//! future revisions, serializable reads, deletes, nested transactions and leases.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -10,21 +10,21 @@ use evenkeel_check::{LeaseId, Revision};
 
 use super::client::Client;
 
-/// How deep transactions are nested at most.
+/// The maximum nesting depth.
 const DEPTH_MAX: u32 = 2;
-/// Guards at most.
+/// The maximum number of comparisons.
 const GUARDS_MAX: u64 = 3;
-/// Operations of one branch at most.
+/// The maximum number of operations in one branch.
 const OPERATIONS_MAX: u64 = 4;
-/// How far back a read looks.
+/// The maximum number of revisions that a read or a comparison goes back.
 const BACK_MAX: u64 = 30;
-/// A revision that does not exist yet is so far ahead.
+/// The distance to a future revision, large enough that the revision does not exist.
 const AHEAD: i64 = 1_000_000;
 
-/// The share of transactions that only read, each member for itself.
+/// The fraction of transactions that contain only serializable reads.
 const LOCAL: f64 = 0.12;
 
-/// What a transaction writes already.
+/// The keys and ranges that a transaction already writes.
 #[derive(Default)]
 struct Written {
     keys: BTreeSet<Bytes>,
@@ -32,12 +32,12 @@ struct Written {
 }
 
 impl Written {
-    /// Whether the key may be written, too.
+    /// Reserves `key` for a write. Returns false if the transaction already writes it.
     fn one(&mut self, key: &Bytes) -> bool {
         !self.spans.iter().any(|span| span.contains(key)) && self.keys.insert(key.clone())
     }
 
-    /// Whether all of these may be.
+    /// Reserves `keys` for a range deletion. Returns false if the range contains a key that is already reserved.
     fn several(&mut self, keys: &KeyRange) -> bool {
         let free = !self.keys.iter().any(|key| keys.contains(key));
         if free {
@@ -48,7 +48,7 @@ impl Written {
 }
 
 impl Client {
-    /// A transaction of all kinds of things.
+    /// Generates a random transaction.
     pub(super) fn any_txn(&self) -> Txn {
         if self.chance("any-local", LOCAL) {
             return self.local_txn();
@@ -56,7 +56,7 @@ impl Client {
         self.some_txn(DEPTH_MAX, &mut Written::default())
     }
 
-    /// Reads only, and such as any member may answer from what it has.
+    /// Generates a transaction of serializable reads, which any member can serve from its local state.
     fn local_txn(&self) -> Txn {
         let read = || TxnOp::Range(Range { serializable: true, ..self.read_inside() });
         let success = (0..1 + self.below("any-local", OPERATIONS_MAX)).map(|_| read()).collect();
@@ -64,10 +64,10 @@ impl Client {
         Txn { compares, success, failure: vec![read()] }
     }
 
-    /// `written`: what the transaction writes already; no key may be written twice.
+    /// Generates a transaction. `written` tracks the writes so far, because no key may be written twice.
     fn some_txn(&self, depth: u32, written: &mut Written) -> Txn {
         let compares = (0..self.below("any", GUARDS_MAX + 1)).map(|_| self.guard()).collect();
-        // Only one of the branches runs, but both are checked together with what is around them.
+        // Only one branch runs, but both are checked for duplicate keys together with the enclosing transaction.
         let success = self.branch(depth, written);
         let failure = if self.chance("any", 0.5) { self.branch(depth, written) } else { Vec::new() };
         Txn { compares, success, failure }
@@ -100,8 +100,9 @@ impl Client {
         })
     }
 
-    /// Most reads look at what the transaction has made so far; some at the past, which may be compacted, and a few at
-    /// what does not exist: then the whole transaction must do nothing.
+    /// Generates a read for a transaction. Most reads see the transaction's own writes so far. Some read a past
+    /// revision, which may be compacted, and a few read a future one. If a read fails, the transaction must have no
+    /// effect.
     fn read_inside(&self) -> Range {
         let newest = self.shared.newest.load(Ordering::Relaxed);
         let revision = match self.below("any", 10) {

@@ -1,6 +1,7 @@
-//! Clients that are users: they log in when they are told to, and tell the oracle with which token they call.
+//! Clients that authenticate as users. They log in when the server requires it, and report to the access checker which
+//! login each request uses.
 //!
-//! All other clients, and the operator, show a certificate of root ([`crate::cluster::connection::Credentials`]).
+//! All other clients, and the operator, present a certificate for root ([`crate::cluster::connection::Credentials`]).
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -19,23 +20,23 @@ use evenkeel_scenario::cluster::Tokens;
 use super::client::Client;
 use crate::cluster::connection::{Connection, Credentials};
 
-/// Share of logins with the password before the newest.
+/// The fraction of logins that use the previous password.
 const OLD_PASSWORDS: f64 = 0.25;
-/// A user's watch lasts so long.
+/// The duration of a user's watch.
 const WATCH_TIME: Duration = Duration::from_secs(4);
 
 /// The users of a run.
 #[derive(Default)]
 pub struct Users {
-    /// With the keys that each is after.
+    /// The settings of each user's client group, which determine the keys that the user accesses.
     pub groups: BTreeMap<String, ClientKnobs>,
-    /// How many passwords each was given.
+    /// The number of each user's newest password.
     pub(crate) passwords: Mutex<BTreeMap<String, u64>>,
-    /// A token lasts so long for certain.
+    /// The time for which a token is guaranteed to be valid.
     token_time: Duration,
 }
 
-/// A token, and what it stands for.
+/// A token and the login that produced it.
 pub type Session = (String, Login);
 
 pub(crate) fn password(user: &str, number: u64) -> String {
@@ -43,11 +44,12 @@ pub(crate) fn password(user: &str, number: u64) -> String {
 }
 
 impl Users {
-    /// Those that the clients of a scenario name.
+    /// Collects the users that the scenario's client groups name.
     pub fn of(resolved: &Resolved) -> Users {
         let named =
             resolved.clients.iter().filter_map(|group| Some((group.knobs.user.clone()?.0, group.knobs.clone())));
-        // Half, for clocks that run fast. A signed one ends with any change, and with a clock that jumps.
+        // A simple token is guaranteed for half its TTL, because clocks may run fast. A JWT has no guarantee, because
+        // any change to users or roles, or a clock jump, can invalidate it.
         let token_time = if resolved.cluster.auth_token == Tokens::Jwt {
             Duration::ZERO
         } else {
@@ -58,13 +60,13 @@ impl Users {
 }
 
 impl Client {
-    /// Its way to a member as its user.
+    /// Returns a connection to `member` that uses this client's token, and the login that produced the token.
     fn as_user(&self, member: MemberId) -> (Connection, Option<Login>) {
         let (token, login) = self.session.lock().expect("one thread").clone().unzip();
         (self.shared.connections[member.0 as usize - 1].with(Credentials::Token(token)), login)
     }
 
-    /// The connection for an operation that was just called.
+    /// Returns the connection for an operation that was just recorded. Reports a user's request to the access checker.
     pub(super) fn connection(&self, op: OpId, member: MemberId, request: &Request) -> Connection {
         if member == MemberId::ANY {
             return self.shared.connections[0].through(self.balancer());
@@ -77,7 +79,7 @@ impl Client {
         connection
     }
 
-    /// Logs in, at any member, if that is what an answer asks for.
+    /// Logs in if the outcome says that a login is required, and records denied requests.
     pub(super) async fn heed(&self, outcome: &Outcome) {
         match (outcome, &self.group.knobs.user) {
             (Outcome::DefinitelyNot(Refusal::NotLoggedIn), Some(user)) => Box::pin(self.log_in(&user.0)).await,
@@ -109,7 +111,8 @@ impl Client {
         }
     }
 
-    /// Watches for a while, for what it should not see. That nothing is missed, root's watches show.
+    /// Runs a watch for a while to detect events that the user must not see. Missing events are detected by the watches
+    /// of root.
     pub(super) async fn watch_as_user(self, member: MemberId) {
         let ((connection, login), keys) = (self.as_user(member), self.keys());
         let create = pb::WatchCreateRequest { key: keys.key, range_end: keys.end, ..Default::default() };

@@ -1,11 +1,12 @@
-//! A client's watches: opened, read at their own pace, resumed on another member when their stream breaks.
+//! The watch workload. A client opens watches, reads them at its own pace, and resumes them on a newly chosen member
+//! when their stream breaks.
 //!
-//! One stream carries one watch or a few. A reader may be slow, and asks for progress at a pace of its own. It may cancel
-//! a watch, and open another one on the same stream. Watches
-//! outlive the load: whether an event is still missing when all is quiet is judged at the end of the run.
+//! A stream carries one or a few watches. Its client may read slowly, requests progress notifications at its own
+//! interval, and may cancel a watch and open another on the same stream. Watches outlive the load, so that the checkers
+//! can detect missing events at the end of the run.
 //!
-//! An *audit* is a watch of everything, on one member, for the whole run. Where members' own word does not count, it is
-//! what names the operations whose answers were lost.
+//! An *audit* is a watch on all keys, on one member, for the whole run. When the checkers do not rely on the members'
+//! internal reports, audits identify the operations whose responses were lost.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
@@ -23,54 +24,54 @@ use serde_json::json;
 use super::client::Client;
 use crate::cluster::convert;
 
-/// A stream that neither answers nor breaks for so long is given up: a cut link is silent.
+/// The client abandons a stream that is silent for this long, because a network partition produces no error.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The longest time between two progress requests, which double as pings.
+/// The longest interval between progress requests, which also serve as pings.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// And the shortest.
+/// The shortest interval between progress requests.
 const PING_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Between two streams of one watch.
+/// The delay before a watch is resumed on a new stream.
 const RESUME_PAUSE: Duration = Duration::from_millis(100);
-/// Times a stream is resumed before its client gives it up.
+/// The maximum number of streams that a client tries for one set of watches.
 const RESUMES_MAX: u32 = 50;
-/// Watches that share a stream, at most.
+/// The maximum number of watches that a stream starts with.
 const SHARED_MAX: u64 = 4;
-/// Watches that are opened on one stream in place of cancelled ones, at most.
+/// The maximum number of watches that are opened to replace cancelled ones.
 const OPENED_LATER_MAX: u64 = 6;
-/// A reader pauses so long at most, and of all streams of one chain together: who never reads gets nothing, and that is
-/// nobody's fault.
+/// The longest single pause of a slow reader.
 const PAUSE_MAX: Duration = Duration::from_millis(700);
-/// Of all streams of one chain together.
+/// The longest total pause over a stream and the streams that resume it. Pauses are limited because the server is not
+/// at fault if a client that does not read misses events.
 pub const PAUSES_MAX: Duration = Duration::from_secs(2);
 
-/// The id that stands for all watches of a stream.
+/// The watch ID of a response that applies to all watches of a stream.
 const ALL: i64 = -1;
 
 /// How a stream ended.
 enum End {
-    /// The client wanted it.
+    /// The client closed it.
     Wanted,
-    /// The server cancelled every watch on it: their history is gone.
+    /// Every watch on it was cancelled, for example because of a compaction.
     Cancelled,
-    /// It broke.
+    /// The stream failed or was silent for too long.
     Broken,
 }
 
 /// How a client reads its stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// Share of responses after which it pauses.
+    /// The fraction of responses after which the client pauses.
     pauses: f64,
-    /// How long.
+    /// The length of a pause.
     pause: Duration,
-    /// Between two progress requests.
+    /// The interval between progress requests.
     ping: Duration,
-    /// How long it may still pause in all.
+    /// The total time for which the client may still pause.
     left: Duration,
 }
 
 impl Pace {
-    /// Hardly ever late.
+    /// A reader that rarely pauses.
     pub const STEADY: Pace =
         Pace { pauses: 0.02, pause: Duration::from_millis(500), ping: PING_INTERVAL, left: PAUSES_MAX };
 
@@ -84,7 +85,7 @@ impl Pace {
     }
 }
 
-/// Keeps a stream of watches for a while.
+/// Runs a stream of random watches for a random duration.
 pub async fn keep(client: Client) {
     let count = if client.chance("watch-shared", 0.3) { 2 + client.below("watch-shared", SHARED_MAX - 1) } else { 1 };
     let requests = (0..count).map(|_| draw(&client)).collect();
@@ -93,7 +94,7 @@ pub async fn keep(client: Client) {
     client.kept[0].fetch_sub(1, Ordering::Relaxed);
 }
 
-/// From now on, from the future, from the past, or from where history may be gone.
+/// Generates a watch that starts at the current revision, in the future, in the past, or near the compact revision.
 fn draw(client: &Client) -> WatchRequest {
     let newest = client.shared.newest.load(Ordering::Relaxed);
     let compacted = client.shared.compacted.load(Ordering::Relaxed);
@@ -133,8 +134,8 @@ pub async fn audit(client: Client, member: MemberId) {
     }
 }
 
-/// Follows the watches of one stream, resumed together whenever it breaks; at first on the member `first`, if there is
-/// one.
+/// Runs watches on one stream, and resumes them together whenever the stream breaks. The first stream goes to the
+/// member `first`, if one is given.
 pub async fn follow(
     client: &Client,
     requests: Vec<WatchRequest>,
@@ -181,11 +182,11 @@ pub async fn follow(
 struct Line {
     key: WatchKey,
     request: WatchRequest,
-    /// The server's name for it, once it is created.
+    /// The watch ID that the server assigned, once the watch is created.
     id: Option<i64>,
-    /// Where a resumed watch has to begin; 0 while nothing is known.
+    /// The revision at which to resume the watch, or 0 if that is not known yet.
     next: Revision,
-    /// Its client asked for its end.
+    /// Whether the client has asked to cancel the watch.
     unwanted: bool,
     cancelled: bool,
 }
@@ -193,22 +194,22 @@ struct Line {
 struct Follow<'a> {
     client: &'a Client,
     stream: StreamId,
-    /// The watch that it began with, before it was resumed. None for an audit.
+    /// The first watch of the first stream, which identifies the streams across resumptions. `None` for an audit.
     first: Option<WatchKey>,
-    /// Whom it is to.
+    /// The member that serves the stream.
     member: MemberId,
     pace: Pace,
-    /// It reads as fast as it can, and what it saw is noted.
+    /// Whether this is an audit, which reads without pausing and records the revision that it has reached.
     audits: bool,
     lines: Vec<Line>,
-    /// Those the server has not named yet, in the order in which they were asked for.
+    /// The indexes in `lines` of the watches whose creation the server has not confirmed yet, in request order.
     created: VecDeque<usize>,
-    /// The last that the server said when it cancelled.
+    /// The compact revision in the latest cancellation.
     compacted: Revision,
-    /// What the client says on the stream.
+    /// The sending half of the stream.
     requests: Option<Sender>,
     opened_later: u64,
-    /// A response came in pieces.
+    /// Whether a fragmented response has been received.
     fragmented: bool,
 }
 
@@ -257,7 +258,7 @@ impl<'a> Follow<'a> {
         self.lines.push(Line { key: watch, request, id: None, next, unwanted: false, cancelled: false });
     }
 
-    /// Asks for the end of a watch, now and then.
+    /// Cancels a random watch, with the probability that the group configures.
     fn cancel_some(&mut self) {
         let share = self.client.group.knobs.watch_cancels.0;
         if self.audits || share <= 0.0 || !self.client.chance("watch-cancel", share) {
@@ -272,7 +273,7 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// Opens another watch on the stream, sometimes, for one that its client cancelled.
+    /// Sometimes opens a new watch on the stream to replace one that the client cancelled.
     fn open_another(&mut self) {
         let Some(requests) = self.requests.clone() else { return };
         if self.opened_later == OPENED_LATER_MAX || !self.client.chance("watch-again", 0.7) {
@@ -306,7 +307,7 @@ impl<'a> Follow<'a> {
             return End::Broken;
         }
         self.requests = Some(requests.clone());
-        // Some ask at once how far they are, before they have what they missed.
+        // Some clients request progress immediately, before they have received the past events.
         let from_the_past = self.lines.iter().any(|line| line.request.start.0 != 0);
         if !self.audits && from_the_past && self.client.chance("eager-progress", 0.25) {
             let _ = requests.send(&progress_request());
@@ -362,12 +363,12 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// The watch that the server calls this.
+    /// Returns the watch with the server-assigned ID `id`.
     fn line(&mut self, id: i64) -> Option<&mut Line> {
         self.lines.iter_mut().rev().find(|line| line.id == Some(id))
     }
 
-    /// Nobody asked for this.
+    /// Records a response that belongs to no watch of this stream.
     fn stray(&self, message: &pb::WatchResponse) -> Option<End> {
         let (stream, member, watch_id) = (self.stream, self.member, message.watch_id);
         let what = kind_of(message);
@@ -375,7 +376,7 @@ impl<'a> Follow<'a> {
         None
     }
 
-    /// Records one response. Tells when the stream has ended with it.
+    /// Records one response. Returns `Some` if the response ends the stream.
     fn take(&mut self, message: pb::WatchResponse) -> Option<End> {
         let end = self.note(message);
         if self.audits {
@@ -448,7 +449,7 @@ impl<'a> Follow<'a> {
         self.watched(true);
         let events: Vec<Event> = message.events.into_iter().map(convert::event).collect();
         let line = self.line(message.watch_id)?;
-        // A connection may break between two fragments: then the whole response is asked for again.
+        // The connection may break between fragments, in which case the entire response must be requested again.
         if let Some(last) = events.last().filter(|_| !message.fragment) {
             line.next = line.next.max(last.kv.modified.next());
         }
@@ -457,7 +458,7 @@ impl<'a> Follow<'a> {
     }
 }
 
-/// What a message is, in words.
+/// Describes the kind of a response.
 fn kind_of(message: &pb::WatchResponse) -> &'static str {
     match (message.created, message.canceled, message.events.is_empty()) {
         (true, ..) => "the creation",

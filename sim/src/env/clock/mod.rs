@@ -1,7 +1,8 @@
-//! A member's clocks: too fast or too slow by a rate, and a wall clock that jumps.
+//! A member's simulated clocks, with drift and wall-clock jumps.
 //!
-//! The rate bends both clocks and every sleep, the way a wrong oscillator does. The monotonic clock never goes back
-//! and never jumps. Clocks belong to the machine: they go on while its process is dead or paused.
+//! Drift affects both clocks and every sleep, as an inaccurate oscillator would. The monotonic clock never goes
+//! backwards and never jumps. The clocks belong to the machine, so they keep running while its process is dead or
+//! paused.
 
 mod reading;
 #[cfg(madsim)]

@@ -1,22 +1,22 @@
-//! The arithmetic of a clock that runs at its own rate. Told the true time; never reads one.
+//! The arithmetic of a drifting clock. The caller passes in the true time, so this module never reads a clock.
 
 use std::time::Duration;
 
-/// Wall clocks start here: 2026-01-01, 00:00 UTC.
+/// The initial wall-clock time: 2026-01-01, 00:00 UTC.
 const WALL_START: Duration = Duration::from_secs(1_767_225_600);
 
 const MILLION: i128 = 1_000_000;
 
-/// No run is so long.
+/// A duration longer than any run.
 const NEVER: Duration = Duration::from_nanos(u64::MAX);
 
-/// How fast a clock may be wrong: it always runs forward, and at most twice as fast.
+/// The maximum drift. It ensures that a clock always runs forward, at less than twice the true rate.
 const DRIFT_PPM_MAX: i32 = 999_999;
 
 /// The state of one member's clocks.
 #[derive(Clone, Debug)]
 pub struct Reading {
-    /// True time at which the rate last changed, and what the monotonic clock showed then.
+    /// The true time at which the rate last changed. `shown` is the monotonic clock's reading at that time.
     since: Duration,
     shown: Duration,
     drift_ppm: i32,
@@ -25,7 +25,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// Clocks that start right, apart from `offset_ns` on the wall clock.
+    /// Creates clocks without drift, with the wall clock offset by `offset_ns`.
     pub fn new(offset_ns: i64) -> Reading {
         Reading {
             since: Duration::ZERO,
@@ -47,24 +47,25 @@ impl Reading {
         self.wall_ahead += i128::from(by_ns);
     }
 
-    /// What the monotonic clock shows at true time `now`.
+    /// Returns the monotonic clock's reading at the true time `now`.
     pub fn monotonic(&self, now: Duration) -> Duration {
         let passed = now.saturating_sub(self.since);
         if self.drift_ppm == 0 {
-            return self.shown + passed; // Almost always, and a division of 128 bits less.
+            return self.shown + passed; // The common case avoids a 128-bit division.
         }
         let passed = passed.as_nanos() as i128;
         let shown = passed * (MILLION + i128::from(self.drift_ppm)) / MILLION;
         self.shown + Duration::from_nanos(u64::try_from(shown).expect("a run is shorter than 500 years"))
     }
 
-    /// What the wall clock shows at true time `now`.
+    /// Returns the wall clock's reading at the true time `now`.
     pub fn wall(&self, now: Duration) -> Duration {
         let nanos = self.monotonic(now).as_nanos() as i128 + self.wall_ahead;
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
     }
 
-    /// The first true time at which the monotonic clock shows `shown`, if the rate stays.
+    /// Returns the earliest true time at which the monotonic clock reads `shown`, assuming that the rate does not
+    /// change.
     pub fn true_time_of(&self, shown: Duration) -> Duration {
         let left = shown.saturating_sub(self.shown);
         if self.drift_ppm == 0 {

@@ -1,4 +1,4 @@
-//! The clocks behind the server's `Clock` seam.
+//! The simulated implementation of the server's `Clock` trait.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::Reading;
 use crate::env::timer::SimTime;
 
-/// One member's clocks. Outlive the member's processes.
+/// One member's clocks. They outlive the member's processes.
 #[derive(Clone)]
 pub struct SimClock(Arc<Shared>);
 
@@ -28,7 +28,7 @@ impl Shared {
 }
 
 impl SimClock {
-    /// Clocks that start right, apart from `offset_ns` on the wall clock.
+    /// Creates clocks without drift, with the wall clock offset by `offset_ns`.
     pub fn new(offset_ns: i64) -> SimClock {
         SimClock(Arc::new(Shared {
             time: SimTime::current(),
@@ -37,7 +37,7 @@ impl SimClock {
         }))
     }
 
-    /// See [`Reading::set_drift`]. Sleeps under way follow.
+    /// See [`Reading::set_drift`]. Sleeps that are in progress adopt the new rate.
     pub fn set_drift(&self, ppm: i32) {
         self.0.with(|reading, now| reading.set_drift(now, ppm));
         self.0.rate_changed.notify_waiters();

@@ -1,4 +1,4 @@
-//! What became of the messages.
+//! Counters of message outcomes.
 
 use evenkeel::env::MessageKind;
 use serde::{Deserialize, Serialize};
@@ -8,17 +8,17 @@ use super::rule::KINDS;
 /// Counts of one kind of message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KindCounters {
-    /// Handed to the network.
+    /// Messages passed to the network.
     pub sent: u64,
-    /// Bytes in them.
+    /// The total size of those messages, in bytes.
     pub sent_bytes: u64,
-    /// Taken by their receiver, copies included.
+    /// Messages placed in the receiver's inbox, including duplicates.
     pub delivered: u64,
-    /// Lost by chance or cut off.
+    /// Messages dropped at random or by a cut link.
     pub lost: u64,
-    /// Second copies made.
+    /// Duplicates that the network created.
     pub duplicated: u64,
-    /// For a member that was not running, or no longer.
+    /// Messages whose receiver was not running, or stopped before they arrived.
     pub dead: u64,
     /// Dropped because a queue or an inbox was full.
     pub full: u64,

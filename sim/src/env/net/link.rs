@@ -1,4 +1,4 @@
-//! One directed link: its rules, its lanes, and the fate it gives a message.
+//! One directed link between members: its fault rules, its lanes, and the delivery decision for each message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,19 +9,20 @@ use evenkeel_scenario::Label;
 use super::rule::{Effect, KINDS, Kinds, Quality, Rule, RuleId};
 use crate::env::rng::Draws;
 
-/// At most so many messages are under way on one link.
+/// The maximum number of messages in flight on one link.
 const UNDER_WAY_MAX: usize = 4096;
 
-/// At most so many bytes are under way on one link.
+/// The maximum number of bytes in flight on one link.
 const UNDER_WAY_BYTES_MAX: usize = 64 << 20;
 
-/// A sender learns about a silent cut after so long, the way a keep-alive would tell it.
+/// The time after which a sender detects a cut link, as a keep-alive timeout would.
 const CUT_SHOWS_AFTER: Duration = Duration::from_secs(2);
 
-/// Delay builds up like a queue, by one second in so many: a link that becomes slow does not fall silent first.
+/// Added delay builds up like a queue, by one second in every `GROWTH` seconds, so that a link that becomes slow does
+/// not go silent first.
 const GROWTH: u32 = 2;
 
-/// A sender learns about a dead receiver at most this often.
+/// The minimum interval between notifications that a receiver is dead.
 const DOWN_EVERY: Duration = Duration::from_millis(100);
 
 /// Messages in different lanes do not wait for each other.
@@ -50,15 +51,15 @@ struct KindLabels {
 
 #[derive(Clone, Copy, Default)]
 struct LaneState {
-    /// The last message in order arrives then.
+    /// The arrival time of the last message that was not reordered.
     last_due: Duration,
-    /// The lane has handed over all bytes by then.
+    /// The time by which the lane has transmitted all queued bytes.
     free_at: Duration,
 }
 
-/// What a link does with a message.
+/// A link's delivery decision for one message.
 pub(super) enum Passage {
-    /// It arrives then, and perhaps once more.
+    /// The message arrives at the first time. A duplicate arrives at the second time, if there is one.
     Arrives(Duration, Option<Duration>),
     Lost,
     Cut,
@@ -68,15 +69,15 @@ pub(super) enum Passage {
 pub(super) struct Link {
     quality: Quality,
     rules: Vec<(RuleId, Rule)>,
-    /// When the first message met each rule that slows.
+    /// For each rule that adds delay, the time at which it first applied to a message.
     slow_since: BTreeMap<RuleId, Duration>,
     labels: [KindLabels; KINDS.len()],
-    /// For what no message carries.
+    /// The label for the latency of transport packets, which carry no message.
     transport: Label,
     lanes: [LaneState; 3],
     under_way: usize,
     under_way_bytes: usize,
-    /// Nothing came through since then.
+    /// The time since which a cut has blocked all messages.
     cut_since: Option<Duration>,
     last_down: Option<Duration>,
 }
@@ -122,12 +123,12 @@ impl Link {
         self.rules.len() < before
     }
 
-    /// Nothing at all comes through.
+    /// Returns whether the link is cut for all kinds of message.
     pub fn is_dead(&self) -> bool {
         self.rules.iter().any(|(_, rule)| rule.kinds == Kinds::ALL && rule.effect == Effect::Cut)
     }
 
-    /// How long a packet of the transport itself is under way.
+    /// Draws the latency of a transport packet, such as one of a connection attempt.
     pub fn travel(&self, draws: &Draws) -> Duration {
         let slow = self.rules.iter().filter(|(_, rule)| rule.kinds == Kinds::ALL).filter_map(|(_, rule)| {
             if let Effect::Slow(add) = &rule.effect { Some(draws.within(self.transport, add)) } else { None }
@@ -135,7 +136,8 @@ impl Link {
         draws.within(self.transport, &self.quality.latency) + slow.sum::<Duration>()
     }
 
-    /// Decides about a message. Rules count in the order in which they were made; each draws from labels of its own.
+    /// Decides whether and when a message arrives. Rules apply in the order in which they were added, and each kind of
+    /// effect draws from its own label.
     pub fn pass(&mut self, now: Duration, kind: MessageKind, bytes: usize, draws: &Draws) -> Passage {
         let labels = &self.labels[kind as usize];
         let mut under_way = draws.within(labels.latency, &self.quality.latency);
@@ -181,7 +183,7 @@ impl Link {
             due = due.max(lane.last_due);
             lane.last_due = due;
         }
-        // The seam promises that a forwarded proposal never arrives twice.
+        // The `Network` trait guarantees that a forwarded proposal never arrives twice.
         twice &= kind != MessageKind::Propose;
         let copy = twice.then(|| due + draws.within(labels.duplicate, &self.quality.latency));
         let copies = 1 + usize::from(copy.is_some());
@@ -195,7 +197,7 @@ impl Link {
         self.under_way_bytes -= bytes;
     }
 
-    /// True when the sender should be told now that nothing gets through.
+    /// Returns whether to notify the sender now that the receiver is unreachable.
     pub fn tells_down(&mut self, now: Duration, dead: bool) -> bool {
         let silent = self.cut_since.is_some_and(|since| since + CUT_SHOWS_AFTER <= now);
         let told = self.last_down.is_some_and(|last| now < last + if dead { DOWN_EVERY } else { CUT_SHOWS_AFTER });

@@ -1,21 +1,21 @@
-//! The simulated network between members: one switchboard, one fate per message.
+//! The simulated network.
 //!
-//! The fate of a message is decided when it is sent: how long it takes, whether it is lost, repeated, or overtaken.
-//! Each choice is a labelled decision of its directed link and kind (`net/n1>n3/raft.append`), so a fault on one link
-//! leaves the others alone. Messages of one link and lane arrive in order unless a rule reorders them; heartbeats and
-//! votes do not queue behind entries, entries not behind snapshots. Messages to or from a process that died in the
-//! meantime vanish.
+//! When a member sends a message, the network decides its latency and whether it is lost, duplicated or reordered. Each
+//! choice is drawn under a label for the directed link and the message kind (`net/n1>n3/raft.append`), so a fault on
+//! one link does not change the choices on the others. Messages on the same link and lane arrive in order unless they
+//! are chosen for reordering. Heartbeats and votes do not queue behind entries, and entries do not queue behind Raft
+//! snapshots. A message in flight is dropped if its receiver's process dies.
 //!
-//! - [`Rule`]: what is wrong with a link, switched while the run goes on.
-//! - [`Switchboard`]: links, fates, and what is under way. Pure: it is told the time.
-//! - `SimNet`: the switchboard behind the server's `Network` seam (simulator flavour only).
-//! - `Streams`: the connections of clients, which carry bytes and have faults of their own (likewise).
+//! - [`Rule`] is a fault on a link. Rules are added and removed during the run.
+//! - [`Switchboard`] holds the links and the messages in flight. It does no I/O, and the caller passes in the time.
+//! - `SimNet` implements the server's `Network` trait with a switchboard (only under `--cfg madsim`).
+//! - `Streams` simulates client connections, which carry bytes and have their own faults (only under `--cfg madsim`).
 //!
-//! Absent: connections between members. A healed link works at once; a broken one reports itself only as [`Switchboard::send`]
-//! describes.
+//! Connections between members are not modelled. A healed link works immediately, and a broken link is reported only as
+//! [`Switchboard::send`] describes.
 //!
-//! madsim's own network does not serve here: it knows addresses but no kinds of message, and its connections may need ten
-//! seconds to notice that a link is healed.
+//! The simulator does not use madsim's network, because that network cannot distinguish message kinds, and its
+//! connections can take ten seconds to notice that a link has healed.
 
 mod counters;
 mod link;

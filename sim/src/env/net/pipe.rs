@@ -1,37 +1,37 @@
-//! One direction of a connection: bytes that were written and are not read yet. Pure: it is told the time.
+//! One direction of a connection: the bytes that were written but not yet read. The caller passes in the time.
 //!
-//! Bytes arrive once and in order, as with TCP: a piece that is quick waits for the slow one before it.
+//! As with TCP, bytes arrive exactly once and in order, so a fast write waits for a slower one before it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 
-/// What the buffers of both kernels and the way between them hold.
+/// The combined capacity of both socket buffers and the network path between them.
 const BYTES_MAX: usize = 128 << 10;
 
-/// When what is held back arrives.
+/// The arrival time of bytes that are held back indefinitely.
 pub(super) const NEVER: Duration = Duration::MAX;
 
 /// What a reader finds after the last byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// The writer has closed it.
+    /// The writer closed the connection.
     Closed,
-    /// The connection is broken.
+    /// The connection was reset.
     Reset,
 }
 
 #[derive(Default)]
 pub(super) struct Pipe {
     bytes: BytesMut,
-    /// When each piece of them arrives, and its length.
+    /// The arrival time and length of each write in `bytes`.
     pieces: VecDeque<(Duration, usize)>,
     ending: Option<(Duration, Ending)>,
 }
 
 impl Pipe {
-    /// So many bytes more may be written.
+    /// Returns the free capacity in bytes.
     pub fn room(&self) -> usize {
         BYTES_MAX - self.bytes.len()
     }
@@ -42,17 +42,18 @@ impl Pipe {
         self.pieces.push_back((due, piece.len()));
     }
 
-    /// Nothing follows. The first ending counts.
+    /// Ends the stream at `due`. Only the first call has an effect.
     pub fn end(&mut self, due: Duration, ending: Ending) {
         self.ending.get_or_insert((due, ending));
     }
 
-    /// When there is something to read.
+    /// Returns the time at which the next bytes, or the end of the stream, can be read.
     pub fn next_due(&self) -> Duration {
         self.pieces.front().map(|(due, _)| *due).or(self.ending.map(|(due, _)| due)).unwrap_or(NEVER)
     }
 
-    /// Hands over what has arrived, `most` bytes at most, or tells the ending once that is all that is left.
+    /// Passes up to `most` bytes that have arrived to `take`. Returns the ending once it has arrived and all bytes have
+    /// been read.
     pub fn read(&mut self, now: Duration, most: usize, take: impl FnOnce(&[u8])) -> Option<Ending> {
         if self.pieces.is_empty() {
             return self.ending.filter(|(due, _)| *due <= now).map(|(_, ending)| ending);
@@ -70,13 +71,13 @@ impl Pipe {
         None
     }
 
-    /// What has not arrived by `now` does so at `due`.
+    /// Reschedules everything that has not arrived by `now` to arrive at `due`.
     pub fn put_off(&mut self, now: Duration, due: Duration) {
         let all = self.pieces.iter_mut().map(|(due, _)| due).chain(self.ending.as_mut().map(|(due, _)| due));
         all.filter(|at| now < **at).for_each(|at| *at = due);
     }
 
-    /// What has not arrived by `now` is lost.
+    /// Discards everything that has not arrived by `now`.
     pub fn lose(&mut self, now: Duration) {
         let arrived = self.pieces.iter().take_while(|(due, _)| *due <= now).count();
         self.ending = self.ending.filter(|(due, _)| *due <= now && arrived == self.pieces.len());

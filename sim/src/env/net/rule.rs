@@ -1,4 +1,4 @@
-//! What a link is like, and what is wrong with it.
+//! The baseline quality of a link, and the rules that inject faults into it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Kinds {
     /// Every message.
     pub const ALL: Kinds = Kinds(0x7f);
 
-    /// The kinds named, as [`MessageKind::name`] spells them; `Err` is the name nobody knows.
+    /// Parses names as [`MessageKind::name`] spells them. The error is the first unknown name.
     pub fn named<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Kinds, &'a str> {
         names.into_iter().try_fold(Kinds(0), |kinds, name| {
             let kind = KINDS.into_iter().find(|kind| kind.name() == name).ok_or(name)?;
@@ -33,27 +33,27 @@ impl Kinds {
         })
     }
 
-    /// The names of those in it, as [`MessageKind::name`] spells them.
+    /// Returns the names of the kinds in this set, as [`MessageKind::name`] spells them.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         KINDS.into_iter().filter(move |kind| self.contains(*kind)).map(MessageKind::name)
     }
 
-    /// True when `kind` is one of them.
+    /// Returns whether the set contains `kind`.
     pub fn contains(self, kind: MessageKind) -> bool {
         self.0 & (1 << kind as u8) != 0
     }
 }
 
-/// A link in good order.
+/// The behavior of a link without fault rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Quality {
-    /// How long a message is under way.
+    /// The range of a message's latency.
     pub latency: Range<Duration>,
-    /// The share of messages that are lost.
+    /// The fraction of messages that are lost.
     pub loss: f64,
-    /// The share of messages that arrive twice.
+    /// The fraction of messages that arrive twice.
     pub duplicate: f64,
-    /// The share of messages that later ones may overtake.
+    /// The fraction of messages that later ones may overtake.
     pub reorder: f64,
     /// Bytes per second in each lane; no limit when absent.
     pub bandwidth: Option<u64>,
@@ -66,23 +66,23 @@ impl Default for Quality {
     }
 }
 
-/// A trouble with messages.
+/// The effect of a fault on messages.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// None arrives.
+    /// No message arrives.
     Cut,
-    /// Each takes this much longer.
+    /// Each message is delayed by a duration in this range.
     Slow(Range<Duration>),
-    /// This share is lost.
+    /// This fraction of messages is lost.
     Drop(f64),
-    /// This share arrives twice.
+    /// This fraction of messages arrives twice.
     Duplicate(f64),
-    /// This share is delayed by so much and may be overtaken meanwhile.
+    /// This fraction of messages is delayed by a duration in this range, and later messages may overtake them.
     Reorder(f64, Range<Duration>),
 }
 
 impl Effect {
-    /// One word.
+    /// Returns the effect's name in traces.
     pub const fn name(&self) -> &'static str {
         match self {
             Effect::Cut => "cut",
@@ -94,19 +94,19 @@ impl Effect {
     }
 }
 
-/// A trouble on one directed link.
+/// A fault on one directed link.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Rule {
-    /// Messages from here
+    /// The sender.
     pub from: NodeId,
-    /// to here
+    /// The receiver.
     pub to: NodeId,
-    /// of these kinds
+    /// The kinds of message that are affected.
     pub kinds: Kinds,
-    /// suffer this.
+    /// What happens to those messages.
     pub effect: Effect,
 }
 
-/// Names a rule, to take it back.
+/// Identifies a rule, so that it can be removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RuleId(pub u64);

@@ -1,4 +1,4 @@
-//! The switchboard behind the server's `Network` seam, and the one task that delivers.
+//! The simulated implementation of the server's `Network` trait: a switchboard and one task that delivers messages.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -22,14 +22,14 @@ use super::switchboard::{Arrival, End, Fate, Life, Switchboard};
 use crate::env::rng::Draws;
 use crate::env::timer::{Alarm, SimTime};
 
-/// What the network tells its tap.
+/// An event that the network reports to its observer, the tap.
 #[derive(Clone, Copy, Debug)]
 pub enum NetEvent<'a> {
     /// A member sent a message.
     Sent {
-        /// When.
+        /// The time of the event.
         at: Duration,
-        /// Names the message.
+        /// The message's ID.
         id: u64,
         /// The sender.
         from: NodeId,
@@ -39,14 +39,14 @@ pub enum NetEvent<'a> {
         kind: MessageKind,
         /// Its bytes.
         bytes: &'a Bytes,
-        /// What becomes of it.
+        /// The delivery decision.
         fate: Fate,
     },
     /// A message reached its receiver's inbox.
     Arrived {
-        /// When.
+        /// The time of the event.
         at: Duration,
-        /// Names the message.
+        /// The message's ID.
         id: u64,
         /// The sender.
         from: NodeId,
@@ -59,35 +59,35 @@ pub enum NetEvent<'a> {
         /// False when the inbox was full.
         taken: bool,
     },
-    /// A member learnt that another one's process is gone.
+    /// A member was notified that a peer's process is gone.
     Reset {
-        /// When.
+        /// The time of the event.
         at: Duration,
-        /// Who learnt it.
+        /// The member that was notified.
         member: NodeId,
-        /// About whom.
+        /// The peer that was reported as gone.
         peer: NodeId,
         /// False when the inbox was full.
         taken: bool,
     },
-    /// A trouble is put on a link.
+    /// A fault rule was added to a link.
     Troubled {
-        /// Its name.
+        /// The rule's ID.
         id: RuleId,
-        /// What it is.
+        /// The rule.
         rule: &'a Rule,
     },
-    /// A trouble is taken back.
+    /// A fault rule was removed.
     Relieved {
-        /// Its name.
+        /// The rule's ID.
         id: RuleId,
     },
 }
 
-/// A question under way.
+/// A peer RPC that is in flight.
 struct Open {
     reply: oneshot::Sender<Result<Bytes, String>>,
-    /// It has arrived; a repetition of it is none.
+    /// Whether the request has arrived. Duplicates of it are then ignored.
     asked: bool,
 }
 
@@ -98,13 +98,13 @@ struct State {
     inboxes: BTreeMap<NodeId, Sender<Inbound>>,
     questions: BTreeMap<u64, Open>,
     last_question: u64,
-    /// The delivery task looks again at this time.
+    /// The time at which the delivery task next wakes up.
     armed: Option<Duration>,
     pump: Option<Waker>,
 }
 
 impl State {
-    /// The delivery task, when something is due before it looks again.
+    /// Returns the delivery task's waker if an arrival is due before the task would wake up.
     fn wakes_pump(&mut self) -> Option<Waker> {
         let earlier = match (self.board.next_due(), self.armed) {
             (Some(due), Some(armed)) => due < armed,
@@ -128,12 +128,13 @@ impl Shared {
     }
 }
 
-/// The network of one cluster, in the hands of the supervisor.
+/// The simulator's handle to the network of one cluster.
 #[derive(Clone)]
 pub struct SimNet(Arc<Shared>);
 
 impl SimNet {
-    /// A network in which every link is like `quality`, and its delivery task. Everything is told to `tap`.
+    /// Creates a network whose links all have the given `quality`, and spawns its delivery task. Every event is
+    /// reported to `tap`.
     pub fn start(draws: &Draws, quality: Quality, tap: Tap) -> SimNet {
         let board = Switchboard::new(draws, quality);
         let state = State {
@@ -166,7 +167,7 @@ impl SimNet {
         self.0.with(|state, _| state.board.listens(id, url));
     }
 
-    /// The network as a process of member `id` sees it that starts now.
+    /// Connects a starting process of member `id`, and returns its view of the network.
     pub fn plug(&self, id: NodeId) -> Arc<dyn Network> {
         let life = self.0.with(|state, now| {
             state.inboxes.remove(&id);
@@ -177,7 +178,7 @@ impl SimNet {
         Arc::new(Socket { net: self.0.clone(), id, member, life, peers: Mutex::new(Vec::new()) })
     }
 
-    /// The process of member `id` is gone, in this way.
+    /// Disconnects the process of member `id`. `end` determines what its peers and clients observe.
     pub fn unplug(&self, id: NodeId, end: End) {
         self.0.streams.down(id, end);
         let waker = self.0.with(|state, now| {
@@ -228,7 +229,7 @@ impl SimNet {
         found
     }
 
-    /// What became of the messages.
+    /// Returns the counters of message outcomes.
     pub fn counters(&self) -> Counters {
         self.0.with(|state, _| *state.board.counters())
     }
@@ -237,9 +238,9 @@ impl SimNet {
 /// One process's end of the network.
 struct Socket {
     net: Arc<Shared>,
-    /// The station.
+    /// The ID of the machine (the station).
     id: NodeId,
-    /// Who runs there: known from the start on when it joins.
+    /// The ID of the member on that machine. A joining member's ID is known only once it calls `start`.
     member: Mutex<NodeId>,
     life: Life,
     peers: Mutex<Vec<NodeId>>,
@@ -325,7 +326,7 @@ impl Network for Socket {
 }
 
 impl Shared {
-    /// Puts a question or its answer on its way.
+    /// Sends the request of a peer RPC, or its response if `answers` is true.
     fn ask(&self, (from, to): (NodeId, NodeId), ticket: u64, answers: bool, bytes: Bytes) {
         let (at, id, fate, waker) = self.with(|state, now| {
             let fate = state.board.ask(now, (from, to), ticket, answers, bytes.clone());
@@ -338,7 +339,7 @@ impl Shared {
         (self.tap)(&NetEvent::Sent { at, id, from, to, kind: MessageKind::Ask, bytes: &bytes, fate });
     }
 
-    /// A question has arrived, or its answer.
+    /// Delivers the request of a peer RPC, or its response if `answers` is true. Returns whether it was accepted.
     fn asked(self: &Arc<Self>, (from, to): (NodeId, NodeId), ticket: u64, answers: bool, bytes: Bytes) -> bool {
         let (question, inbox) = self.with(|state, _| {
             if answers {
@@ -348,7 +349,7 @@ impl Shared {
             let first = state.questions.get_mut(&ticket).is_some_and(|open| !std::mem::replace(&mut open.asked, true));
             let inbox = if first { state.inboxes.get(&state.board.station(to)).cloned() } else { None };
             if first && inbox.is_none() {
-                state.questions.remove(&ticket); // It runs, but does not listen yet.
+                state.questions.remove(&ticket); // The process runs but is not listening yet.
             }
             (None, inbox)
         });
@@ -367,7 +368,7 @@ impl Shared {
             Ok(()) => true,
             Err(TrySendError::Full(_)) => false,
             Err(TrySendError::Closed(_)) => {
-                // Whoever listened there has ended: its port is closed.
+                // The listener has ended, so its port is closed.
                 self.with(|state, _| state.questions.remove(&ticket));
                 false
             }
@@ -375,7 +376,7 @@ impl Shared {
     }
 }
 
-/// Delivers for ever. Keeps at most one alarm that matters; an alarm that became useless only makes it look.
+/// The delivery task, which never ends. Only its latest alarm matters; an outdated one just causes a spurious wake-up.
 async fn pump(net: Arc<Shared>) {
     let mut alarm: Option<Alarm> = None;
     poll_fn(|cx| {
@@ -447,7 +448,7 @@ fn deliver(net: &Arc<Shared>) {
                 (net.tap)(&NetEvent::Arrived { at, id, from, to, kind: MessageKind::Ask, bytes: &bytes, taken });
             }
             Arrival::Down { peer, .. } => {
-                // A full inbox loses the word; the sender will hear again.
+                // If the inbox is full, the notification is lost. A later send triggers another one.
                 let _ = inbox.map(|inbox| inbox.try_send(Inbound::Down { peer }));
             }
             Arrival::Reset { to, peer, .. } => {

@@ -1,4 +1,4 @@
-//! Byte streams between clients and members: who listens, who dials, and the ends that they read and write.
+//! Simulated byte streams between clients and members: listeners, connectors and the two ends of a connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,12 +20,12 @@ use super::wires::{Side, Trouble, Wires};
 use crate::env::rng::Draws;
 use crate::env::timer::SimTime;
 
-/// Connections that wait to be accepted; more are refused.
+/// The maximum number of connections that wait to be accepted. Further ones are refused.
 const BACKLOG: usize = 4096;
-/// An attempt to connect that met silence is made again after this.
+/// The delay before retrying a connection attempt that got no response.
 const DIAL_AGAIN: Duration = Duration::from_millis(100);
 
-/// The machine that has an address, and who listens there now.
+/// The machine that owns an address, and the backlog of its current listener, if any.
 type Port = (NodeId, Option<mpsc::Sender<Accepted>>);
 
 struct Shared {
@@ -46,7 +46,7 @@ impl Streams {
     }
 
     pub(super) fn wires(&self) -> MutexGuard<'_, Wires> {
-        // Ends are dropped while a panic unwinds.
+        // Ignore poisoning, because streams are also dropped while a panic unwinds.
         self.0.wires.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -65,18 +65,18 @@ impl Streams {
         self.ports().values_mut().filter(|(at, _)| *at == machine).for_each(|(_, backlog)| *backlog = None);
     }
 
-    /// Dials from a member's machine, or from that of the clients. There is no TLS: who accepts is told the `name` that a
-    /// certificate would have.
+    /// Returns a connector that dials from the machine of member `from`, or from the clients' machine if that is
+    /// `None`. TLS is not simulated: the acceptor receives `name` as if it came from a client certificate.
     pub fn connector(&self, from: Option<NodeId>, name: Option<&str>) -> Arc<dyn Connector> {
         Arc::new(Dialler { streams: self.clone(), from, name: name.map(Arc::from) })
     }
 
-    /// Begins a trouble between a member and its clients, and names it.
+    /// Starts a fault between a member and its clients, and returns the fault's ID.
     pub fn trouble(&self, member: NodeId, trouble: Trouble) -> u64 {
         self.wires().trouble(member, trouble)
     }
 
-    /// Ends those troubles of a member that are `meant`, by their names; false when there were none.
+    /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
     pub fn relieve(&self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
         self.wires().relieve(member, meant)
     }

@@ -1,4 +1,7 @@
-//! All links and everything under way. Told the time with every call; never waits.
+//! The network router, which holds all links and all messages in flight. The caller passes in the time, and no call
+//! blocks.
+//!
+//! A *station* is a machine on the network. It keeps its ID when a member with another ID starts on it.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BinaryHeap};
@@ -13,29 +16,29 @@ use super::link::{Link, Passage};
 use super::rule::{Quality, Rule, RuleId};
 use crate::env::rng::Draws;
 
-/// One life of a member's process, from boot to death.
+/// Identifies one process incarnation of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Life(u64);
 
-/// What the network decided about a message.
+/// The network's delivery decision for a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It arrives at this time.
     Arrives(Duration),
     /// It arrives twice: at this time and later once more.
     ArrivesTwice(Duration),
-    /// Lost by chance.
+    /// It is dropped at random.
     Lost,
     /// The link is cut for this kind.
     Cut,
     /// The receiver is not running.
     Dead,
-    /// Too much is under way on the link.
+    /// The link has too many messages or bytes in flight.
     Full,
 }
 
 impl Fate {
-    /// One word for logs.
+    /// Returns the decision's name in traces.
     pub const fn name(self) -> &'static str {
         match self {
             Fate::Arrives(_) => "arrives",
@@ -53,7 +56,7 @@ impl Fate {
 pub enum Arrival {
     /// A message.
     Message {
-        /// Names it.
+        /// The message's ID.
         id: u64,
         /// The sender.
         from: NodeId,
@@ -64,52 +67,52 @@ pub enum Arrival {
         /// Its bytes.
         bytes: Bytes,
     },
-    /// A question to whoever listens there, or its answer.
+    /// The request or the response of a peer RPC.
     Question {
-        /// Names the message.
+        /// The message's ID.
         id: u64,
-        /// The asker.
+        /// The sender.
         from: NodeId,
-        /// Who listens.
+        /// The receiver.
         to: NodeId,
-        /// Names the question.
+        /// The RPC's ID, which the request and the response share.
         ticket: u64,
-        /// It is the answer, on its way back from `from` to `to`.
+        /// Whether this is the response.
         answers: bool,
         /// Its bytes.
         bytes: Bytes,
     },
-    /// The word that messages from `to` to `peer` do not get through.
+    /// A notification that messages from `to` do not reach `peer`.
     Down {
-        /// Who is told.
+        /// The member that is notified.
         to: NodeId,
-        /// About whom.
+        /// The unreachable peer.
         peer: NodeId,
     },
-    /// The word that `peer`'s process, which was connected, is gone.
+    /// A notification that the process of `peer`, which was connected, is gone.
     Reset {
-        /// Who is told.
+        /// The member that is notified.
         to: NodeId,
-        /// About whom.
+        /// The peer that is reported as gone.
         peer: NodeId,
-        /// It is not gone.
+        /// Whether the notification is false, because the process is still running.
         wrongly: bool,
     },
 }
 
-/// How a process ends, as the others see it.
+/// How the end of a process appears to its peers and clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// Its machine lives on and refuses connections: whoever was connected learns that it is gone.
+    /// The machine keeps running and refuses connections, so connected peers learn that the process is gone.
     Refused,
-    /// Its machine is gone as well: silence.
+    /// The machine is down too, and does not respond.
     Silent,
 }
 
 struct UnderWay {
     due: Duration,
     seq: u64,
-    /// The life of the receiver that was meant.
+    /// The receiver's process incarnation at the time of sending.
     life: Life,
     arrival: Arrival,
 }
@@ -143,7 +146,7 @@ pub struct Switchboard {
     draws: Draws,
     quality: Quality,
     stations: BTreeMap<NodeId, Station>,
-    /// Members by the stations they run on, when those were added under other ids.
+    /// Maps a member's ID to its station, if the station was added under another ID.
     moved: BTreeMap<NodeId, NodeId>,
     /// The member that started last on each station.
     newest: BTreeMap<NodeId, NodeId>,
@@ -157,7 +160,7 @@ pub struct Switchboard {
 }
 
 impl Switchboard {
-    /// A network in which every link is like `quality`.
+    /// Creates a network whose links all have the given `quality`.
     pub fn new(draws: &Draws, quality: Quality) -> Switchboard {
         Switchboard {
             draws: draws.clone(),
@@ -179,20 +182,20 @@ impl Switchboard {
     pub fn add(&mut self, id: NodeId, name: &str) {
         let station = Station { name: name.to_owned(), url: String::new(), life: None, up_since: Duration::ZERO };
         let before = self.stations.insert(id, station);
-        assert!(before.is_none(), "{name} is there already");
+        assert!(before.is_none(), "{name} was already added to the network");
     }
 
-    /// The station that was added as `id` is found under `url` by who does not know its id.
+    /// Sets the URL of station `id`, for callers that do not know its ID.
     pub fn listens(&mut self, id: NodeId, url: &str) {
         url.clone_into(&mut self.stations.get_mut(&id).expect("only stations that were added listen").url);
     }
 
-    /// Who listens there.
+    /// Returns the station that listens at `url`.
     pub fn at(&self, url: &str) -> Option<NodeId> {
         self.stations.iter().find(|(_, station)| station.url == url).map(|(id, _)| *id)
     }
 
-    /// From now on member `id` runs on the station that was added as `station`: a member that joins gets its id then.
+    /// Records that member `id` now runs on `station`. This is needed because a member gets its ID only when it joins.
     pub fn moves(&mut self, id: NodeId, station: NodeId) {
         if id != station {
             self.moved.insert(id, station);
@@ -205,12 +208,12 @@ impl Switchboard {
         self.moved.get(&id).copied().unwrap_or(id)
     }
 
-    /// The member that runs there.
+    /// Returns the member that started last on `station`.
     pub fn member(&self, station: NodeId) -> NodeId {
         self.newest.get(&station).copied().unwrap_or(station)
     }
 
-    /// A member's process begins to receive. What was sent to an earlier life never arrives.
+    /// Starts a new process incarnation of a member. Messages sent to an earlier incarnation never arrive.
     pub fn up(&mut self, now: Duration, id: NodeId) -> Life {
         self.last_life += 1;
         let life = Life(self.last_life);
@@ -219,8 +222,9 @@ impl Switchboard {
         life
     }
 
-    /// A member's process is gone. Whoever is connected to it finds its attempt to connect again refused, unless
-    /// nothing comes through to it: three times the way, when the process has not come back by then.
+    /// Records that a member's process is gone. With [`End::Refused`], each connected peer is notified after three
+    /// one-way latencies: the connection closes, the peer reconnects, and that attempt is refused. A peer is not
+    /// notified if its link is cut or the process has restarted by then.
     pub fn down(&mut self, now: Duration, id: NodeId, end: End) {
         if self.stations.get(&id).is_none_or(|station| station.life.is_none()) {
             return;
@@ -231,15 +235,15 @@ impl Switchboard {
                 let draws = self.draws.clone();
                 let there = self.link(other, id).travel(&draws);
                 let back = self.link(id, other).travel(&draws);
-                let life = self.stations[&other].life.expect("it is connected");
+                let life = self.stations[&other].life.expect("a connected member is running");
                 let (to, peer) = (self.member(other), self.member(id));
                 self.schedule(now + back + there + back, life, Arrival::Reset { to, peer, wrongly: false });
             }
         }
-        self.stations.get_mut(&id).expect("it is there").life = None;
+        self.stations.get_mut(&id).expect("the station was found above").life = None;
     }
 
-    /// Whether `from` has had the time to connect to `to`, and nothing is in the way.
+    /// Returns whether both members have run long enough to connect, and neither direction is completely cut.
     pub fn connected(&mut self, now: Duration, from: NodeId, to: NodeId) -> bool {
         let round_trip = self.quality.latency.end * 2;
         let runs = |id: &NodeId| {
@@ -249,8 +253,8 @@ impl Switchboard {
         runs(&from) && runs(&to) && !self.link(from, to).is_dead() && !self.link(to, from).is_dead()
     }
 
-    /// The connections from `from` to `to` break, and are made again at once: what is under way is lost, and nobody is
-    /// told that anybody is gone.
+    /// Breaks the connections from `from` to `to` and re-establishes them immediately. Messages in flight are lost, and
+    /// neither member is notified.
     pub fn break_connection(&mut self, from: NodeId, to: NodeId) {
         let broken = (self.station(from), self.station(to));
         for Reverse(under_way) in std::mem::take(&mut self.under_way).into_vec() {
@@ -265,30 +269,30 @@ impl Switchboard {
         }
     }
 
-    /// `from` is told, wrongly, that the process of `to` is gone: its attempt to connect again was refused. Nobody is
-    /// told who is not connected.
+    /// Falsely notifies `from` that the process of `to` is gone, as if a reconnection attempt had been refused. Does
+    /// nothing if the two are not connected.
     pub fn refuse_connection(&mut self, now: Duration, from: NodeId, to: NodeId) {
         if !self.connected(now, from, to) {
             return;
         }
         let draws = self.draws.clone();
         let round_trip = self.link(from, to).travel(&draws) + self.link(to, from).travel(&draws);
-        let life = self.stations[&self.station(from)].life.expect("it is connected");
+        let life = self.stations[&self.station(from)].life.expect("a connected member is running");
         let arrival = Arrival::Reset { to: self.member(from), peer: self.member(to), wrongly: true };
         self.schedule(now + round_trip, life, arrival);
     }
 
-    /// True when the process with this life is running.
+    /// Returns whether the process incarnation `life` of member `id` is running.
     pub fn lives(&self, id: NodeId, life: Life) -> bool {
         self.stations.get(&self.station(id)).is_some_and(|station| station.life == Some(life))
     }
 
-    /// Makes one directed link like `quality`.
+    /// Sets the quality of one directed link.
     pub fn set_quality(&mut self, from: NodeId, to: NodeId, quality: Quality) {
         self.link(from, to).set_quality(quality);
     }
 
-    /// Puts a trouble on a link.
+    /// Adds a fault rule to a link.
     pub fn add_rule(&mut self, rule: Rule) -> RuleId {
         self.last_rule += 1;
         let id = RuleId(self.last_rule);
@@ -296,21 +300,21 @@ impl Switchboard {
         id
     }
 
-    /// Takes a trouble back; false when it was taken back before.
+    /// Removes a fault rule. Returns false if it was already removed.
     pub fn remove_rule(&mut self, id: RuleId) -> bool {
         self.links.values_mut().any(|link| link.remove(id))
     }
 
-    /// Decides about a message and puts it on its way.
+    /// Decides whether and when a message arrives, and schedules its delivery.
     ///
-    /// The sender gets word ([`Arrival::Down`]) soon when the receiver is not running, and after two seconds in
-    /// which a cut let nothing through.
+    /// The sender is notified ([`Arrival::Down`]) promptly if the receiver is not running, and after two seconds in
+    /// which a cut has blocked every message.
     pub fn send(&mut self, now: Duration, from: NodeId, to: NodeId, kind: MessageKind, bytes: Bytes) -> Fate {
         let (id, len) = (self.next_message(), bytes.len());
         self.pass(now, (from, to), kind, len, Arrival::Message { id, from, to, kind, bytes })
     }
 
-    /// Decides about a question, or the answer to one, as about a message of [`MessageKind::Ask`].
+    /// Sends the request or the response of a peer RPC, as a message of the kind [`MessageKind::Ask`].
     pub fn ask(
         &mut self,
         now: Duration,
@@ -328,7 +332,7 @@ impl Switchboard {
         self.last_message
     }
 
-    /// The name of the message that was decided about last.
+    /// Returns the ID of the most recently sent message.
     pub fn last_message(&self) -> u64 {
         self.last_message
     }
@@ -387,10 +391,10 @@ impl Switchboard {
         self.under_way.peek().map(|Reverse(next)| next.due)
     }
 
-    /// The next arrival that is due; what was meant for a dead process is skipped.
+    /// Removes and returns the next arrival that is due. Arrivals for a dead process are discarded.
     pub fn pop_due(&mut self, now: Duration) -> Option<Arrival> {
         while self.next_due().is_some_and(|due| due <= now) {
-            let Reverse(UnderWay { life, arrival, .. }) = self.under_way.pop().expect("there is a next one");
+            let Reverse(UnderWay { life, arrival, .. }) = self.under_way.pop().expect("an arrival is due");
             let to = match &arrival {
                 Arrival::Message { from, to, bytes, .. } | Arrival::Question { from, to, bytes, .. } => {
                     self.link(*from, *to).arrived(bytes.len());
@@ -417,7 +421,7 @@ impl Switchboard {
         None
     }
 
-    /// Counts what became of an arrival at the inbox.
+    /// Counts a message as delivered, or as dropped if the inbox did not accept it.
     pub fn delivered(&mut self, kind: MessageKind, taken: bool) {
         let counters = self.counters.of_mut(kind);
         if taken {
@@ -427,7 +431,7 @@ impl Switchboard {
         }
     }
 
-    /// What became of the messages.
+    /// Returns the counters of message outcomes.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }

@@ -1,4 +1,4 @@
-//! What the network may do to a message, and what it may not.
+//! Tests of the network's delivery guarantees and faults.
 
 use std::time::Duration;
 
@@ -162,7 +162,7 @@ fn messages_to_an_earlier_life_vanish_and_the_sender_is_told() {
 #[test]
 fn a_member_learns_that_a_connected_process_is_gone_and_only_then() {
     let second = MS * 1000;
-    // How the process ends, whether it comes back at once, and whether the way is cut.
+    // The cases vary how the process ends, whether it restarts immediately, and whether the link is cut.
     for (end, returns, cut, told) in [
         (End::Refused, false, None, true),
         (End::Silent, false, None, false),
@@ -205,7 +205,7 @@ fn a_refused_connection_seems_the_end_of_a_process_that_lives() {
     board.refuse_connection(MS, N1, N2);
     assert_eq!(board.next_due(), None, "they are not connected yet");
     board.refuse_connection(MS * 1000, N1, N2);
-    let due = board.next_due().expect("the news is under way");
+    let due = board.next_due().expect("the notification is in flight");
     assert_eq!(board.pop_due(due), Some(Arrival::Reset { to: N1, peer: N2, wrongly: true }));
 }
 

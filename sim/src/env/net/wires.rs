@@ -1,15 +1,15 @@
-//! All connections to members' client ports, and what faults do to them.
+//! All connections to the members' client ports, and the effects of faults on them.
 //!
-//! | What happens | What the other end sees |
+//! | Event | What the other end sees |
 //! |---|---|
-//! | a process ends | what it had written, then the end; new connections are refused |
-//! | a machine loses power | silence, also for new connections; once it is back, a reset for whoever has sent something |
-//! | a process is paused | its kernel goes on accepting, and taking bytes until the buffers are full |
-//! | a way is cut | silence; what was held back comes when it is healed |
-//! | connections are lost | silence, until they are reset; new ones work |
+//! | A process ends | The bytes already written, then end of stream. New connections are refused. |
+//! | A machine loses power | Silence, also for new connections. After the restart, a reset if it has sent anything. |
+//! | A process is paused | The kernel keeps accepting connections, and bytes until the buffers are full. |
+//! | A direction is cut | Silence. The bytes that were held back arrive when the cut is healed. |
+//! | Connections are lost | Silence until they are reset. New connections work. |
 //!
-//! One labelled decision for each write (`net/clients>n1/bytes`) says how long it takes, and how much of it is taken.
-//! No task delivers: a write sets the reader's alarm.
+//! One random draw per write (`net/clients>n1/bytes`) decides its latency and how many bytes it accepts. There is no
+//! delivery task: a write sets the reader's alarm.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,22 +26,22 @@ use super::switchboard::End;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
 
-/// How long bytes take, either way.
+/// The one-way latency in either direction.
 const LATENCY: Range<Duration> = Duration::from_micros(200)..Duration::from_millis(2);
-/// One write in so many is taken only in part.
+/// On average, one in this many writes is a short write.
 const SHORT_WRITES: u64 = 16;
 
 /// An end of a connection, and the direction in which that end writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// Who dialled.
+    /// The end that dialled.
     Client,
-    /// Who accepted.
+    /// The end that accepted.
     Member,
 }
 
 impl Side {
-    /// Both.
+    /// Both ends.
     pub const BOTH: [Side; 2] = [Side::Client, Side::Member];
 
     fn other(self) -> Side {
@@ -49,14 +49,14 @@ impl Side {
     }
 }
 
-/// What is wrong between a member and its clients.
+/// A fault between a member and its clients.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trouble {
-    /// What this side writes is held back.
+    /// The bytes that this side writes are held back.
     Cut(Side),
-    /// What this side writes takes so much longer.
+    /// The bytes that this side writes are delayed by a duration in this range.
     Slow(Side, Range<Duration>),
-    /// The connections that there are carry nothing any more. Their ends are told when the trouble ends.
+    /// The existing connections silently stop carrying data. They are reset when the fault ends.
     Lost,
 }
 
@@ -71,7 +71,7 @@ impl Machine {
         self.troubles.iter().any(|(_, trouble)| *trouble == Trouble::Cut(from))
     }
 
-    /// When something arrives that leaves now.
+    /// Returns the arrival time of bytes that `from` sends now.
     fn due(&self, from: Side, now: Duration, drawn: u64) -> Duration {
         self.troubles.iter().fold(now + spread(drawn, &LATENCY), |due, (_, trouble)| match trouble {
             Trouble::Cut(side) if *side == from => NEVER,
@@ -83,19 +83,19 @@ impl Machine {
 
 #[derive(Default)]
 struct Socket {
-    /// None for the clients' machine, to which nothing happens.
+    /// The socket's machine. `None` is the clients' machine, which never fails.
     machine: Option<NodeId>,
-    /// How it has gone.
+    /// How the socket was closed, if it was.
     gone: Option<End>,
     incoming: Pipe,
-    /// Who waits to read, and when its alarm goes off.
+    /// The task that waits to read, and the time of its alarm.
     reader: Option<(Waker, Duration)>,
-    /// Who waits for room in `incoming`.
+    /// The task that waits for free capacity in `incoming`.
     writer: Option<Waker>,
 }
 
 impl Socket {
-    /// Sets the alarms of those who wait, after any change.
+    /// Schedules wake-ups for the waiting reader and writer. Call this after every change.
     fn ring(&mut self, time: &SimTime) {
         let due = self.incoming.next_due();
         if let Some((waker, alarm)) = self.reader.as_mut().filter(|(_, alarm)| due < *alarm) {
@@ -111,7 +111,7 @@ impl Socket {
 struct Wire {
     member: NodeId,
     sockets: [Socket; 2],
-    /// By this trouble.
+    /// The ID of the [`Trouble::Lost`] fault that affects this connection, if any.
     lost: Option<u64>,
 }
 
@@ -120,7 +120,7 @@ pub(super) struct Wires {
     draws: Draws,
     machines: BTreeMap<NodeId, Machine>,
     wires: BTreeMap<u64, Wire>,
-    /// Of wires and troubles.
+    /// The latest ID. Connections and faults share one sequence.
     last_id: u64,
 }
 
@@ -140,7 +140,7 @@ impl Wires {
         machine.due(from, now, self.draws.draw(machine.labels[from as usize]))
     }
 
-    /// When the answer to an attempt to connect is back, if there is one.
+    /// Returns the time at which a connection attempt gets its response, or `None` if the machine is unreachable.
     pub fn handshake(&self, member: NodeId) -> Option<Duration> {
         let machine = &self.machines[&member];
         let is_open = machine.has_power && !Side::BOTH.into_iter().any(|side| machine.is_cut(side));
@@ -176,7 +176,7 @@ impl Wires {
     pub fn write(&mut self, id: u64, side: Side, waker: &Waker, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let wire = held(&mut self.wires, id, side)?;
         let (machine, to) = (&self.machines[&wire.member], &mut wire.sockets[side.other() as usize]);
-        // The writer learns of it by reading.
+        // The write succeeds even on a closed connection. The writer detects the closure when it reads.
         if to.gone == Some(End::Refused) || to.incoming.has_ended() || bytes.is_empty() {
             return Poll::Ready(Ok(bytes.len()));
         }
@@ -195,7 +195,7 @@ impl Wires {
         Poll::Ready(Ok(count))
     }
 
-    /// `side` writes no more.
+    /// Ends the stream that `side` writes.
     pub fn end(&mut self, id: u64, side: Side, ending: Ending) {
         let Some(wire) = self.wires.get(&id).filter(|wire| wire.lost.is_none()) else { return };
         if wire.sockets[side as usize].gone != Some(End::Silent) {
@@ -204,7 +204,7 @@ impl Wires {
         }
     }
 
-    /// The socket of `side` is gone.
+    /// Closes the socket of `side`.
     pub fn close(&mut self, id: u64, side: Side, end: End) {
         if held(&mut self.wires, id, side).is_err() {
             return;
@@ -220,7 +220,7 @@ impl Wires {
         }
     }
 
-    /// A machine that has its power back knows nothing of a connection for which bytes come.
+    /// Resets a connection if bytes arrive for it at a machine that has restarted after a power loss.
     fn disown(&mut self, id: u64, side: Side) {
         let socket = &self.wires[&id].sockets[side as usize];
         let is_back = socket.machine.is_some_and(|machine| self.machines[&machine].has_power);
@@ -236,13 +236,13 @@ impl Wires {
         self.sockets_on(machine).into_iter().for_each(|(id, side)| self.disown(id, side));
     }
 
-    /// Its process is gone.
+    /// Closes the sockets of a machine whose process has ended.
     pub fn down(&mut self, machine: NodeId, end: End) {
         self.machine(machine).has_power = end == End::Refused;
         self.sockets_on(machine).into_iter().for_each(|(id, side)| self.close(id, side, end));
     }
 
-    /// Begins a trouble, and names it.
+    /// Starts a fault and returns its ID.
     pub fn trouble(&mut self, member: NodeId, trouble: Trouble) -> u64 {
         self.last_id += 1;
         let now = self.time.now();
@@ -261,13 +261,13 @@ impl Wires {
         id
     }
 
-    /// Ends those troubles of a member that are `meant`, by their names; false when there were none.
+    /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
     pub fn relieve(&mut self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
         let now = self.time.now();
         let ended: Vec<_> = self.machine(member).troubles.extract_if(.., |(id, _)| meant(*id)).collect();
         let ids: Vec<u64> = self.wires.iter().filter(|(_, wire)| wire.member == member).map(|(id, _)| *id).collect();
         for ((name, trouble), id) in ended.iter().flat_map(|ended| ids.iter().map(move |id| (ended, *id))) {
-            let lost = &mut self.wires.get_mut(&id).expect("it was just seen").lost;
+            let lost = &mut self.wires.get_mut(&id).expect("the ID was collected above").lost;
             match trouble {
                 Trouble::Cut(side) | Trouble::Slow(side, _) if lost.is_none() => {
                     let due = self.due(member, *side, now);
@@ -290,7 +290,7 @@ impl Wires {
     }
 
     fn machine(&mut self, id: NodeId) -> &mut Machine {
-        self.machines.get_mut(&id).expect("only machines that were added")
+        self.machines.get_mut(&id).expect("the machine was added to the network")
     }
 
     fn sockets_on(&self, machine: NodeId) -> Vec<(u64, Side)> {
@@ -305,13 +305,13 @@ impl Wires {
     }
 }
 
-/// The connection, unless the process at this end was declared gone.
+/// Returns the connection, or an error if the socket of `side` is closed.
 fn held(wires: &mut BTreeMap<u64, Wire>, id: u64, side: Side) -> io::Result<&mut Wire> {
     let wire = wires.get_mut(&id).filter(|wire| wire.sockets[side as usize].gone.is_none());
     wire.ok_or_else(|| io::ErrorKind::NotConnected.into())
 }
 
-/// How many of so many bytes one write takes. From the low bits: the high ones say how long it is under way.
+/// Returns how many of `bytes` a write accepts. Uses the low bits of `drawn`, because the high bits decide the latency.
 fn taken(drawn: u64, bytes: usize) -> usize {
     if drawn % SHORT_WRITES == 1 { 1 + (drawn / SHORT_WRITES) as u32 as usize % bytes } else { bytes }
 }

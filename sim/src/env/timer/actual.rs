@@ -1,10 +1,10 @@
-//! Alarms on the machine's own time.
+//! Timers that use real time.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// A moment to wait for.
+/// A future that resolves at a given time.
 pub type Alarm = Sleep;
 
 /// The run's clock: time since its start.
@@ -25,7 +25,7 @@ impl Time {
         self.start.elapsed()
     }
 
-    /// Resolves at `at`, at once when that has passed.
+    /// Resolves at `at`, or immediately if that time has passed.
     pub fn alarm(&self, at: Duration) -> Alarm {
         sleep_until(self.start + at)
     }

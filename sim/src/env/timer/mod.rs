@@ -1,4 +1,4 @@
-//! The clock of a run, and alarms on it: simulated time under `--cfg madsim`, the machine's own otherwise.
+//! The clock and timers of a run. They use simulated time under `--cfg madsim`, and real time otherwise.
 
 #[cfg(not(madsim))]
 mod actual;

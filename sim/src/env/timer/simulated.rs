@@ -1,7 +1,7 @@
-//! Exact alarms on simulated time.
+//! Precise timers that use simulated time.
 //!
-//! The runtime's own `sleep` lasts at least a millisecond and adds one timer for every poll; a sleep that sits in a
-//! busy `select!` fills the timer queue. An [`Alarm`] goes off at its nanosecond and adds one timer per waker.
+//! The runtime's own `sleep` lasts at least a millisecond and registers a timer on every poll, so a sleep in a busy
+//! `select!` fills the timer queue. An [`Alarm`] has nanosecond precision and registers one timer per waker.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use madsim::time::{Sleep, TimeHandle};
 pub struct SimTime(TimeHandle);
 
 impl SimTime {
-    /// The clock of the run that is going on in this thread.
+    /// Returns the clock of the run on this thread.
     pub fn current() -> SimTime {
         SimTime(TimeHandle::current())
     }
@@ -25,7 +25,7 @@ impl SimTime {
         self.0.elapsed()
     }
 
-    /// Resolves at `at`, at once when that has passed.
+    /// Resolves at `at`, or immediately if that time has passed.
     pub fn alarm(&self, at: Duration) -> Alarm {
         let now = self.now();
         let deadline = self.0.now_instant() + at.saturating_sub(now);
@@ -34,7 +34,8 @@ impl SimTime {
         Alarm { sleep, waker: None }
     }
 
-    /// Wakes a task at `at`, and never within this call. The runtime keeps a timer whose alarm is gone.
+    /// Wakes a task at `at`, but never during this call. This works because the runtime keeps a timer after its alarm
+    /// is dropped.
     pub fn wake_at(&self, at: Duration, waker: &Waker) {
         let mut alarm = self.alarm(at.max(self.now() + Duration::from_nanos(1)));
         let _ = Pin::new(&mut alarm.sleep).poll(&mut Context::from_waker(waker));
@@ -46,7 +47,7 @@ impl SimTime {
     }
 }
 
-/// A moment to wait for.
+/// A future that resolves at a given time.
 #[must_use = "futures do nothing unless polled"]
 pub struct Alarm {
     sleep: Sleep,
