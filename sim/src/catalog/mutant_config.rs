@@ -1,4 +1,4 @@
-//! Which planted bugs a member carries, and the library of balanced clients.
+//! Determines which mutants are enabled in each member and in the client library of balanced clients.
 
 use evenkeel_client::{ConnectOptions, Mutant as InClient};
 use evenkeel_raft::{Mutant, Mutants};
@@ -7,7 +7,7 @@ use evenkeel_scenario::cluster::{Cluster as Settings, Planted};
 
 use super::mutants;
 
-/// The bugs of one member.
+/// Returns the mutants that are enabled in the member with this number.
 pub fn of(settings: &Settings, number: u64) -> Mutants {
     let carries = |on: &Selector| match on {
         Selector::Node(node) => *node == number,
@@ -19,7 +19,8 @@ pub fn of(settings: &Settings, number: u64) -> Mutants {
     planted.fold(Mutants::NONE, |all, plant| mutants::find(&plant.name).map_or(all, |known| all.with(known.mutant)))
 }
 
-/// With the bugs of clients: they are no member, and have what is planted everywhere.
+/// Adds the client library's mutants to `options`. A client is not a member, so it gets only the mutants that are not
+/// restricted to one member.
 pub fn in_clients(settings: &Settings, options: ConnectOptions) -> ConnectOptions {
     let planted = of(settings, 0);
     options.with_mutants(std::sync::Arc::new(move |bug| {

@@ -1,43 +1,45 @@
-//! The gallery: bugs planted on purpose, so that the testbed can show that it finds them.
+//! The mutant catalog: deliberate bugs that show that the simulator can detect them.
 //!
-//! A green run proves nothing until the oracles are seen to fire. So known bugs of other systems, and of textbooks, are
-//! planted in our own code, each behind a switch that a scenario sets (`mutants = ["ack-before-fsync"]`, or on one member
-//! only) and that a release does not have. Where our design leaves no place for a bug as it was, its nearest relative
-//! stands in for it, and [`Origin::Known`] says so.
+//! A passing run proves little unless the checkers are known to fail on real bugs. Known bugs from other systems and
+//! from textbooks are therefore reproduced in the server's code. A scenario enables a mutant on all members
+//! (`mutants = ["ack-before-fsync"]`) or on a single one, and a release build cannot enable any. If Evenkeel's design
+//! rules out the original bug, the mutant is its closest equivalent, and [`Origin::Known`] explains the difference.
 //!
-//! Harmless changes are planted too ([`Origin::Benign`]): they must never be found. And one that nobody may overlook.
+//! The catalog also has harmless changes ([`Origin::Benign`]), which must never cause a failure, and a canary, which
+//! every run must detect.
 //!
-//! To add one: a variant of `Mutant` (`server/raft/src/mutant.rs`) with a doc comment, one readable `if mutants.on(…)`
-//! at the place where it acts, and a row here. One of the client library has a row in `catalog/mutant_config.rs` as well.
+//! To add a mutant, add a documented variant of `Mutant` (`server/raft/src/mutant.rs`), one readable `if mutants.on(…)`
+//! where it acts, a row here, and a row in `scenarios/README.md`. A mutant in the client library also needs a row in
+//! `catalog/mutant_config.rs`.
 
 use std::collections::BTreeMap;
 
 use evenkeel_raft::Mutant;
 
-/// Where a planted bug comes from.
+/// The origin of a mutant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// Somebody else had it.
+    /// A known bug from another system or from the literature.
     Known {
-        /// Who.
+        /// The system, issue or publication that the bug comes from.
         source: &'static str,
-        /// Why it cannot be here as it was, and what is planted instead; empty when it is planted as it was.
+        /// Why the original bug cannot occur here, and what the mutant does instead. Empty if it is the original bug.
         relative: &'static str,
     },
-    /// It switches off what our own design depends on.
+    /// Disables a mechanism that Evenkeel's own design depends on.
     Own,
-    /// It changes how, not what.
+    /// Changes only batching or timing, and must never cause a failure.
     Benign,
-    /// It must be found by every run.
+    /// Must be detected by every run.
     Canary,
 }
 
-/// A planted bug.
+/// A mutant's entry in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Plant {
     /// Its name in scenarios.
     pub name: &'static str,
-    /// The switch.
+    /// The variant that enables it in the code.
     pub mutant: Mutant,
     /// What it does wrong.
     pub about: &'static str,
@@ -66,286 +68,314 @@ impl Plant {
     }
 }
 
-/// Every planted bug; the known ones first, the most valuable first.
+/// All mutants. The known bugs come first, with the most valuable ones at the top.
 pub const GALLERY: &[Plant] = &[
-    known("ci-ahead", Mutant::CiAhead, "etcd 13766", "a checkpoint is named after an entry it does not hold yet")
-        .instead("index and state are pinned together and compared when read; the relative also renames the state"),
-    known("vote-not-durable", Mutant::VoteNotDurable, "redpanda 14", "a vote is answered before it is durable"),
-    known("ack-before-fsync", Mutant::AckBeforeFsync, "etcd 14143", "entries are acknowledged before they are durable"),
+    known(
+        "ci-ahead",
+        Mutant::CiAhead,
+        "etcd 13766",
+        "a checkpoint is labeled with the index of an entry that it does not contain yet",
+    )
+    .instead("index and state are pinned together and compared on load, so the mutant relabels the state too"),
+    known(
+        "vote-not-durable",
+        Mutant::VoteNotDurable,
+        "redpanda 14",
+        "a member sends its vote before the vote is durable",
+    ),
+    known(
+        "ack-before-fsync",
+        Mutant::AckBeforeFsync,
+        "etcd 14143",
+        "entries are acknowledged, counted toward a commit and applied before they are durable",
+    ),
     known(
         "commit-old-term",
         Mutant::CommitOldTerm,
         "Raft, figure 8",
-        "a leader commits entries of earlier terms by counting copies",
+        "a leader commits entries of earlier terms by counting replicas",
     ),
     known(
         "readindex-reuse",
         Mutant::ReadIndexReuse,
         "etcd 20418",
-        "answers to a round that began before a read arrived confirm it",
+        "responses to a heartbeat round that started before a read are used to confirm that read",
     )
-    .instead("contexts confirm nothing here, only numbered rounds do; the relative counts a round that began earlier"),
+    .instead("numbered rounds confirm reads, not request contexts, so the mutant counts an earlier round"),
     known(
         "readindex-no-term-commit",
         Mutant::ReadIndexNoTermCommit,
         "etcd 7331",
-        "a leader serves reads before an entry of its own term is committed",
+        "a leader serves reads before it has committed an entry of its own term",
     ),
     known(
         "confchange-unapplied",
         Mutant::ConfChangeUnapplied,
         "etcd 12133, Ongaro 2015",
-        "a leader changes the configuration before an own-term commit, and while an earlier change is under way",
+        "a leader changes the membership before a commit in its own term, or while another change is in progress",
     )
-    .instead("nobody can campaign with an unapplied change: it is in force once it is in the log"),
+    .instead("a change takes effect when it is appended, so campaigning with an unapplied change is harmless"),
     known(
         "watch-time-travel",
         Mutant::WatchTimeTravel,
         "etcd 15271",
-        "after a snapshot watchers see again what they saw",
+        "after a Raft snapshot, watchers receive events that they have already seen",
     )
-    .instead("cursors of synced watchers are not kept per event; the relative sets them back to their start"),
+    .instead("cursors of synced watchers are not updated per event, so the mutant resets them to their start"),
     known(
         "watch-starved-loss",
         Mutant::WatchStarvedLoss,
         "etcd 17529",
-        "a watcher that compaction passed goes on from what is left",
+        "a watcher whose next revision was compacted continues with the remaining history",
     )
-    .instead("a cancellation is pulled, never queued, so it cannot fail; the relative leaves it out"),
+    .instead("a cancellation is pulled instead of queued and cannot be lost, so the mutant omits it"),
     known(
         "progress-unsynced",
         Mutant::ProgressUnsynced,
         "etcd 15220",
-        "progress that was asked for overtakes events that are still to be sent",
+        "a requested progress notification overtakes pending events",
     ),
     known(
         "compact-drops-tombstone",
         Mutant::CompactDropsTombstone,
         "etcd 18089",
-        "compaction at a revision drops that revision's own tombstones",
+        "compaction at a revision drops the tombstones of that revision",
     ),
-    known("rev-decrease", Mutant::RevDecrease, "etcd 17780", "a restart recovers the revision from what is stored")
-        .instead(
-            "the newest tombstone outlives every compaction and the revision is a record; the relative overlooks it",
-        ),
+    known(
+        "rev-decrease",
+        Mutant::RevDecrease,
+        "etcd 17780",
+        "a restart ignores tombstones when it recovers the current revision",
+    )
+    .instead("the revision is stored and the newest tombstone survives compaction, so the mutant skips tombstones"),
     known(
         "single-node-ack",
         Mutant::SingleNodeAck,
         "etcd 14370",
-        "who votes alone applies and answers before its disk has the entry",
+        "the only voter of a cluster responds before the entry is durable",
     ),
     known(
         "txn-strip",
         Mutant::TxnStrip,
         "etcd 18667",
-        "reads within transactions, and their errors, are left out where no client waits",
+        "members on which no client is waiting skip the reads in a transaction, and miss their errors",
     ),
     known(
         "defrag-skips-ci",
         Mutant::DefragSkipsCi,
         "etcd 14685",
-        "defragmentation stores the state without its place in the log",
+        "defragmentation stores the state without its log index",
     )
-    .instead("there is nothing to defragment; the relative rewrites the newest checkpoint with the present state"),
+    .instead("there is nothing to defragment, so the mutant writes the current state to the newest checkpoint"),
     known(
         "old-leader-revokes",
         Mutant::OldLeaderRevokes,
         "etcd 15247",
-        "a deposed leader's expiry is forwarded to its successor",
+        "a deposed leader forwards its lease revocations to the new leader",
     ),
     known(
         "renew-after-revoke",
         Mutant::RenewAfterRevoke,
         "etcd 20615",
-        "a renewal that had to wait does not look whether the lease is still there",
+        "a delayed keep-alive does not check that the lease still exists",
     ),
-    known("future-watch", Mutant::FutureWatch, "etcd 20221", "a snapshot lowers the start of a watch in the future"),
+    known(
+        "future-watch",
+        Mutant::FutureWatch,
+        "etcd 20221",
+        "a Raft snapshot lowers the start revision of a watch on a future revision",
+    ),
     known(
         "trunc-on-stale-append",
         Mutant::TruncOnStaleAppend,
         "textbook",
-        "a follower cuts its log after the place an append refers to, even where the entries agree",
+        "a stale append message truncates entries that match it",
     ),
     known(
         "async-append-aba",
         Mutant::AsyncAppendAba,
         "etcd raft 897e1cf",
-        "truncating the log leaves hand-overs in flight, whose completions attest what was cut",
+        "a completed disk write marks entries as durable although they were truncated in the meantime",
     ),
     known(
         "prevote-term-echo",
         Mutant::PreVoteTermEcho,
         "etcd raft d4471b2",
-        "a granted pre-vote carries the voter's own term",
+        "a granted pre-vote contains the voter's own term",
     ),
-    known("fsync-retry", Mutant::FsyncRetry, "PostgreSQL 2018", "a sync that failed is tried again, and believed"),
+    known(
+        "fsync-retry",
+        Mutant::FsyncRetry,
+        "PostgreSQL 2018",
+        "a failed fsync is retried, and the successful retry is trusted",
+    ),
     known(
         "midlog-as-torn",
         Mutant::MidlogAsTorn,
         "FAST 2018",
-        "damage in the middle of the log is cut off like a torn end",
+        "corruption in the middle of the WAL is truncated like a torn write",
     ),
     known(
         "snap-wal-order",
         Mutant::SnapWalOrder,
         "etcd 10219",
-        "the log says that a snapshot is installed before its checkpoint exists",
+        "the WAL records a Raft snapshot as installed before its checkpoint exists",
     )
-    .instead("the checkpoint's rename alone decides; the relative writes the log's marker first"),
+    .instead("renaming the checkpoint installs the snapshot, so the mutant writes the WAL marker first"),
     known(
         "auth-cache-stale",
         Mutant::AuthCacheStale,
         "etcd 14571",
-        "after a snapshot calls are judged by the users and roles from before it",
+        "after a Raft snapshot, requests are authorized with the previous users and roles",
     )
-    .instead("entries are judged by the state itself; the relative keeps the copy that the services ask"),
+    .instead("entries are authorized by the state itself, so the mutant keeps the copy that the services use"),
     known(
         "client-stays-on-partitioned",
         Mutant::ClientStaysOnPartitioned,
         "etcd client 3.2",
-        "a client stays with a member that is cut off from the others",
+        "a client keeps using a member that is partitioned from its peers",
     ),
     known(
         "client-keeps-black-hole",
         Mutant::ClientKeepsBlackHole,
         "etcd client 3.3",
-        "a client goes on calling an address from which nothing comes back",
+        "a client keeps sending requests to an address that never responds",
     ),
     known(
         "client-watch-hangs",
         Mutant::ClientWatchHangs,
         "etcd client 3.4",
-        "a client's watch stays on a member without a leader",
+        "a client keeps its watch on a member that has no leader",
     ),
     known(
         "client-repeats-write",
         Mutant::ClientRepeatsWrite,
         "textbook",
-        "a client sends a write again that may have happened",
+        "a client retries a write that may already have been applied",
     ),
-    own("auth-not-at-apply", Mutant::AuthNotAtApply, "a write is not asked about again when it is applied"),
+    own("auth-not-at-apply", Mutant::AuthNotAtApply, "a write is not authorized again when it is applied"),
     own(
         "watch-outlives-right",
         Mutant::WatchOutlivesRight,
-        "a watcher goes on after its user has lost the right to read",
+        "a watch continues after its user has lost read permission",
     ),
     own(
         "backup-passed-by-compaction",
         Mutant::BackupPassedByCompaction,
-        "a backup goes on with a state that was compacted meanwhile",
+        "a backup continues with a state that was compacted in the meantime",
     ),
-    own("backup-without-deletions", Mutant::BackupWithoutDeletions, "a backup has no tombstones"),
-    own(
-        "read-without-confirm",
-        Mutant::ReadWithoutConfirm,
-        "a leader serves reads without confirming that it still leads",
-    ),
-    own("learner-counts", Mutant::LearnerCounts, "a learner counts like a voter when entries are committed"),
+    own("backup-without-deletions", Mutant::BackupWithoutDeletions, "a backup omits tombstones"),
+    own("read-without-confirm", Mutant::ReadWithoutConfirm, "a leader serves reads without confirming its leadership"),
+    own("learner-counts", Mutant::LearnerCounts, "a learner counts as a voter when entries are committed"),
     own(
         "learner-answers",
         Mutant::LearnerAnswers,
-        "a learner's answer counts towards a majority that is no larger for it",
+        "a learner's response counts toward a quorum whose size is computed from the voters alone",
     ),
-    own("joint-one-half", Mutant::JointOneHalf, "a joint configuration asks only its new half"),
+    own("joint-one-half", Mutant::JointOneHalf, "a joint configuration requires a majority of the new voters only"),
     own(
         "checkpoint-half-joint",
         Mutant::CheckpointHalfJoint,
-        "a checkpoint drops the outgoing half of a joint configuration, and a member starts from it",
+        "a checkpoint omits the old voters of a joint configuration, and a member restarts from it",
     ),
-    own("leave-not-reproposed", Mutant::LeaveNotReproposed, "a joint configuration is left only by who began it"),
-    own("promote-unready", Mutant::PromoteUnready, "a learner is promoted however far behind it is"),
     own(
-        "transfer-for-ever",
-        Mutant::TransferForEver,
-        "a transfer of leadership that does not happen is never given up",
+        "leave-not-reproposed",
+        Mutant::LeaveNotReproposed,
+        "only the leader that entered a joint configuration leaves it",
     ),
-    own("wiped-disk-accepted", Mutant::WipedDiskAccepted, "a member with an empty disk comes back under the id it had"),
-    own("downgrade-unchecked", Mutant::DowngradeUnchecked, "a downgrade may go anywhere"),
+    own("promote-unready", Mutant::PromoteUnready, "a learner is promoted regardless of how far behind it is"),
+    own("transfer-for-ever", Mutant::TransferForEver, "a leadership transfer that does not complete never times out"),
+    own("wiped-disk-accepted", Mutant::WipedDiskAccepted, "a member with an empty disk rejoins under its old ID"),
+    own("downgrade-unchecked", Mutant::DowngradeUnchecked, "the target version of a downgrade is not validated"),
     own(
         "window-keeps-bytes",
         Mutant::WindowKeepsBytes,
-        "the bytes under way to a follower are not given back when its window is emptied",
+        "the count of bytes in flight to a follower is not reset when its window is cleared",
     ),
-    own("sync-in-driver", Mutant::SyncInDriver, "the driver waits for its own disk before it does anything else"),
-    own("no-snapshots", Mutant::NoSnapshots, "no snapshot is sent to a member that lacks entries"),
-    own("snapshot-restart", Mutant::SnapshotRestart, "a snapshot of which a piece is lost is sent from the beginning"),
+    own("sync-in-driver", Mutant::SyncInDriver, "the Raft driver blocks until its own disk write has completed"),
+    own("no-snapshots", Mutant::NoSnapshots, "a member that is too far behind is never sent a Raft snapshot"),
+    own("snapshot-restart", Mutant::SnapshotRestart, "a Raft snapshot transfer starts over when one chunk is lost"),
     own(
         "snapshot-no-takeover",
         Mutant::SnapshotNoTakeover,
-        "a receiver stays with the snapshot it began to receive, whoever leads by now",
+        "a follower keeps waiting for a partly received Raft snapshot after the leader has changed",
     ),
-    own("snapshot-no-hold", Mutant::SnapshotNoHold, "segments are freed although a snapshot is still read from them"),
+    own(
+        "snapshot-no-hold",
+        Mutant::SnapshotNoHold,
+        "segments are freed while a Raft snapshot is still being read from them",
+    ),
     own(
         "snapshot-no-retention",
         Mutant::SnapshotNoRetention,
-        "the log is forgotten although the receiver of a snapshot will need it",
+        "the leader discards entries that the receiver of a Raft snapshot will need",
     ),
     own(
         "snapshot-stored-anew",
         Mutant::SnapshotStoredAnew,
-        "what came with half a snapshot is stored once more when the next one brings it",
+        "values from an interrupted Raft snapshot are stored again when the next snapshot contains them",
     ),
     own(
         "version-without-all",
         Mutant::VersionWithoutAll,
-        "the cluster version rises without the members that do not answer",
+        "the cluster version rises although some members have not responded",
     ),
     own(
         "gate-by-release",
         Mutant::GateByRelease,
-        "what an entry does depends on the release of the member that applies it",
+        "the effect of an entry depends on the release of the member that applies it",
     ),
     own(
         "snapshot-at-own-level",
         Mutant::SnapshotAtOwnLevel,
-        "a snapshot is written at the level of its sender, not of the cluster",
+        "a Raft snapshot uses the sender's version instead of the cluster version",
     ),
-    own("no-collection", Mutant::NoCollection, "log segments that are mostly garbage are left as they are"),
+    own("no-collection", Mutant::NoCollection, "WAL segments that are mostly garbage are never collected"),
     own(
         "collect-without-checkpoint",
         Mutant::CollectWithoutCheckpoint,
-        "segments emptied by collection are freed before a checkpoint says where their values went",
+        "garbage collection frees segments before a checkpoint records the new locations of their values",
     ),
-    own("read-through-log", Mutant::ReadThroughLog, "linearizable reads go through the log"),
-    own("watch-from-now", Mutant::WatchFromNow, "a watch begins now, whatever start revision was asked for"),
-    own("no-periodic-progress", Mutant::NoPeriodicProgress, "quiet watches get no bookmark unless they ask"),
-    own("lease-no-grace", Mutant::LeaseNoGrace, "a new leader takes leases for expired"),
-    own("lease-by-wall-clock", Mutant::LeaseByWallClock, "lease deadlines follow the wall clock"),
+    own("read-through-log", Mutant::ReadThroughLog, "linearizable reads are written to the Raft log"),
+    own("watch-from-now", Mutant::WatchFromNow, "a watch ignores its start revision and starts at the current one"),
+    own("no-periodic-progress", Mutant::NoPeriodicProgress, "idle watches receive no periodic progress notifications"),
+    own("lease-no-grace", Mutant::LeaseNoGrace, "a new leader treats existing leases as expired"),
+    own("lease-by-wall-clock", Mutant::LeaseByWallClock, "lease deadlines use the wall clock"),
     own(
         "renewal-keeps-remaining",
         Mutant::RenewalKeepsRemaining,
-        "a renewal leaves in the log what a checkpoint said the lease had left, and the next leader ends it too early",
+        "a keep-alive does not clear the checkpointed remaining TTL, so the next leader expires the lease too early",
     ),
     own(
         "leases-all-at-once",
         Mutant::LeasesAllAtOnce,
-        "due leases are revoked without a limit, and a new leader does not spread them",
+        "expired leases are revoked without a rate limit, and a new leader does not spread out their deadlines",
     ),
-    own("no-handover", Mutant::NoHandover, "a leader stops without handing its leadership over"),
+    own("no-handover", Mutant::NoHandover, "a leader shuts down without transferring its leadership"),
     own(
         "no-suspicion",
         Mutant::NoSuspicion,
-        "a leader whose process is gone is missed by nobody until the election timeout",
+        "followers wait for the full election timeout after the leader's process has died",
     ),
     own(
         "retry-in-doubt",
         Mutant::RetryInDoubt,
-        "what was proposed to an earlier leader is proposed again, lost or not",
+        "a proposal that was sent to an earlier leader is proposed again, even if it was not lost",
     ),
     own(
         "parked-forgets-term",
         Mutant::ParkedForgetsTerm,
-        "what may be proposed in one term only, and waits for a transfer, is handed to the next leader",
+        "a proposal that is valid in only one term waits for a leadership transfer and is sent to the next leader",
     ),
     own(
         "stale-auth-serves",
         Mutant::StaleAuthServes,
-        "a member that cannot apply the log authorizes requests by its outdated view of the users",
+        "a member that cannot apply entries authorizes requests with outdated users and roles",
     ),
     own(
         "tail-corruption-as-torn",
         Mutant::TailCorruptionAsTorn,
-        "corruption at the end of the WAL is taken for a torn write",
+        "corruption at the end of the WAL is treated as a torn write",
     ),
     own(
         "votes-after-loss",
@@ -355,20 +385,20 @@ pub const GALLERY: &[Plant] = &[
     own(
         "lost-entries-ignored",
         Mutant::LostEntriesIgnored,
-        "a leader ignores that a follower has lost entries which it had acknowledged",
+        "a leader ignores that a follower has lost acknowledged entries",
     ),
     own(
         "stays-after-dropped-add",
         Mutant::StaysAfterDroppedAdd,
-        "a member that joined through an entry that was dropped keeps running under the ID from that entry",
+        "a new member keeps running although the entry that added it was dropped",
     ),
-    own("replaced-learner-votes", Mutant::ReplacedLearnerVotes, "the successor of a learner is promoted"),
+    own("replaced-learner-votes", Mutant::ReplacedLearnerVotes, "the replacement for a learner is promoted to voter"),
     own(
         "start-not-recorded",
         Mutant::StartNotRecorded,
         "an empty disk can take the ID of a member whose name is not committed yet",
     ),
-    own("add-needs-all-voters", Mutant::AddNeedsAllVoters, "a member is added only while every voter is connected"),
+    own("add-needs-all-voters", Mutant::AddNeedsAllVoters, "a member can be added only while every voter is connected"),
     own(
         "election-resets-contact",
         Mutant::ElectionResetsContact,
@@ -377,39 +407,39 @@ pub const GALLERY: &[Plant] = &[
     benign(
         "benign-small-batches",
         Mutant::BenignSmallBatches,
-        "a group commit leaves out the one hand-over that waits behind it",
+        "a group commit omits the one pending write that is queued behind it",
     ),
-    benign("benign-extra-heartbeat", Mutant::BenignExtraHeartbeat, "every proposal begins a heartbeat round"),
-    benign("benign-yield", Mutant::BenignYield, "the task that applies lets others go first"),
+    benign("benign-extra-heartbeat", Mutant::BenignExtraHeartbeat, "every proposal starts a heartbeat round"),
+    benign("benign-yield", Mutant::BenignYield, "the apply task yields to other tasks"),
     Plant {
         name: "canary",
         mutant: Mutant::Canary,
-        about: "every answer to a put names the revision before its own",
+        about: "every put response reports the revision before its own",
         origin: Origin::Canary,
     },
 ];
 
-/// Their names.
+/// Returns the names of all mutants.
 pub fn names() -> Vec<&'static str> {
     GALLERY.iter().map(|plant| plant.name).collect()
 }
 
-/// The planted bug of this name.
+/// Returns the mutant with this name.
 pub fn find(name: &str) -> Option<&'static Plant> {
     GALLERY.iter().find(|plant| plant.name == name)
 }
 
-/// What [`counters`] calls how often a planted bug was come to.
+/// Returns the key in [`counters`] for how often a mutant was reached.
 pub fn reached_counter(name: &str) -> String {
     format!("mutant {name} reached")
 }
 
-/// What [`counters`] calls how often it made a difference.
+/// Returns the key in [`counters`] for how often a mutant changed the behavior.
 pub fn diverged_counter(name: &str) -> String {
     format!("mutant {name} diverged")
 }
 
-/// How often planted bugs were come to in this process, and how often they made a difference: those that were.
+/// Returns both counters of each mutant that this process has reached.
 pub fn counters() -> BTreeMap<String, u64> {
     let mut counters = BTreeMap::new();
     for plant in GALLERY.iter().filter(|plant| 0 < plant.mutant.reached()) {
@@ -436,7 +466,10 @@ mod tests {
     fn the_known_bugs_are_twenty_nine() {
         let known = GALLERY.iter().filter(|plant| matches!(plant.origin, Origin::Known { .. })).count();
         assert_eq!(known, 29);
-        assert!(GALLERY[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })), "they come first");
+        assert!(
+            GALLERY[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })),
+            "known bugs must come first"
+        );
     }
 
     #[test]
@@ -445,11 +478,11 @@ mod tests {
         let named = |plant: &&Plant| page.contains(&format!("`{}`", plant.name));
         let missing: Vec<&str> = GALLERY.iter().filter(|plant| !named(plant)).map(|plant| plant.name).collect();
         assert_eq!(missing, [""; 0]);
-        let table = &page[page.find("| Bug | What is wrong |").expect("the page has the table")..];
+        let table = &page[page.find("| Bug | What is wrong |").expect("scenarios/README.md has the mutant table")..];
         let rows: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).skip(2).collect();
         for row in &rows {
             let name = row.strip_prefix("| `").and_then(|row| row.split_once("` |")).map(|(name, _)| name);
-            assert!(name.and_then(find).is_some(), "a row is about no planted bug: {row}");
+            assert!(name.and_then(find).is_some(), "a row of the table names no mutant: {row}");
         }
         assert!(!rows.is_empty());
     }
