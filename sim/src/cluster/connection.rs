@@ -1,6 +1,8 @@
-//! A client's way to one member, or to whichever its library chooses: a deadline on every call, and every end of a call counted.
+//! A client's connection to one member, or to the member that the client library chooses. Every workload request has a
+//! deadline and ends with an outcome.
 //!
-//! All who ask one member share a connection to it, as the tasks of one program do. Users share another, without a certificate.
+//! All clients of one member share a connection, like the tasks of one program. Clients that log in as users share a
+//! second connection, which has no certificate.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,7 +20,7 @@ use tonic::Status;
 use super::convert;
 use crate::env::timer::Time;
 
-/// A member that serves later in a run is connected to by the first call.
+/// [`Connection::open`] gives up at this time. If a member starts serving later, the first request connects to it.
 const OPEN_UNTIL: Duration = Duration::from_secs(3);
 const OPEN_AGAIN: Duration = Duration::from_millis(25);
 
@@ -28,7 +30,7 @@ macro_rules! path {
     };
 }
 
-/// What operators ask for, by the names that generated clients have.
+/// Defines the administrative RPCs, with the method names of generated gRPC clients.
 macro_rules! calls {
     ($($name:ident, $method:literal: $request:ident -> $answer:ident;)*) => {
         impl Connection {$(
@@ -65,7 +67,8 @@ calls! {
     role_revoke_permission, "Auth/RoleRevokePermission": AuthRoleRevokePermissionRequest -> AuthRoleRevokePermissionResponse;
 }
 
-/// What is odd about an answer, if anything: our requests are all valid, and no fault makes a server answer just anything.
+/// Describes an error that no member may return, or returns `None` for an expected error. The workload sends only valid
+/// requests, and no fault justifies an arbitrary error.
 fn oddity(request: &impl std::fmt::Debug, status: &Status, by: &Credentials) -> Option<(tonic::Code, String)> {
     let odd = match convert::failed(status) {
         Outcome::DefinitelyNot(Refusal::Denied | Refusal::NotLoggedIn) => *by == Credentials::Root,
@@ -75,19 +78,20 @@ fn oddity(request: &impl std::fmt::Debug, status: &Status, by: &Credentials) -> 
     odd.then(|| (code, format!("to {request:?} no member may answer {code:?}: {text}")))
 }
 
-/// The user who may do everything.
+/// The name of the root user, who has all permissions.
 pub const ROOT: &str = "root";
 
-/// What a client shows.
+/// The credentials that a client presents.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
-    /// A certificate of root. There is no TLS here: in a run with users the simulated network vouches for the name.
+    /// A certificate for root. TLS is not simulated: in a run with users, the simulated network passes the name to the
+    /// server.
     Root,
-    /// A token, if it has one.
+    /// A token, if the client has logged in.
     Token(Option<String>),
 }
 
-/// Calls to a member.
+/// A connection through which requests are sent to a member.
 #[derive(Clone)]
 pub struct Connection {
     of_root: Channel,
@@ -99,26 +103,28 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects when first used, and tries nothing twice. `options`: how to connect with a certificate of this name, or none.
+    /// Creates a connection to one member, which connects on first use and never retries. `options` returns the
+    /// connection options for a certificate with the given name, or for no certificate.
     pub fn pinned(url: &str, options: impl Fn(Option<&str>) -> ConnectOptions, time: Time) -> Connection {
         let [of_root, of_users] =
             [Some(ROOT), None].map(|name| Channel::pinned(url, options(name).with_timeout(Duration::MAX)));
         Connection { of_root, of_users, is_balanced: false, time, credentials: Credentials::Root, odd: Arc::default() }
     }
 
-    /// Root's calls through a balancer. What is odd about their answers is kept with this one's.
+    /// Returns a connection that sends root's requests through `balancer`. Its unexpected errors are recorded in this
+    /// one.
     pub fn through(&self, balancer: Channel) -> Connection {
         Connection { of_root: balancer, is_balanced: true, ..self.with(Credentials::Root) }
     }
 
-    /// Connects as soon as the member serves, so that the first call is sent when it is made.
+    /// Connects as soon as the member serves clients, so that connecting does not delay the first request.
     pub async fn open(self) {
         while self.time.now() < OPEN_UNTIL && self.of_root.ready().await.is_err() {
             self.time.sleep(OPEN_AGAIN).await;
         }
     }
 
-    /// The first answer that none of our requests, which are all valid, may get.
+    /// Returns the first error that no valid request may get, if there was one.
     pub fn odd(&self) -> Option<(tonic::Code, String)> {
         self.odd.lock().expect("one thread").clone()
     }
@@ -136,18 +142,18 @@ impl Connection {
         channel.unary(&call, &request).await
     }
 
-    /// The same way, for somebody else.
+    /// Returns the same connection with other credentials.
     pub fn with(&self, credentials: Credentials) -> Connection {
         Connection { credentials, ..self.clone() }
     }
 
-    /// Opens a stream of watches.
+    /// Opens a watch stream.
     pub async fn watch(&self) -> Result<(Sender, Receiver), Error> {
         let (channel, call) = self.shown(Call::write(path!("Watch/Watch")));
         channel.stream(&call).await
     }
 
-    /// Asks for a backup.
+    /// Requests a snapshot file, and returns the stream of its chunks.
     pub async fn snapshot(&self) -> Result<Receiver, Error> {
         let (channel, call) = self.shown(Call::write(path!("Maintenance/Snapshot")));
         let (requests, pieces) = channel.stream(&call).await?;
@@ -156,28 +162,28 @@ impl Connection {
         Ok(pieces)
     }
 
-    /// Asks for the hash of the whole history.
+    /// Requests the hash of the entire revision history.
     pub async fn hash_kv(&self, patience: Duration) -> Result<pb::HashKvResponse, String> {
         let call = Call::read(path!("Maintenance/HashKV")).with_timeout(patience);
         self.unary(call, pb::HashKvRequest { revision: 0 }).await.map_err(|error| error.to_string())
     }
 
-    /// Sends one request and tells how it ended. A call that takes longer than `patience` is given up: a cut link
-    /// never gives an error, it is just silent.
+    /// Sends one request and returns its outcome. The request times out after `patience`, because a cut link produces
+    /// no error.
     pub async fn call(
         &self,
         request: &Request,
         patience: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Outcome {
-        // On the heap: by value it would lie in every future above it, twice in some.
+        // Box the future. Inline, it would enlarge every enclosing future, some of them twice.
         let error = match Box::pin(self.send(request, patience, member)).await {
             Ok((header, body)) => return Outcome::Ok(header, body),
             Err(error) => error,
         };
         self.refused(request, error.status());
         match convert::failed(error.status()) {
-            // The library is taken at its word.
+            // Trust the library's claim that the write had no effect, so that the checkers verify it.
             Outcome::Unknown(_) if self.is_balanced && request.may_write() && !error.may_have_happened() => {
                 Outcome::DefinitelyNot(Refusal::NotTaken)
             }
@@ -185,17 +191,17 @@ impl Connection {
         }
     }
 
-    /// Keeps in mind that a request ended so, if none may.
+    /// Records the error of a request if no member may return that error.
     pub fn refused(&self, request: &impl std::fmt::Debug, status: &Status) {
         let Some(odd) = oddity(request, status, &self.credentials) else { return };
-        // A value that cannot be read may have its reason: anything else counts more.
+        // Any other error replaces `DataLoss`, because an injected disk fault may explain an unreadable value.
         let mut first = self.odd.lock().expect("one thread");
         if first.as_ref().is_none_or(|(known, _)| *known == tonic::Code::DataLoss) {
             *first = Some(odd);
         }
     }
 
-    /// None when `work` takes longer.
+    /// Awaits `work`, or returns `None` if it takes longer than `patience`.
     pub async fn bounded<T>(&self, mut work: Pin<Box<impl Future<Output = T>>>, patience: Duration) -> Option<T> {
         tokio::select! {
             biased;

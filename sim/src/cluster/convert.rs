@@ -1,4 +1,4 @@
-//! Between the history's words and the wire's: what a client asks, and what it is told.
+//! Conversions between the history's requests and responses and etcd's protobuf messages.
 
 use bytes::Bytes;
 use evenkeel::error::RequestError;
@@ -7,7 +7,7 @@ use evenkeel_check::{LeaseId, MemberId, Revision, Term};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::mvccpb;
 
-/// A range read on the wire.
+/// Converts a range request to protobuf.
 pub fn range(range: &Range) -> pb::RangeRequest {
     let mut request = pb::RangeRequest {
         key: range.keys.key.clone(),
@@ -39,7 +39,7 @@ pub fn range(range: &Range) -> pb::RangeRequest {
     request
 }
 
-/// A put on the wire.
+/// Converts a put request to protobuf.
 pub fn put(put: &Put) -> pb::PutRequest {
     pb::PutRequest {
         key: put.key.clone(),
@@ -50,12 +50,12 @@ pub fn put(put: &Put) -> pb::PutRequest {
     }
 }
 
-/// A delete on the wire.
+/// Converts a delete request to protobuf.
 pub fn delete(delete: &DeleteRange) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest { key: delete.keys.key.clone(), range_end: delete.keys.end.clone(), prev_kv: delete.prev_kv }
 }
 
-/// A transaction on the wire.
+/// Converts a transaction to protobuf.
 pub fn txn(txn: &Txn) -> pb::TxnRequest {
     pb::TxnRequest {
         compare: txn.compares.iter().map(compare).collect(),
@@ -99,7 +99,7 @@ fn compare(compare: &Compare) -> pb::Compare {
     }
 }
 
-/// A watch on the wire.
+/// Converts a watch request to protobuf.
 pub fn watch(request: &WatchRequest) -> pb::WatchCreateRequest {
     use pb::watch_create_request::FilterType;
     let mut filters = Vec::new();
@@ -121,7 +121,7 @@ pub fn watch(request: &WatchRequest) -> pb::WatchCreateRequest {
     }
 }
 
-/// A key and its value from the wire.
+/// Converts a key-value pair from protobuf.
 pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     KeyValue {
         key: kv.key,
@@ -133,22 +133,22 @@ pub fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
     }
 }
 
-/// A read's answer from the wire.
+/// Converts a range response from protobuf.
 pub fn range_reply(reply: pb::RangeResponse) -> RangeReply {
     RangeReply { kvs: reply.kvs.into_iter().map(key_value).collect(), more: reply.more, count: reply.count }
 }
 
-/// A put's answer from the wire.
+/// Converts a put response from protobuf.
 pub fn put_reply(reply: pb::PutResponse) -> PutReply {
     PutReply { prev_kv: reply.prev_kv.map(key_value) }
 }
 
-/// A delete's answer from the wire.
+/// Converts a delete response from protobuf.
 pub fn delete_reply(reply: pb::DeleteRangeResponse) -> DeleteReply {
     DeleteReply { deleted: reply.deleted, prev_kvs: reply.prev_kvs.into_iter().map(key_value).collect() }
 }
 
-/// A transaction's answer from the wire; none when a part is missing.
+/// Converts a transaction's response from protobuf. Returns `None` if the response to an operation is empty.
 pub fn txn_reply(reply: pb::TxnResponse) -> Option<TxnReply> {
     use pb::response_op::Response as R;
     let mut replies = Vec::with_capacity(reply.responses.len());
@@ -163,20 +163,20 @@ pub fn txn_reply(reply: pb::TxnResponse) -> Option<TxnReply> {
     Some(TxnReply { succeeded: reply.succeeded, replies })
 }
 
-/// A watch event from the wire.
+/// Converts a watch event from protobuf.
 pub fn event(event: mvccpb::Event) -> Event {
     let deleted = event.r#type() == mvccpb::event::EventType::Delete;
     Event { deleted, kv: event.kv.map(key_value).unwrap_or_default(), prev_kv: event.prev_kv.map(key_value) }
 }
 
-/// A header from the wire. `member` tells the number of the member that signed it.
+/// Converts a response header from protobuf. `member` returns the number of the member that sent it.
 pub fn header(header: Option<&pb::ResponseHeader>, member: impl Fn(&pb::ResponseHeader) -> MemberId) -> Header {
     let header = header.cloned().unwrap_or_default();
     let (revision, term) = (Revision(header.revision), Term(header.raft_term));
     Header { member: member(&header), id: header.member_id, revision, term }
 }
 
-/// How an error ends an operation: most leave the client in doubt, few are certain to have had no effect.
+/// Classifies an error: either the operation certainly had no effect, or its outcome is unknown.
 pub fn failed(status: &tonic::Status) -> Outcome {
     use tonic::Code;
     let text = status.message();
@@ -208,7 +208,7 @@ pub fn failed(status: &tonic::Status) -> Outcome {
     }
 }
 
-/// A value that occurs once in a run and names its writer.
+/// Returns a value that is unique in the run and identifies its writer, padded with dots to `size` bytes.
 pub fn unique_value(client: u64, sequence: u64, size: usize) -> Bytes {
     let mut value = format!("c{client}:{sequence}").into_bytes();
     value.resize(value.len().max(size), b'.');

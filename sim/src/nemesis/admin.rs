@@ -1,7 +1,8 @@
-//! Steps that are an operator's work: who takes part, which release runs, who leads. All through the real services.
+//! Steps that an operator performs through the real APIs, such as membership changes, rolling upgrades and leadership
+//! transfers.
 //!
-//! An operator does one thing at a time, and insists: a request that got no answer is sent again until its outcome is
-//! known, because a change that nobody knows of would leave a member that nobody starts.
+//! The operator performs one membership change or rolling upgrade at a time. A request that gets no response is retried
+//! until its outcome is known, because an unnoticed change could add a member that is never started.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -25,24 +26,25 @@ use super::steps::Stage;
 use crate::cluster::connection::Connection;
 use crate::observe::names::release;
 
-/// One request is given up after this.
+/// The timeout of one request.
 const REQUEST_PATIENCE: Duration = Duration::from_secs(7);
-/// Between two tries of the same.
+/// The delay between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a roll waits for the cluster version: the leader looks every 4 s.
+/// How long a rolling upgrade waits for the cluster version to change. The leader checks the versions every 4 s.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
-/// An operator that insists gives up after this.
+/// How long the operator keeps retrying or waiting.
 const OPERATOR_PATIENCE: Duration = Duration::from_secs(40);
-/// A removed member's process ends so soon after that, and after the end of all faults: whoever is asked tells it.
+/// A removed member's process must exit within this time after its removal or the end of all faults, whichever is
+/// later. Any member that it contacts tells it of the removal.
 const REMOVED_PATIENCE: Duration = Duration::from_secs(15);
 
-/// Swaps in one roll: members that crash may have to be taken more than once.
+/// The maximum number of restarts in one rolling upgrade. A member that crashes may need more than one.
 const SWAPS_MAX: u32 = 50;
 
-/// Failures that leave no doubt, although their codes do.
+/// Error texts that mean a definite failure, although their status codes suggest an unknown outcome.
 const KNOWN_ENDS: [&str; 2] = ["unhealthy cluster", "leader transfer took too long"];
 
-/// Members that the script may add.
+/// Returns the number of members that the steps may add.
 pub fn joiners(steps: &[Step]) -> u64 {
     let joins = |step: &&Step| {
         matches!(&step.action, Action::Member(member)
@@ -53,11 +55,11 @@ pub fn joiners(steps: &[Step]) -> u64 {
 
 /// How a request ended.
 enum Told<T> {
-    /// As wanted.
+    /// The request succeeded.
     Done(T),
-    /// It was not done, for this reason.
+    /// The request was rejected, for this reason.
     Refused(String),
-    /// Nobody knows.
+    /// The outcome is unknown.
     Silence,
 }
 
@@ -77,7 +79,8 @@ fn is_refusal(status: &tonic::Status) -> bool {
     KNOWN_ENDS.iter().any(|end| status.message().contains(end)) || !in_doubt.contains(&status.code())
 }
 
-/// Whether a refusal shows that a change of membership is in force. After a try without a response, that try has made it.
+/// Returns whether a rejection shows that the membership change is already in effect. If an earlier attempt got no
+/// response, that attempt made the change.
 fn is_already_done(reason: &str) -> bool {
     reason.contains("member not found")
         || reason.contains("Peer URLs already exists")
@@ -85,7 +88,7 @@ fn is_already_done(reason: &str) -> bool {
 }
 
 impl Stage {
-    /// Notes how a step's request ended, for expressions: `STEP.done`, `STEP.refused('why')`.
+    /// Records how a step's request ended, for the expressions `STEP.done` and `STEP.refused('why')`.
     pub(super) fn ended(&self, id: &str, refused: Option<&str>) {
         let mut event = Event {
             name: if refused.is_some() { "refused" } else { "done" }.to_owned(),
@@ -111,8 +114,8 @@ impl Stage {
         }
     }
 
-    /// Sends a request to the leader, or to whoever serves, until its outcome is known. `insist`: refusals are tried
-    /// again as well. The error is the last refusal.
+    /// Sends a request to the leader, or to any running member, until its outcome is known. With `insist`, rejections
+    /// are retried too. Returns the response or the last rejection, and whether any attempt had an unknown outcome.
     pub(super) async fn ask<T, F>(
         &self,
         insist: bool,
@@ -204,13 +207,14 @@ impl Stage {
         };
         match self.ask(false, ask).await {
             (Ok(_), _) => self.ended(id, None),
-            // The silent one had been heard.
+            // An earlier attempt that got no response has enabled the downgrade.
             (Err(reason), true) if reason.contains("downgrade job in progress") => self.ended(id, None),
             (Err(reason), _) => self.ended(id, Some(&reason)),
         }
     }
 
-    /// The operator's time for one thing. None when it became calm while another was done: then nothing new is begun.
+    /// Waits until no other operation is in progress. Returns `None` if all faults have ended by then, because no new
+    /// operation may start after that.
     async fn turn(&self, id: &str) -> Option<MutexGuard<'_, ()>> {
         let turn = self.operator.lock().await;
         if self.is_calm() {
@@ -239,7 +243,7 @@ impl Stage {
         }
     }
 
-    /// A new machine joins, or is announced only.
+    /// Adds a member on an unused machine. Its process is started only if `start` is true.
     async fn add(&self, learner: bool, insist: bool, start: bool) -> Result<(), String> {
         let number = self.cluster.spare().ok_or("there is no machine left")?;
         *self.joining.lock().expect("one thread") = Some(number);
@@ -253,7 +257,8 @@ impl Stage {
         self.cluster.names.set_stays_learner(number, learner);
         let unanswered = &AtomicBool::new(false);
         let ask = |connection: Connection| {
-            // It may be in the log, and needed for a quorum before anybody can say so.
+            // The unanswered attempt may be in the Raft log, and the new member may be needed for a quorum before any
+            // response can be sent.
             if unanswered.swap(true, Ordering::Relaxed) && start {
                 self.begin(number);
             }
@@ -264,7 +269,7 @@ impl Stage {
                 outcome
             }
         };
-        // When nobody tells its id, it is learnt later.
+        // If no response contains the member's ID, the observer learns it later.
         match self.ask(insist, ask).await {
             (Ok(answer), _) => {
                 if let Some(member) = answer.member {
@@ -272,7 +277,7 @@ impl Stage {
                 }
             }
             (Err(reason), true) if reason.contains("Peer URLs already exists") => {}
-            // When nobody says, what is in a log may be in force.
+            // If the member list is unavailable, assume that a change that reached a Raft log is in effect.
             (Err(_), true)
                 if self
                     .settled(|member| member.peer_urls.contains(&request.peer_urls[0]))
@@ -293,8 +298,9 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether such a member belongs, once nobody works any more on a change that got no answer: that a second try was
-    /// refused says nothing of the first. `None` when nobody tells.
+    /// Waits until an attempt without a response can no longer be in progress, and returns whether a member that
+    /// matches `who` exists. The rejection of a retry does not show whether the first attempt succeeded. Returns `None`
+    /// if the member list is unavailable.
     async fn settled(&self, who: impl Fn(&pb::Member) -> bool) -> Option<bool> {
         self.run_log.time().sleep(REQUEST_PATIENCE).await;
         let list = |connection: Connection| async move {
@@ -303,7 +309,7 @@ impl Stage {
         self.ask(true, list).await.0.ok().map(|answer| answer.members.iter().any(who))
     }
 
-    /// Has the machine's process join, unless it runs.
+    /// Starts the machine's process as a joining member, unless it is already running.
     fn begin(&self, number: u64) {
         if !self.cluster.machine(number).is_up() {
             self.cluster.kill(number, Crash::Kill);
@@ -324,7 +330,7 @@ impl Stage {
         }
     }
 
-    /// The member leaves; its process ends by itself.
+    /// Removes a member. Its process is expected to exit on its own.
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
         self.cluster.names.sent_away(number);
         let id = self.cluster.names.id(number);
@@ -341,17 +347,17 @@ impl Stage {
         Ok(())
     }
 
-    /// Whether an operator is at work, perhaps on a change of who belongs.
+    /// Returns whether a membership change or a rolling upgrade is in progress.
     pub fn is_operated(&self) -> bool {
         self.operator.try_lock().is_err()
     }
 
-    /// Whether some member's process has still to find out that it was removed.
+    /// Returns whether the process of a removed member is still running.
     pub fn anybody_leaves(&self) -> bool {
         self.leaving.lock().expect("one thread").keys().any(|number| self.cluster.machine(*number).is_up())
     }
 
-    /// Who should have ended long ago, once it is calm, in a sentence.
+    /// Once all faults have ended, returns a message if a removed member has failed to exit in time.
     pub fn overstays(&self) -> Option<String> {
         if !self.is_calm() {
             return None;
@@ -378,8 +384,8 @@ impl Stage {
         self.ask(insist, ask).await.0.map(|_| ())
     }
 
-    /// The member's machine gets a new disk and comes back with it in the member's place. No operator throws away a disk
-    /// without which no majority has the data: a founder that starts late has none yet.
+    /// Wipes the machine's disk and restarts it as a replacement for its member. Fails if no quorum would have the data
+    /// without this disk, which can happen when an initial member starts late and has no data yet.
     async fn replace(&self, number: u64) -> Result<(), String> {
         let voters = self.cluster.names.voters();
         let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).has_data();
@@ -398,7 +404,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Cluster and stored data have come down to where a member of release `to` can open them; or patience is over.
+    /// Waits, with a timeout, until the cluster version and the member's storage version allow it to run release `to`.
     async fn ready_for(&self, number: u64, to: Release) {
         let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
         while !self.may_run(number, to) && self.run_log.now() < give_up {
@@ -406,14 +412,15 @@ impl Stage {
         }
     }
 
-    /// Neither the cluster version nor the member's stored data is above this release.
+    /// Returns whether neither the cluster version nor the member's storage version is above `release`.
     pub(super) fn may_run(&self, number: u64, release: Release) -> bool {
         let reached = |level: Option<&str>| Release::ALL.iter().any(|r| *r <= release && level == Some(r.minor()));
         let storage = self.cluster.machine(number).look.with(|seen| seen.storage);
         reached(self.run_log.lock().agreed.version.as_deref()) && reached(storage)
     }
 
-    /// The cluster version is what all members run now; or patience is over. A downgrade lowers it beforehand.
+    /// Waits, with a timeout, until the cluster version is `to`. In a downgrade, it was already lowered before the
+    /// restarts.
     async fn agreed(&self, to: Release) {
         let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
         while self.run_log.lock().agreed.version.as_deref() != Some(to.minor()) && self.run_log.now() < give_up {
@@ -421,7 +428,7 @@ impl Stage {
         }
     }
 
-    /// All members run, serve and follow one leader; or patience is over.
+    /// Waits until all members are running, serve clients and follow the same leader. Returns false on timeout.
     pub(super) async fn healthy(&self) -> bool {
         let give_up = self.run_log.now() + OPERATOR_PATIENCE;
         let healthy = || {
@@ -476,7 +483,7 @@ impl Stage {
                 fields: [("n".to_owned(), Value::Number(f64::from(swapped)))].into(),
             });
             done.insert(number);
-            // A member that came back at the old release after a crash is taken again.
+            // A member that restarted with the old release after a crash needs another turn.
             let back = |n: &u64| self.cluster.machine(*n).release() != to;
             left.extend(done.iter().copied().filter(back));
             done.retain(|n| !left.contains(n));
@@ -491,7 +498,7 @@ impl Stage {
         self.ended(id, (!rolled).then_some("all faults had ended before every member had its turn"));
     }
 
-    /// Restarts a member cleanly with another release.
+    /// Restarts a member gracefully with another release.
     async fn swap(&self, number: u64, to: evenkeel::release::Release) {
         self.trouble();
         self.stop(number).await;

@@ -1,4 +1,4 @@
-//! A step that is a bundle of drawn faults: members restarted again and again.
+//! The `attrition` step, which restarts randomly chosen members repeatedly.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use evenkeel_scenario::{Nanos, Selector, Spread};
 
 use super::steps::Stage;
 
-/// A member taken down by attrition stays away for so long.
+/// How long each member stays down.
 const DOWN: Spread<Nanos> = Spread { low: Nanos::from_millis(10), high: Nanos::from_secs(1) };
 
 impl Stage {
@@ -15,7 +15,7 @@ impl Stage {
         self.draws.with(|d| gap.draw(d, &format!("step/{id}/gap"))).to_std()
     }
 
-    /// Restarts drawn members until its time is over.
+    /// Restarts members until the step's duration has passed.
     pub(super) async fn attrition(self: &Arc<Self>, step: &Attrition, id: &str) {
         let until = self.run_log.now() + step.hold.to_std();
         loop {

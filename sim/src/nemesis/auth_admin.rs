@@ -1,4 +1,5 @@
-//! The step `users`: an operator adds the users, turns authentication on, and then changes what they may, again and again.
+//! The `users` step. An operator adds the users, enables authentication, and then repeatedly changes users, roles and
+//! permissions.
 
 use std::time::Duration;
 
@@ -13,14 +14,16 @@ use crate::workload::keys;
 use crate::workload::users::password;
 
 const ROLES: [&str; 3] = ["red", "green", "blue"];
-/// Permissions begin and end at so many places among a user's keys, so that they touch, overlap and are met again.
+/// A user's keys are divided into this many ranges for permissions, so that permissions often adjoin, overlap and
+/// repeat.
 const PLACES: u64 = 4;
-/// Once all faults have ended, a request is repeated after this long. Clients are expected to be served soon, and their user may
-/// just have been deleted, to be added again.
+/// The request timeout once all faults have ended. It is short because clients must be served soon, and their user may
+/// just have been deleted and be waiting to be added again.
 const CALM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Asks until the outcome is known, the member has room for the request, and all members have agreed to have users. Whatever else
-/// is refused was done before, or need not be: the oracle goes by what is applied.
+/// Retries a request until its outcome is known, the member has capacity for it, and the cluster supports
+/// authentication. Other rejections are ignored: the change was already made or is not needed, and the checker relies
+/// on the applied entries.
 macro_rules! ask {
     ($stage:expr, $call:ident, $request:expr) => {{
         let call = |connection: crate::cluster::connection::Connection| {
@@ -61,7 +64,7 @@ impl Stage {
         self.ended(id, outcome.await.err().as_deref());
     }
 
-    /// Resolves when a request that was sent now should be repeated.
+    /// Resolves when a request that is sent now should be retried.
     async fn overdue(&self) {
         while !self.is_calm() {
             self.run_log.time().sleep(CALM_TIMEOUT).await;
@@ -84,7 +87,7 @@ impl Stage {
     async fn change_users(&self, id: &str) -> Result<(), String> {
         let Some(user) = self.one_of(id, self.users.groups.keys()) else { return Ok(()) };
         let role = self.one_of(id, ROLES.into_iter()).expect("there are roles");
-        match self.one_of(id, 0..20).expect("there are kinds") {
+        match self.one_of(id, 0..20).expect("the range is not empty") {
             0..6 => self.grant(role, id).await?,
             6..10 => {
                 let KeyRange { key, end } = self.some_keys(id);
@@ -129,7 +132,7 @@ impl Stage {
             pb::AuthUserAddRequest { name: user.into(), password: self.next_password(user), ..Default::default() }
         );
         ask!(self, user_grant_role, pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() });
-        // Nobody knows which of several tries has added it.
+        // Each attempt used another password, and it is unknown which one added the user, so set a new one.
         self.change_password(user).await
     }
 

@@ -1,7 +1,8 @@
-//! The step `backup`: a member is asked for one, and it is restored into a new cluster beside the old, which goes on.
+//! The `backup` step. It saves a snapshot file from a member and restores it into a new cluster, while the original
+//! cluster keeps running.
 //!
-//! The new members lose power as soon as they are restored. Then each is asked for all keys, at the backup's revision and at some
-//! before it, and the oracle compares.
+//! The new members lose power immediately after the restore. Each is then started and asked for all keys, at the
+//! backup's revision and at earlier ones, and the checker compares the results with the original history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +32,10 @@ use crate::env::secrets::SimSecrets;
 
 /// The machines of the new cluster.
 const MACHINES: [u8; 3] = [201, 202, 203];
-/// For a backup to come, and for the new cluster to serve.
+/// The timeout for receiving a backup, and for the new cluster to start serving.
 const PATIENCE: Duration = Duration::from_secs(20);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// What messages and syncs take there.
+/// The latency of messages and disk operations in the new cluster.
 const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::from_millis(1);
 
 fn name(machine: u8) -> String {
@@ -57,13 +58,13 @@ fn config(machine: u8) -> Config {
     }
 }
 
-/// A backup that has come whole, and the revision that it was said to have.
+/// Downloads a complete snapshot file. Also returns the revision in the response header.
 async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
     let mut pieces = connection.snapshot().await?;
     let (mut file, mut last) = (Vec::new(), None);
     while let Some(piece) = pieces.message::<pb::SnapshotResponse>().await? {
         file.extend_from_slice(&piece.blob);
-        // The checksum follows the piece after which nothing remains.
+        // The checksum follows the chunk whose `remaining_bytes` is 0.
         if last.replace(piece.remaining_bytes) == Some(0) {
             return Ok((file.into(), piece.header.unwrap_or_default().revision));
         }
@@ -129,7 +130,7 @@ impl Stage {
                 observer: Arc::new(Nobody),
             };
             let started = node.spawn(async move { evenkeel::serve(config(machine), env).await.map(drop) });
-            started.await.expect("nobody kills it").map_err(|error| error.to_string())?;
+            started.await.expect("the machine is not killed during startup").map_err(|error| error.to_string())?;
         }
         let mut found = Vec::new();
         for machine in MACHINES {
@@ -138,7 +139,8 @@ impl Stage {
         Ok(found)
     }
 
-    /// The oldest revision, the backup's, and one between them.
+    /// Reads all keys from a restored member at the oldest revision, the backup's revision, and a random one in
+    /// between.
     async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
         let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
         let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());

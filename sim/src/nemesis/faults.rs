@@ -1,4 +1,4 @@
-//! Steps that only a simulated world can play: links, disks and clocks that fail.
+//! Steps that require a simulated cluster, mainly network, disk and clock faults.
 
 use std::time::Duration;
 
@@ -10,14 +10,14 @@ use serde_json::json;
 use super::steps::{DRIFT_BORNE, Stage};
 use crate::env::net::{Effect, Kinds, Rule, RuleId, Side, Trouble};
 
-/// Those who write that way.
+/// Returns the sides of a connection that write in the direction `way`.
 fn sides(way: Way) -> impl Iterator<Item = Side> {
     let all = [(Way::Requests, Side::Client), (Way::Answers, Side::Member)];
     all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
 }
 
 impl Stage {
-    /// Plays one of them.
+    /// Executes a step that requires a simulated cluster.
     pub(crate) async fn fault(&self, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
         match action {
@@ -93,11 +93,11 @@ impl Stage {
             Action::Swizzle(step) => self.swizzle(step, id).await,
             Action::Users(step) => Box::pin(self.users(step, id)).await,
             Action::Backup(step) => Box::pin(self.backup(step, id)).await,
-            other => unreachable!("{} is played elsewhere", other.verb()),
+            other => unreachable!("the step {} is handled by `Stage::act`", other.verb()),
         }
     }
 
-    /// Begins troubles between members and their clients, and ends them when their time is over.
+    /// Starts faults between members and their clients, and ends them after the step's duration.
     async fn clients(&self, action: &Action, troubles: Vec<Trouble>, id: &str) {
         let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
         self.trouble();
@@ -121,7 +121,7 @@ impl Stage {
         self.run_log.happened("heal", None);
     }
 
-    /// Holds members up at a point until its time is over.
+    /// Delays members at a failpoint for the step's duration.
     async fn stall(&self, step: &Stall, hold: Option<Duration>, id: &str) {
         let members = self.members(&step.node, id, &[]);
         let (share, by) = (self.draws.label(&format!("step/{id}/stalls")), self.draws.label(&format!("step/{id}/by")));
@@ -140,7 +140,7 @@ impl Stage {
         self.run_log.happened("heal", None);
     }
 
-    /// Ends the faults of links, disks and clocks.
+    /// Ends all stalls and all network, disk and clock faults.
     pub(crate) fn heal_all(&self, rules: Vec<RuleId>) {
         self.run_log.points().release();
         for rule in rules {
@@ -179,7 +179,7 @@ impl Stage {
         links
     }
 
-    /// Begins a trouble on a link and ends it after `hold`.
+    /// Starts a fault on the selected links and ends it after `hold`.
     async fn network(
         &self,
         link: &Link,
@@ -192,7 +192,7 @@ impl Stage {
             None => Kinds::ALL,
             Some(Messages(kinds)) => {
                 let names = kinds.iter().map(|kind| kind.name()).filter(|name| *name != "client");
-                Kinds::named(names).expect("the language and the network know the same kinds")
+                Kinds::named(names).expect("scenarios and the network use the same message kinds")
             }
         };
         let rules: Vec<RuleId> = self
@@ -291,10 +291,10 @@ impl Stage {
         }
     }
 
-    /// Restarts a member with a corrupt end of its WAL.
+    /// Restarts a member after corrupting the end of its WAL.
     async fn corrupt_tail(&self, number: u64, how: TailFault, id: &str) {
         let (machine, voters) = (self.cluster.machine(number), self.cluster.names.voters().len());
-        // The only voter may lose the writes of its last moments to corruption: that is the documented window.
+        // A sole voter may lose its most recent writes to corruption. This limit is documented.
         let may_be_alone = voters < 2 || voters == 2 && self.is_operated();
         let was_running = machine.is_meant_to_run();
         if may_be_alone {
@@ -323,7 +323,7 @@ impl Stage {
         order
     }
 
-    /// Cuts members off one by one, and lets them back one by one in another order.
+    /// Isolates members one at a time, and then reconnects them one at a time in another random order.
     pub(super) async fn swizzle(&self, step: &Swizzle, id: &str) {
         let members = self.members(&step.node, id, &[]);
         self.trouble();

@@ -1,4 +1,5 @@
-//! Steps that only a simulated world can play: [`crate::run::real_support`] has left them out.
+//! Stubs for the steps that require a simulated cluster. [`crate::run::real_support`] removes those steps from runs on
+//! real servers.
 
 use evenkeel_scenario::verb::Action;
 
@@ -6,11 +7,11 @@ use super::steps::Stage;
 use crate::env::net::RuleId;
 
 impl Stage {
-    /// Never asked for.
+    /// Never called, because these steps were removed from the scenario.
     pub(crate) async fn fault(&self, action: &Action, id: &str) {
-        unreachable!("step {id}: nothing here can {}", action.verb());
+        unreachable!("step {id}: {} is not supported on real servers", action.verb());
     }
 
-    /// There are none.
+    /// Does nothing, because real servers have no such faults to heal.
     pub(crate) fn heal_all(&self, _: Vec<RuleId>) {}
 }

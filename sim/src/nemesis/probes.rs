@@ -1,4 +1,4 @@
-//! The run as expressions see it: probes answered from what members and clients reported.
+//! Evaluates the probes in a scenario's expressions from what members and clients have reported.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,21 +12,21 @@ use crate::observe::stats::Group;
 use crate::observe::status::Status;
 use crate::workload::client::Bound;
 
-/// Answers what expressions ask about the run.
+/// Supplies the probe values and the events of a run to expressions.
 #[derive(Clone)]
 pub struct RunProbes {
     /// The members.
     pub cluster: Arc<Cluster>,
-    /// The record.
+    /// The record of the run.
     pub run_log: RunLog,
-    /// Names given by `bind`.
+    /// The names defined by `bind`.
     pub bound: Bound,
-    /// Client groups by id, in order.
+    /// The IDs of the client groups, in order.
     pub groups: Arc<Vec<String>>,
 }
 
 impl RunProbes {
-    /// The member at which such an event happened last.
+    /// Returns the member of the latest event that matches `filter`.
     pub fn last_at(&self, filter: &EventFilter) -> Option<u64> {
         let inner = self.run_log.lock();
         let meant = EventFilter { name: alias(&filter.name).to_owned(), ..filter.clone() };
@@ -52,7 +52,7 @@ impl RunProbes {
         }
     }
 
-    /// One value per member, or the value of the one member meant.
+    /// Returns a list with one value per running member for a plural probe, and a single value otherwise.
     fn of_members(&self, call: &ProbeCall, value: impl Fn(&Machine) -> Value) -> Value {
         let members = self.members(call.nodes().unwrap_or(&Selector::All));
         let mut values = members.into_iter().map(|n| self.cluster.machine(n)).filter(|m| m.is_up()).map(value);
@@ -86,16 +86,16 @@ fn number(value: impl TryInto<i64>) -> Value {
     Value::Number(value.try_into().unwrap_or(i64::MAX) as f64)
 }
 
-/// Probes that would say something wrong of a window whose first answers are forgotten. What only asks whether there was
-/// any answer would not.
+/// The probes that would be wrong for a window whose first responses are no longer kept. A probe that only asks whether
+/// there was any response is not affected.
 const COUNTED: [&str; 6] = ["stall", "max_unavail", "latency", "reads", "writes", "acks"];
-/// Of these, whose value for the whole run is known all the same.
+/// The probes in `COUNTED` that are still correct for a window that starts at the beginning of the run.
 const GAPS: [&str; 2] = ["stall", "max_unavail"];
 
 /// The cluster version before one is agreed on.
 const UNDECIDED: &str = "3.0";
 
-/// Of a member that boots nothing is known yet: the lowest there is.
+/// Converts a version to a value. A member that is still booting has not reported one, and gets the lowest version.
 fn version(release: Option<&str>) -> Value {
     Value::Text(release.unwrap_or(UNDECIDED).to_owned())
 }
@@ -214,9 +214,9 @@ impl Probes for RunProbes {
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence> {
         let inner = self.run_log.lock();
         let meant = EventFilter { name: alias(&filter.name).to_owned(), ..filter.clone() };
-        // Selectors are looked up without the record's lock.
+        // Selectors are evaluated only after the record's lock is released.
         let named = inner.happenings.named(&meant.name);
-        // What hit nobody did not happen.
+        // A step that affected no member does not count as an event.
         let happened = |event: &&Event| window.contains(event.at) && !event.fields.contains_key(MISSED);
         let candidates: Vec<_> = named.filter(happened).cloned().collect();
         let healed = inner.healed().map(Nanos::from);
@@ -232,7 +232,7 @@ impl Probes for RunProbes {
     }
 }
 
-/// Two names for one event.
+/// Resolves the event name `leader`, which is an alias of `elected`.
 fn alias(name: &str) -> &str {
     if name == "leader" { "elected" } else { name }
 }

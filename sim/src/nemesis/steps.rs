@@ -1,6 +1,6 @@
-//! The script of a run: each step waits for its trigger in a task of its own, then acts on the world.
+//! Executes a scenario's steps. Each step waits for its trigger in its own task and then acts on the cluster.
 //!
-//! Steps that only a simulated world can play are in `faults`.
+//! The steps that require a simulated cluster are in `faults`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -25,56 +25,56 @@ use crate::observe::run_log::{GOES_ON, RunLog};
 use crate::record::trace::Value;
 use crate::workload::client::Bound;
 
-/// How often a condition is looked at.
+/// The interval at which conditions are polled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A request that a step makes is given up after this.
+/// The timeout of a request that a step sends.
 pub(crate) const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
-/// Clocks that drift by more than this share are a fault, of which everything else has to be recovered first.
+/// Clock drift above this fraction counts as an active fault, during which the cluster is not expected to recover.
 pub(crate) const DRIFT_BORNE: f64 = 0.2;
 /// How long a step that needs a leader waits for one.
 const LEADER_PATIENCE: Duration = Duration::from_secs(5);
-/// How long it lets the new one settle.
+/// How long such a step then lets the new leader settle.
 const LEADER_SETTLES: Duration = Duration::from_millis(500);
 
 /// The property of a restart that says how the member goes down.
 pub const KIND: &str = "kind";
 
-/// What selectors in conditions draw under.
+/// The label under which selectors in `when` conditions draw.
 const WHEN: &str = "when";
-/// What selectors in events draw under.
+/// The label under which selectors in `after` triggers draw.
 const AFTER: &str = "after";
 
-/// What steps act on.
+/// The nemesis: executes steps and tracks the active faults.
 pub struct Stage {
     /// The members.
     pub cluster: Arc<Cluster>,
-    /// The record.
+    /// The record of the run.
     pub run_log: RunLog,
-    /// The run's choices.
+    /// The source of the run's random choices.
     pub draws: Draws,
-    /// For steps that are requests.
+    /// One connection per machine, for steps that send requests.
     pub connections: Vec<Connection>,
-    /// Names given by `bind`.
+    /// The names defined by `bind`.
     pub bound: Bound,
-    /// What expressions see.
+    /// The probes for evaluating conditions.
     pub view: RunProbes,
-    /// Whether a power loss loses and tears, per the scenario.
+    /// The effect of a power loss on unsynced data, as the scenario configures it.
     pub power: Mutex<Power>,
-    /// Those that clients name.
+    /// The users that the client groups name.
     pub users: Arc<crate::workload::users::Users>,
     troubles: Mutex<Troubles>,
-    /// The members at which steps were triggered.
+    /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
-    /// The events of steps that act now.
+    /// The indexes of the events of each active step, by step ID.
     acting: Mutex<BTreeMap<String, Vec<usize>>>,
-    /// Members that were announced and are not to come before all faults end.
+    /// The members that were added but must not start until all faults have ended.
     pub(super) announced: Mutex<BTreeSet<u64>>,
-    /// Held by the step that operates the cluster.
+    /// Held during a membership change or a rolling upgrade.
     pub(super) operator: tokio::sync::Mutex<()>,
-    /// Members that were removed, and since when they can find that out.
+    /// The removed members, each with the time since which it could have learned of its removal.
     pub(super) leaving: Mutex<BTreeMap<u64, Duration>>,
-    /// The machine that is being added, as long as nobody knows what came of it.
+    /// The machine that is being added, until the outcome is known.
     pub(super) joining: Mutex<Option<u64>>,
 }
 
@@ -87,7 +87,7 @@ pub struct Power {
     pub torn: bool,
 }
 
-/// The faults going on.
+/// The active faults.
 #[derive(Default)]
 struct Troubles {
     rules: Vec<RuleId>,
@@ -96,7 +96,7 @@ struct Troubles {
 }
 
 impl Stage {
-    /// A calm stage.
+    /// Creates a stage without active faults.
     pub fn new(
         cluster: Arc<Cluster>,
         run_log: RunLog,
@@ -125,7 +125,7 @@ impl Stage {
         }
     }
 
-    /// A fault begins.
+    /// Records the start of a fault.
     pub(super) fn trouble(&self) {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count += 1;
@@ -134,7 +134,7 @@ impl Stage {
         }
     }
 
-    /// A fault ends.
+    /// Records the end of a fault.
     pub(super) fn relief(&self) {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count = troubles.count.saturating_sub(1);
@@ -144,18 +144,18 @@ impl Stage {
         }
     }
 
-    /// Rules to be taken back by `quiesce`.
+    /// Registers network rules for `quiesce` to remove.
     #[cfg(madsim)]
     pub(super) fn remember(&self, rules: &[RuleId]) {
         self.troubles.lock().expect("one thread").rules.extend(rules);
     }
 
-    /// Whether `quiesce` has ended all faults for good.
+    /// Returns whether `quiesce` has ended all faults permanently.
     pub fn is_calm(&self) -> bool {
         self.troubles.lock().expect("one thread").calm
     }
 
-    /// The members a selector means now. `others` are those not in `against`.
+    /// Returns the members that `selector` matches now, and logs the choice. `others` matches those not in `against`.
     pub fn members(&self, selector: &Selector, label: &str, against: &[u64]) -> Vec<u64> {
         let members = self.meant(selector, label, against);
         self.chosen(label, selector, &members);
@@ -200,7 +200,7 @@ impl Stage {
         }
     }
 
-    /// Whether the step has found somebody to be about; one that finds nobody does nothing, and did not happen.
+    /// Records whether a step has found a target. A step without a target does nothing, and does not count as an event.
     pub(super) fn hits(&self, label: &str, somebody: bool) {
         let acting = self.acting.lock().expect("one thread");
         for place in acting.get(label).into_iter().flatten() {
@@ -208,7 +208,7 @@ impl Stage {
         }
     }
 
-    /// Tells whom a step is about.
+    /// Logs the members that a step has selected.
     fn chosen(&self, label: &str, selector: &Selector, members: &[u64]) {
         if [WHEN, AFTER].contains(&label) {
             return;
@@ -223,7 +223,8 @@ impl Stage {
         self.run_log.log("chosen", &fields);
     }
 
-    /// Ends all faults: links, disks, clocks' drift, and members that are down or paused.
+    /// Ends all faults: heals links and disks, stops clock drift, and restarts or resumes members that are down or
+    /// paused.
     pub fn quiesce(&self) {
         let rules = {
             let mut troubles = self.troubles.lock().expect("one thread");
@@ -238,14 +239,15 @@ impl Stage {
             if let Some(since) = self.leaving.lock().expect("one thread").get_mut(&machine.number) {
                 *since = self.run_log.now();
             } else if self.is_joining(machine.number) {
-                // The change may be in a log, and then the machine is needed for a quorum: who asked for it decides.
+                // The addition may be in a Raft log, in which case the machine is needed for a quorum. Leave the
+                // decision to the step that is adding it.
             } else if !self.cluster.names.present().contains(&machine.number) {
                 self.cluster.kill(machine.number, Crash::Kill);
             } else if !machine.is_meant_to_run() {
                 self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"));
                 self.cluster.start(machine.number);
             } else if !machine.is_up() {
-                // Its disk had failed under it: an operator would start it again.
+                // The process has exited, for example after a disk fault. An operator would restart it.
                 self.cluster.kill(machine.number, Crash::Kill);
                 self.cluster.start(machine.number);
             }
@@ -253,8 +255,8 @@ impl Stage {
         self.run_log.observe(Observation::Calm);
     }
 
-    /// Asks a member to stop and waits until it has; but once it is calm, nobody waits for what it still has to answer: that
-    /// may take as long as a request may, and everybody counts on it again.
+    /// Shuts a member down gracefully and waits for it to exit. If all faults end first, kills the member, because
+    /// draining its requests can take a full request timeout and the member is now expected to be available.
     pub(super) async fn stop(&self, number: u64) {
         let calm = async {
             while !self.is_calm() {
@@ -268,15 +270,15 @@ impl Stage {
         }
     }
 
-    /// Starts again who has ended by itself, as whoever runs a server would. After `quiesce` only: before it, the
-    /// scenario says who runs.
+    /// Restarts the members that have exited on their own, as a process supervisor would. This applies only after
+    /// `quiesce`. Before that, the scenario decides which members run.
     pub fn revive(&self) {
         if self.is_calm() {
             self.start_again();
         }
     }
 
-    /// The same, at any time: for an operator who waits until all are healthy.
+    /// Like `revive`, but at any time. It is used by an operator who waits for all members to be healthy.
     pub(super) fn start_again(&self) {
         let joining = self.cluster.machines.iter().filter(|machine| self.is_joining(machine.number));
         for machine in self.cluster.members().chain(joining) {
@@ -302,7 +304,7 @@ impl Stage {
         }
     }
 
-    /// The release a member comes back with, when a roll is under way.
+    /// Sets the release that a member restarts with during a rolling upgrade or downgrade.
     fn boot(&self, boot: Boot, number: u64, id: &str) {
         let Some((from, to)) = self.cluster.machine(number).rolling() else { return };
         let (old, new) = (from.min(to), from.max(to));
@@ -313,7 +315,7 @@ impl Stage {
             Boot::Either if self.draws.chance(self.draws.label(&format!("step/{id}/n{number}/boot")), 0.5) => old,
             Boot::Either => new,
         };
-        // Nobody starts a release that cannot open what is there.
+        // An operator would not start a release that cannot open the existing data.
         let release = if boot == Boot::Either && !self.may_run(number, release) { new } else { release };
         self.cluster.set_release(number, release);
     }
@@ -346,7 +348,8 @@ impl Stage {
                     step: None,
                     fields: [(KIND.to_owned(), evenkeel_scenario::Value::Text(kind.name().to_owned()))].into(),
                 });
-                // Whoever waits for it goes on at once; for expressions it lasts until the member is back.
+                // Steps that wait for this event continue immediately. For expressions, it lasts until the member
+                // restarts.
                 stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Bool(true));
                 let fields = [
                     ("step", Value::Text(&id)),
@@ -410,7 +413,7 @@ impl Stage {
                     }
                     self.trouble();
                     self.stop(number).await;
-                    // It was still up when everybody was started.
+                    // `quiesce` did not restart this member, because it was still running then.
                     if self.is_calm() {
                         self.cluster.start(number);
                     }
@@ -435,7 +438,8 @@ impl Stage {
         }
     }
 
-    /// Asks the leader once, if there is one. Whether history is compacted so far now, or was before.
+    /// Sends one compaction request to the leader, if there is one, to keep the last `keep` revisions. Returns whether
+    /// the history is now compacted that far.
     pub(super) async fn compact(&self, keep: u64) -> bool {
         use evenkeel_check::history::{Outcome, Refusal, Request};
         let newest = self.cluster.members().map(|m| m.look.with(|seen| seen.revision)).max().unwrap_or(0);
@@ -455,7 +459,7 @@ impl Stage {
         is_done
     }
 
-    /// Waits for a step's trigger, then acts, as often as it says.
+    /// Waits for a step's trigger, and then executes the step with all its repetitions.
     pub fn play(self: Arc<Self>, step: Step) -> impl Future<Output = ()> + Send {
         let stage = Arc::clone(&self);
         let members = Box::new(move |selector: &Selector| stage.members(selector, WHEN, &[]));
@@ -515,7 +519,7 @@ impl Stage {
         }
     }
 
-    /// A step that is about a leader, or about who is none, waits until there is one, but not for ever.
+    /// Waits, with a timeout, for a leader if the step selects the leader or followers.
     async fn wait_for_leader(&self, action: &Action) {
         let needs = |selector: &Selector| {
             use Selector::{Follower, Followers, Leader, RandomFollower};
@@ -528,7 +532,7 @@ impl Stage {
         while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_calm() {
             self.run_log.time().sleep(LOOK_INTERVAL).await;
         }
-        // Not in the moment of its election: the story is about a leader that leads.
+        // Do not act right after the election, because the scenario means an established leader.
         self.run_log.time().sleep(LEADER_SETTLES).await;
     }
 
@@ -538,7 +542,8 @@ impl Stage {
         }
     }
 
-    /// The member stands at the point until the step has begun.
+    /// Waits for a member to reach the step's failpoint. Unless the trigger has a delay, the member stays paused until
+    /// the step has begun.
     async fn wait_for_arrival(&self, arrival: oneshot::Receiver<Arrived>, step: &Step) {
         let Ok(arrived) = arrival.await else { return std::future::pending().await };
         self.subject(&step.id, Some(arrived.node));

@@ -1,11 +1,12 @@
-//! What a run came through, as three maps of 64 Ki places: the signal that guides a search.
+//! The coverage of a run, which guides fuzzing. It consists of three bitmaps with 65,536 slots each:
 //!
-//! - *States* of the cluster, seen from far: of each member its role, the rank of its term, how far its commit index and
-//!   its applied index lag, and its release; sorted, so that members are interchangeable.
-//! - *Messages*: what arrived after what on the same link, and the roles of both ends.
-//! - *Points* in the code that were come to while a fault was on.
+//! - *States* are abstract states of the cluster. Each member contributes whether it is up, its role, the rank of its
+//!   term, the lag of its commit index and applied index, and its release. The members are sorted, so that they are
+//!   interchangeable.
+//! - *Messages* are pairs of consecutive message kinds on one link, with the roles of both ends.
+//! - *Points* are the failpoints that were reached, combined with each fault that was active.
 //!
-//! Nothing here can influence a run.
+//! Recording coverage never affects a run.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -13,18 +14,18 @@ use std::sync::{Mutex, PoisonError};
 use evenkeel::env::MessageKind;
 use evenkeel_raft::ready::Role;
 
-/// Places of one map.
+/// The number of slots in one bitmap.
 const PLACES: usize = 1 << 16;
-/// The maps.
+/// The number of bitmaps.
 const MAPS: usize = 3;
 const STATES: usize = 0;
 const MESSAGES: usize = 1;
 const POINTS: usize = 2;
 
-/// One member as a state tells it.
+/// One member's part of a cluster state.
 #[derive(Clone, Copy, Debug)]
 pub struct Stands {
-    /// Its process runs.
+    /// Whether its process is running.
     pub up: bool,
     /// Its role.
     pub role: Role,
@@ -38,7 +39,7 @@ pub struct Stands {
     pub release: Option<&'static str>,
 }
 
-/// The maps of one run.
+/// The coverage bitmaps of one run.
 #[derive(Default)]
 pub struct Coverage(Mutex<Inner>);
 
@@ -48,19 +49,19 @@ struct Inner {
     roles: BTreeMap<u64, u8>,
     last: BTreeMap<(u64, u64), u8>,
     faults: BTreeMap<&'static str, u32>,
-    /// Points that were come to under every fault that is on, by where their names lie: most visits are told by this.
-    /// They are a dozen.
+    /// The failpoints already recorded under all active faults, by the address and length of their names. This is the
+    /// fast path for most visits. The list has about a dozen entries.
     seen: Vec<(usize, usize)>,
 }
 
-/// Folds bytes into a place.
+/// Hashes bytes to a slot.
 fn place(bytes: impl IntoIterator<Item = u8>) -> usize {
     let hash = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, hash);
     ((hash ^ hash >> 32 ^ hash >> 16) as usize) % PLACES
 }
 
-/// 0, 1, a few, many.
+/// Maps a lag to one of five buckets.
 fn bucket(lag: u64) -> u8 {
     match lag {
         0 => 0,
@@ -85,12 +86,12 @@ impl Coverage {
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// A member's role changed.
+    /// Records a member's new role.
     pub fn stands(&self, node: u64, role: Role) {
         self.with(|inner| inner.roles.insert(node, role as u8));
     }
 
-    /// A message arrived.
+    /// Records the arrival of a message.
     pub fn message(&self, from: u64, to: u64, kind: MessageKind) {
         self.with(|inner| {
             let role = |node| inner.roles.get(&node).copied().unwrap_or(u8::MAX);
@@ -100,7 +101,7 @@ impl Coverage {
         });
     }
 
-    /// A member came to a point.
+    /// Records that a member reached a failpoint.
     pub fn point(&self, name: &'static str) {
         self.with(|inner| {
             let place = (name.as_ptr().addr(), name.len());
@@ -115,7 +116,7 @@ impl Coverage {
         });
     }
 
-    /// A step acts from now on.
+    /// Records that a step with this verb became active.
     pub fn begins(&self, verb: &'static str) {
         self.with(|inner| {
             inner.seen.clear();
@@ -123,7 +124,7 @@ impl Coverage {
         });
     }
 
-    /// It does no more.
+    /// Records that a step with this verb ended.
     pub fn ends(&self, verb: &'static str) {
         self.with(|inner| {
             let left = inner.faults.get(verb).copied().unwrap_or(0).saturating_sub(1);
@@ -135,7 +136,7 @@ impl Coverage {
         });
     }
 
-    /// The cluster as it stands now.
+    /// Records the current state of the cluster.
     pub fn state(&self, members: impl Iterator<Item = Stands>) {
         let members: Vec<Stands> = members.collect();
         let mut terms: Vec<u64> = members.iter().map(|member| member.term).collect();
@@ -160,7 +161,7 @@ impl Coverage {
         self.with(|inner| inner.hit(STATES, rows.into_iter().flatten()));
     }
 
-    /// Every place that was hit: the map's number above 16 bits of place.
+    /// Returns every slot that was hit. The low 16 bits are the slot, and the bits above them are the bitmap's number.
     pub fn places(&self) -> Vec<u32> {
         self.with(|inner| {
             let mut places = Vec::new();

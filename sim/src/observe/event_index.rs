@@ -1,7 +1,7 @@
-//! What happened in a run, in the order of time, and by name.
+//! The events of a run, in chronological order and indexed by name.
 //!
-//! Expressions ask for one name at a time, and many times a second; of others, such as visits to fault points, there may be
-//! hundreds of thousands.
+//! Expressions look up one name at a time, many times per second. The index spares them from scanning other events,
+//! such as failpoint visits, of which there can be hundreds of thousands.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use evenkeel_scenario::Event;
 use evenkeel_scenario::expr::STEP_EVENT;
 
-/// What has happened so far. As a slice it is all of it, oldest first.
+/// The events so far. Dereferences to a slice of all events, oldest first.
 #[derive(Default)]
 pub struct Happenings {
     all: Vec<Event>,
@@ -17,7 +17,7 @@ pub struct Happenings {
 }
 
 impl Happenings {
-    /// The newest. Gives its place.
+    /// Appends an event and returns its index.
     pub fn push(&mut self, event: Event) -> usize {
         let place = self.all.len();
         match self.by_name.get_mut(&event.name) {
@@ -28,12 +28,13 @@ impl Happenings {
         place
     }
 
-    /// Those of one name, oldest first.
+    /// Returns the events with this name, oldest first.
     pub fn named(&self, name: &str) -> impl DoubleEndedIterator<Item = &Event> {
         self.by_name.get(name).into_iter().flatten().map(|place| &self.all[*place])
     }
 
-    /// Those that a filter of this name can mean, oldest first: of steps each has the name of its verb.
+    /// Returns the events that a filter with this name can match, oldest first. A filter for steps gets all events,
+    /// because a step's events are also named after its verb.
     pub fn meant_by(&self, name: &str) -> impl DoubleEndedIterator<Item = &Event> {
         let any = if name == STEP_EVENT { &self.all[..] } else { &[] };
         let named = (name != STEP_EVENT).then(|| self.named(name));

@@ -1,10 +1,9 @@
-//! Points in the code: which steps wait for one, and the members that stand at one until a step has acted.
+//! Failpoints: the steps that wait for one, and the members that are paused at one until a step has acted.
 //!
-//! A step can also hold up whoever comes to a point again and again (`stall`), as a busy machine would.
-//!
-//! A member that comes to a point at which a step fires is held there for [`HOLD`], long enough for the step to cut a
-//! link or take the power, and then goes on if it still exists. All other visits cost nothing and are only counted.
-#![cfg_attr(not(madsim), allow(dead_code, reason = "a released server has no points"))]
+//! A member that reaches a failpoint and triggers a step is paused for [`HOLD`], which is long enough for the step to
+//! cut a link or the power. It then continues if it is still alive. A `stall` step delays members on repeated visits,
+//! as an overloaded machine would. All other visits take no simulated time and are only counted.
+#![cfg_attr(not(madsim), allow(dead_code, reason = "a release build of the server has no failpoints"))]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -21,33 +20,33 @@ use tokio::sync::oneshot;
 
 use super::run_log::RunLog;
 
-/// How long a member stands at a point for a step.
+/// How long a member is paused at a failpoint that triggers a step.
 pub const HOLD: Duration = Duration::from_millis(1);
 
-/// A pause of a task that came to a point.
+/// The future that a task awaits while it is paused at a failpoint.
 pub type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The points of one run.
+/// The failpoint state of one run.
 #[derive(Default)]
 pub struct Points(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
     waiting: Vec<Waiting>,
-    /// Points that expressions mention: each visit is an event.
+    /// The failpoints that expressions mention. Each visit to one of them is recorded as an event.
     mentioned: BTreeSet<String>,
-    /// By where the name lies, which is sooner compared than what it says: there are hundreds of visits a second, to a
-    /// dozen points.
+    /// The visit counts. Names are compared by address, which is faster than by content: about a dozen failpoints get
+    /// hundreds of visits per second.
     visits: Vec<(&'static str, u64)>,
     stalls: Vec<(StallId, String, Wait)>,
     last_stall: u64,
 }
 
-/// A stall that goes on.
+/// Identifies an active stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StallId(u64);
 
-/// How long a member waits at a visit, if it does.
+/// Returns how long the given member must wait on this visit, if at all.
 type Wait = Box<dyn Fn(u64) -> Option<Duration> + Send + Sync>;
 
 /// Evaluates a selector now.
@@ -61,7 +60,7 @@ struct Waiting {
     arrived: oneshot::Sender<Arrived>,
 }
 
-/// A member stands at a point. Dropped, it goes on.
+/// A member that is paused at a failpoint. Dropping this value lets it continue.
 pub struct Arrived {
     /// The member.
     pub node: u64,
@@ -73,7 +72,7 @@ impl Points {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Learns which points the run's script and expectations mention.
+    /// Collects the failpoints that the scenario's steps and expectations mention.
     pub fn learn(&self, resolved: &Resolved) {
         let mut filters: Vec<EventFilter> = Vec::new();
         let in_expr = |expr: &Expr, filters: &mut Vec<EventFilter>| {
@@ -102,7 +101,8 @@ impl Points {
         self.lock().mentioned.extend(names);
     }
 
-    /// For a trigger that is a point and nothing else: tells when a member stands there for the n-th time.
+    /// If `trigger` consists of a single failpoint, returns a receiver that resolves when a member reaches it for the
+    /// n-th time.
     pub fn arm(&self, trigger: &Trigger, members: Members) -> Option<oneshot::Receiver<Arrived>> {
         let Trigger::When { condition, nth, .. } = trigger else { return None };
         let (filter, window) = match &condition.node {
@@ -121,7 +121,8 @@ impl Points {
         Some(tell)
     }
 
-    /// From now on members wait at a point, or at all of a part, as long as `wait` says.
+    /// Starts delaying members at the failpoint `point`, or at all failpoints of that component. `wait` determines the
+    /// delay.
     pub fn stall(&self, point: &str, wait: Wait) -> StallId {
         let mut inner = self.lock();
         inner.last_stall += 1;
@@ -140,7 +141,7 @@ impl Points {
         self.lock().stalls.clear();
     }
 
-    /// A task of a member has come to a point.
+    /// Handles a member's visit to a failpoint. Returns the pause that the task must await, if any.
     pub fn visit(&self, run_log: &RunLog, node: u64, name: &'static str) -> Option<Pause> {
         run_log.coverage().point(name);
         let (mentioned, stalled) = {
@@ -168,7 +169,7 @@ impl Points {
             fields: [("point".to_owned(), Value::Text(name.to_owned()))].into(),
         };
         run_log.note(event.clone());
-        // Selectors are evaluated without the lock: they look at members.
+        // Evaluate selectors without holding the lock, because they inspect the members.
         let waiting = std::mem::take(&mut self.lock().waiting);
         let mut holds = Vec::new();
         let mut still = Vec::new();
@@ -198,7 +199,7 @@ impl Points {
         }))
     }
 
-    /// How often each point was come to, by all members together.
+    /// Returns the number of visits to each failpoint, summed over all members.
     pub fn visits(&self) -> BTreeMap<&'static str, u64> {
         let mut visits = BTreeMap::new();
         for (name, count) in &self.lock().visits {

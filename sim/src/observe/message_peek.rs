@@ -1,9 +1,10 @@
-//! What members promise each other, read off a message without the rest of it.
+//! Partial decoding of peer messages. Only the fields that the durability check needs are read.
 
 use evenkeel_proto::peer::{VoteRequest, VoteResponse};
 use prost::Message;
 
-/// What the ledger must know of an `Envelope`, with its field numbers: entries and addresses are passed over.
+/// The part of an `Envelope` that the durability check needs, with the same field numbers. Entries and addresses are
+/// skipped.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Glimpse {
     #[prost(uint64, tag = "3")]
@@ -12,7 +13,7 @@ pub(super) struct Glimpse {
     pub raft: Option<Said>,
 }
 
-/// Likewise of a `Raft`, of which one content is set at most.
+/// The corresponding part of a `Raft` message. At most one of the optional fields is set.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Said {
     #[prost(uint64, tag = "1")]
@@ -37,7 +38,7 @@ pub(super) struct Accepted {
     pub matched: u64,
 }
 
-/// Only that it is there.
+/// A message of which only the presence matters.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct Anything {}
 

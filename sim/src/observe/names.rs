@@ -1,7 +1,8 @@
-//! Who is who: the servers' 64-bit ids against the numbers n1, n2, …, who takes part at present, and operations by the
-//! values they put.
+//! Maps the members' 64-bit IDs to the numbers n1, n2 and so on, tracks the current membership, and maps written values
+//! to the operations that wrote them.
 //!
-//! A number is a machine. Its member's id may change when the machine's disk is replaced; the old id still names it.
+//! A number identifies a machine. The member on a machine may get a new ID when its disk is replaced. The old ID still
+//! maps to the same number.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,17 +16,17 @@ use evenkeel_check::{MemberId, OpId};
 use evenkeel_proto::etcdserverpb::ResponseHeader;
 use evenkeel_raft::{Configuration, NodeId};
 
-/// The ids, machines and operations of one run.
+/// The member IDs, machines and operations of one run.
 #[derive(Clone, Default)]
 pub struct Names {
     people: Arc<Mutex<People>>,
     writers: Arc<Mutex<Writers>>,
 }
 
-/// Values whose writers are remembered: the newest.
+/// The number of recent values whose writers are remembered.
 const VALUES_KEPT: usize = 1 << 16;
 
-/// Who puts which value.
+/// Maps each value to the operation that puts it.
 #[derive(Default)]
 struct Writers {
     by_value: BTreeMap<Bytes, OpId>,
@@ -48,32 +49,33 @@ impl Writers {
 
 #[derive(Default)]
 struct People {
-    /// Every id there ever was.
+    /// The machine number for every ID that was ever used.
     numbers: BTreeMap<u64, u64>,
-    /// The newest id of each machine.
+    /// The newest ID of each machine.
     ids: BTreeMap<u64, u64>,
-    /// Machines that are members, as far as the script knows.
+    /// The machines that are members, as far as the scenario's steps know.
     present: BTreeSet<u64>,
-    /// Machines whose members somebody has asked to remove.
+    /// The machines whose removal a step has requested.
     sent_away: BTreeSet<u64>,
-    /// Machines that the newest configuration has as learners, of those that somebody has applied.
+    /// The machines that are learners in the newest configuration that any member has applied.
     learners: BTreeSet<u64>,
     /// The index of that configuration.
     settled: u64,
     /// That configuration. At first it is the one that the cluster is bootstrapped with.
     configuration: Configuration,
-    /// Configurations in logs, by index and term, with their learners: they may be cut away again.
+    /// The configurations that were appended to Raft logs, with their learners, by index and term. They may still be
+    /// truncated.
     appended: BTreeMap<(u64, u64), (BTreeSet<u64>, Configuration)>,
     /// Machines that were added as learners, and whose promotion no step has requested.
     stay_learners: BTreeSet<u64>,
-    /// The id of the cluster, as the first answer had it.
+    /// The cluster ID in the first response.
     cluster: Option<u64>,
-    /// Another one, of a later answer.
+    /// A different cluster ID from a later response, if there was one.
     stray: Option<u64>,
 }
 
 impl Names {
-    /// Names for members with these ids, n1 first.
+    /// Creates the mapping for the initial members, whose IDs are given starting with n1.
     pub fn new(ids: Vec<u64>) -> Names {
         let names = Names::default();
         names.people().configuration.voters = ids.iter().copied().map(NodeId).collect();
@@ -88,17 +90,17 @@ impl Names {
         self.people.lock().expect("one thread")
     }
 
-    /// The number of the member with this id; 0 when there is none.
+    /// Returns the number of the member with this ID, or 0 if the ID is unknown.
     pub fn number(&self, id: u64) -> u64 {
         self.people().numbers.get(&id).copied().unwrap_or(0)
     }
 
-    /// The same as the history names it.
+    /// Like [`Names::number`], but returns the type that the history uses.
     pub fn member(&self, id: u64) -> MemberId {
         MemberId(self.number(id))
     }
 
-    /// Who signed an answer. All answers of a run are one cluster's.
+    /// Returns the member that sent a response. Also records a cluster ID that differs from that of the first response.
     pub fn signer(&self, header: &ResponseHeader) -> MemberId {
         let mut people = self.people();
         if *people.cluster.get_or_insert(header.cluster_id) != header.cluster_id {
@@ -108,51 +110,51 @@ impl Names {
         self.member(header.member_id)
     }
 
-    /// The id of a cluster, in some answer, that is not the one of the first answer; with that.
+    /// If responses had different cluster IDs, returns the deviating ID and the ID in the first response.
     pub fn stray(&self) -> Option<(u64, u64)> {
         let people = self.people();
         people.stray.zip(people.cluster)
     }
 
-    /// As [`Names::member`], but whoever has been replaced on its machine is told apart from who is there now.
+    /// Like [`Names::member`], but distinguishes a replaced member from the current member on the same machine.
     pub fn known_as(&self, id: u64) -> MemberId {
         let member = self.member(id);
         if member == MemberId(0) || self.id(member.0) == id { member } else { member.before() }
     }
 
-    /// The id of the member with this number; 0 when it never had one.
+    /// Returns the ID of the member with this number, or 0 if the machine never had one.
     pub fn id(&self, number: u64) -> u64 {
         self.people().ids.get(&number).copied().unwrap_or(0)
     }
 
-    /// The machine's member has this id from now on. Whether it had another one before.
+    /// Records the current ID of the machine's member. Returns whether it replaces a different ID.
     pub fn learn(&self, number: u64, id: u64) -> bool {
         let mut people = self.people();
         people.numbers.insert(id, number);
         people.ids.insert(number, id).is_some_and(|before| before != id)
     }
 
-    /// The machine is one of the cluster's.
+    /// Records that the machine has joined the cluster.
     pub fn joined(&self, number: u64) {
         self.people().present.insert(number);
     }
 
-    /// Somebody asks for its removal, whatever may come of it.
+    /// Records that the machine's removal was requested, whatever the outcome.
     pub fn sent_away(&self, number: u64) {
         self.people().sent_away.insert(number);
     }
 
-    /// Whether somebody ever has.
+    /// Returns whether the machine's removal was ever requested.
     pub fn was_sent_away(&self, number: u64) -> bool {
         self.people().sent_away.contains(&number)
     }
 
-    /// It is one no more.
+    /// Records that the machine has left the cluster.
     pub fn left(&self, number: u64) {
         self.people().present.remove(&number);
     }
 
-    /// Who does not vote, by the configuration in some member's log.
+    /// Records a configuration that a member has appended to its Raft log, and the machines that are learners in it.
     pub fn configured(&self, index: u64, term: u64, learners: BTreeSet<u64>, configuration: Configuration) {
         self.people().appended.insert((index, term), (learners, configuration));
     }
@@ -162,13 +164,13 @@ impl Names {
         self.people().configuration.clone()
     }
 
-    /// Whether a log has, or had, a configuration that is newer than the applied one.
+    /// Returns whether any Raft log has, or had, a configuration that is newer than the applied one.
     pub fn may_change(&self) -> bool {
         let people = self.people();
         people.appended.keys().any(|(index, _)| people.settled < *index)
     }
 
-    /// Says whether the operator wants the machine to stay a learner.
+    /// Records whether the operator wants the machine to stay a learner.
     pub fn set_stays_learner(&self, number: u64, stays: bool) {
         let learners = &mut self.people().stay_learners;
         if stays {
@@ -178,14 +180,14 @@ impl Names {
         }
     }
 
-    /// A machine that is to stay a learner and votes in the applied configuration.
+    /// Returns a machine that must stay a learner but is a voter in the applied configuration, if there is one.
     pub fn unwanted_voter(&self) -> Option<u64> {
         let people = self.people();
         let mut voters = people.configuration.voters.iter().filter_map(|id| people.numbers.get(&id.0));
         voters.find(|number| people.stay_learners.contains(number)).copied()
     }
 
-    /// A member has applied this entry. If it is a configuration, that is how it is.
+    /// Records that a member has applied an entry. If the entry is a newer configuration, it becomes the current one.
     pub fn applied(&self, index: u64, term: u64) {
         let mut people = self.people();
         if people.settled < index
@@ -195,7 +197,7 @@ impl Names {
         }
     }
 
-    /// Whether this one votes.
+    /// Records whether the member is a learner.
     pub fn learns(&self, number: u64, learner: bool) {
         let learners = &mut self.people().learners;
         if learner {
@@ -210,13 +212,13 @@ impl Names {
         self.people().present.iter().copied().collect()
     }
 
-    /// The numbers of all members that are no learners.
+    /// The numbers of all members that are not learners.
     pub fn voters(&self) -> Vec<u64> {
         let people = self.people();
         people.present.difference(&people.learners).copied().collect()
     }
 
-    /// Notes who puts the values of a request.
+    /// Records `op` as the writer of the values that `request` puts.
     pub fn called(&self, op: OpId, request: &Request) {
         let mut writers = self.writers.lock().expect("one thread");
         request.visit_puts(&mut |put| {
@@ -224,12 +226,12 @@ impl Names {
         });
     }
 
-    /// Who puts this value.
+    /// Returns the operation that puts this value.
     pub fn writer(&self, value: &[u8]) -> Option<OpId> {
         self.writers.lock().expect("one thread").by_value.get(value).copied()
     }
 
-    /// Who caused these writes, as far as their values tell.
+    /// Identifies the operation that caused these writes by their values, if possible.
     pub fn cause(&self, writes: &[Write]) -> Cause {
         let writers = self.writers.lock().expect("one thread");
         let named = writes.iter().filter_map(|write| write.live.as_ref());
@@ -240,7 +242,7 @@ impl Names {
     }
 }
 
-/// The server's word for a release level.
+/// Converts a scenario's release to the server's type.
 pub fn release(level: evenkeel_scenario::cluster::Release) -> Release {
     match level {
         evenkeel_scenario::cluster::Release::V3_5 => Release::V3_5,

@@ -1,4 +1,5 @@
-//! Requests and answers in words: those of a scenario's `ops`, so that what the event log tells can be asked again.
+//! Formats requests and responses for the event log. Requests use the syntax of a scenario's `ops`, so that they can be
+//! copied into a scenario.
 
 use std::fmt::Write as _;
 
@@ -8,17 +9,17 @@ use evenkeel_scenario::ops::{Ask, Guard, Keys, Of, Read, Relation, Txn, WATCH_FO
 
 use super::run_log::doubt_name;
 
-/// So many keys of an answer are told.
+/// The maximum number of keys shown for a response.
 const KEYS_TOLD: usize = 4;
-/// So many bytes of a value are told: they name its writer.
+/// The maximum number of characters shown for a value, which is enough to identify its writer.
 const VALUE_TOLD: usize = 12;
 
-/// What a client asks.
+/// Formats a request.
 pub fn asked(request: &Request) -> String {
     ask(request).to_string()
 }
 
-/// What a watch asks.
+/// Formats a watch request.
 pub fn watched(request: &history::WatchRequest) -> String {
     let watch = WatchFor {
         keys: keys(&request.keys),
@@ -91,7 +92,7 @@ fn txn(txn: &history::Txn) -> Txn {
     }
 }
 
-/// Conditions on values and leases have no words: they are left out.
+/// Converts a comparison. Returns `None` for comparisons of values and leases, which `ops` cannot express.
 fn guard(compare: &history::Compare) -> Option<Guard> {
     let (of, number) = match &compare.target {
         history::Target::Version(number) => (Of::Version, *number),
@@ -108,7 +109,7 @@ fn guard(compare: &history::Compare) -> Option<Guard> {
     Some(Guard { key: compare.keys.key.to_vec(), of, relation, number })
 }
 
-/// What a client is told.
+/// Formats the outcome of a request.
 pub fn answered(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Ok(_, body) => match body {
@@ -146,7 +147,7 @@ fn rows(reply: &RangeReply) -> String {
         let value = String::from_utf8_lossy(value);
         let value: String = value.trim_end_matches('.').chars().take(VALUE_TOLD).collect();
         let blank = if text.is_empty() { "" } else { " " };
-        write!(text, "{blank}{}={value}@r{}", Keys::one(key), modified.0).expect("a string takes everything");
+        write!(text, "{blank}{}={value}@r{}", Keys::one(key), modified.0).expect("writing to a String cannot fail");
     }
     match reply.count {
         0 => "nothing".to_owned(),

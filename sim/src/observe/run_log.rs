@@ -1,6 +1,7 @@
-//! Where everything a run shows comes together: the event log, the oracles, and what expressions may ask about.
+//! The central record of a run. It passes events to the event log and the checkers, and stores them for expressions.
 //!
-//! One lock, one thread: it is never waited for. Every report gets the next moment, so that no two are equal.
+//! A run has one thread, so the lock is never contended. Every observation gets a sequence number, so no two have the
+//! same moment.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -23,12 +24,14 @@ use crate::env::timer::Time;
 use crate::record::SharedRecorder;
 use crate::record::trace::{Field, Value};
 
-/// The property of a step's event that says: it hit nobody.
+/// The property of a step's event that says that the step affected no member.
 pub const MISSED: &str = "missed";
-/// And: what it began goes on, until then, or, when that is not known, until all faults end; when this is true, for good.
+/// The property of an event that says that its effect continues. A duration gives the time at which the effect ended,
+/// `true` means that it has no end, and `false` means that it lasts until all faults end.
 pub const GOES_ON: &str = "goes_on";
 
-/// The event of a transaction that was answered. There are many: it is told only where somebody asks for it.
+/// The event for a transaction that got a response. It is frequent, so it is recorded only if the scenario refers to
+/// it.
 pub const TXN: &str = "txn";
 
 /// A handle to the run's record.
@@ -41,41 +44,41 @@ pub struct RunLog {
     coverage: Arc<Coverage>,
 }
 
-/// What the handle leads to.
+/// The state behind a [`RunLog`].
 pub struct Inner {
-    /// The oracles.
+    /// The checkers.
     pub oracles: Oracles,
-    /// What happened so far, for expressions.
+    /// The events so far, for expressions.
     pub happenings: Happenings,
-    /// How clients fare.
+    /// The statistics of the client groups.
     pub stats: Stats,
-    /// What the cluster has agreed on, as of the newest entry that says so.
+    /// The cluster version and the downgrade state, as of the newest entry known to have set them.
     pub agreed: Agreed,
     releases: BTreeMap<u64, &'static str>,
     sequence: u64,
     operations: u64,
-    /// When all faults ended for good.
+    /// The time at which all faults ended permanently.
     healed: Option<Duration>,
-    /// The violation is in the event log.
+    /// Whether a violation has been written to the event log.
     broken: bool,
-    /// Somebody asks which branches transactions take.
+    /// Whether the scenario refers to the branches that transactions take.
     pub tells_branches: bool,
 }
 
-/// What the cluster has agreed on about versions.
+/// The cluster version and the downgrade state.
 #[derive(Clone, Debug, Default)]
 pub struct Agreed {
     index: u64,
     /// The cluster version, such as `3.6`.
     pub version: Option<String>,
-    /// A downgrade is under way.
+    /// Whether a downgrade is in progress.
     pub downgrade: bool,
 }
 
 impl Agreed {
-    /// A member's state says this, and the newest entry in it is one of `newest`.
+    /// Records the values in a member's state, whose last applied index lies in the range `newest`.
     fn learn(&mut self, newest: RangeInclusive<u64>, version: Option<String>, downgrade: bool) {
-        // A member that lags, or reads its log again, may know less.
+        // A member that lags or is replaying its log may report outdated values.
         if !newest.is_empty() && self.index <= *newest.start() {
             *self = Agreed { index: *newest.end(), version, downgrade };
         }
@@ -83,7 +86,7 @@ impl Agreed {
 }
 
 impl RunLog {
-    /// An empty record of a run with so many groups of clients.
+    /// Creates an empty record for a run with `groups` client groups.
     pub fn new(recorder: SharedRecorder, oracles: Oracles, groups: usize, time: Time) -> RunLog {
         let inner = Inner {
             oracles,
@@ -105,12 +108,12 @@ impl RunLog {
         &self.time
     }
 
-    /// The points in the code, and who waits for them.
+    /// The run's failpoints.
     pub fn points(&self) -> &Points {
         &self.points
     }
 
-    /// Where the run has come.
+    /// The run's coverage.
     pub fn coverage(&self) -> &Coverage {
         &self.coverage
     }
@@ -120,7 +123,7 @@ impl RunLog {
         self.time.now()
     }
 
-    /// The record itself.
+    /// Locks the record.
     pub fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -130,17 +133,17 @@ impl RunLog {
         self.recorder.lock().unwrap_or_else(PoisonError::into_inner).event(self.now(), kind, fields);
     }
 
-    /// Adds a line of which the trace tells more; see [`crate::record::trace::Recorder::event_with`].
+    /// Adds a line to the event log, with details for the trace. See [`crate::record::trace::Recorder::event_with`].
     pub fn log_with(&self, kind: &'static str, fields: &[Field<'_>], detail: impl FnOnce() -> Json) {
         self.recorder.lock().unwrap_or_else(PoisonError::into_inner).event_with(self.now(), kind, fields, detail);
     }
 
-    /// Notes something in the trace only; see [`crate::record::trace::Recorder::aside`].
+    /// Adds a line to the trace only. See [`crate::record::trace::Recorder::aside`].
     pub fn aside(&self, kind: &'static str, detail: impl FnOnce() -> Json) {
         self.recorder.lock().unwrap_or_else(PoisonError::into_inner).aside(self.now(), kind, detail);
     }
 
-    /// Tells the oracles.
+    /// Passes an observation to the checkers.
     pub fn observe(&self, observation: Observation) {
         self.tell_watch(&observation);
         self.tell(&mut self.lock(), self.now(), observation);
@@ -158,7 +161,7 @@ impl RunLog {
         }
     }
 
-    /// A promise or an expectation is broken, unless that was told before.
+    /// Logs a failed check or expectation, unless a violation has already been logged.
     pub fn broken(&self, what: &str, at: Duration, message: &str) {
         if !std::mem::replace(&mut self.lock().broken, true) {
             self.violated(what, || json!({"at_ns": at.as_nanos() as u64, "message": message, "related": []}));
@@ -169,7 +172,7 @@ impl RunLog {
         self.log_with("violation", &[("what", Value::Text(what))], detail);
     }
 
-    /// What a client sees of its watches, in the event log.
+    /// Writes a client's watch observations to the event log.
     fn tell_watch(&self, observation: &Observation) {
         match observation {
             Observation::WatchOpen { watch, member, request, resumes, .. } => {
@@ -203,7 +206,7 @@ impl RunLog {
         }
     }
 
-    /// Notes something for expressions, and in the event log. Gives its place, to end it later.
+    /// Records an event for expressions and in the event log. Returns its index, with which it can be updated later.
     pub fn happened(&self, name: &str, node: Option<u64>) -> usize {
         self.note(Event {
             name: name.to_owned(),
@@ -215,7 +218,7 @@ impl RunLog {
         })
     }
 
-    /// As [`RunLog::happened`], with everything given.
+    /// Like [`RunLog::happened`], but takes a complete event.
     pub fn note(&self, event: Event) -> usize {
         let fields = [
             ("what", Value::Text(&event.name)),
@@ -229,18 +232,18 @@ impl RunLog {
         self.lock().happenings.push(event)
     }
 
-    /// Something that lasted has ended.
+    /// Records that the event with the index `place` ends now.
     pub fn ended(&self, place: usize) {
         let now = self.nanos();
         self.lock().happenings[place].until = Some(now);
     }
 
-    /// Something that happened has another property.
+    /// Sets a property of the event with the index `place`.
     pub fn mark(&self, place: usize, property: &str, value: evenkeel_scenario::Value) {
         self.lock().happenings[place].fields.insert(property.to_owned(), value);
     }
 
-    /// A step's event hit nobody, or somebody after all.
+    /// Sets whether the step of the event with the index `place` affected no member.
     pub fn misses(&self, place: usize, missed: bool) {
         let fields = &mut self.lock().happenings[place].fields;
         match missed {
@@ -249,22 +252,23 @@ impl RunLog {
         }
     }
 
-    /// Something goes on until [`RunLog::ended`].
+    /// Marks the event with the index `place` as ongoing until [`RunLog::ended`] is called.
     pub fn goes_on(&self, place: usize) {
         self.lock().happenings[place].until = None;
     }
 
-    /// A member runs at this release.
+    /// Records the release that a member runs.
     pub fn runs(&self, node: u64, release: &'static str) {
         self.lock().releases.insert(node, release);
     }
 
-    /// The release a member ran at last.
+    /// Returns the release that a member ran most recently.
     pub fn release_of(&self, node: u64) -> Option<&'static str> {
         self.lock().releases.get(&node).copied()
     }
 
-    /// A member's state says this, and the newest entry in it is one of `newest`. True when a downgrade begins with it.
+    /// Records the cluster version and the downgrade state of a member whose last applied index lies in the range
+    /// `newest`. Returns true if this starts a downgrade.
     pub fn agreed(&self, newest: RangeInclusive<u64>, version: Option<String>, downgrade: bool) -> bool {
         let mut inner = self.lock();
         let began = inner.agreed.downgrade;
@@ -272,30 +276,31 @@ impl RunLog {
         !began && inner.agreed.downgrade
     }
 
-    /// All faults have ended for good.
+    /// Records that all faults have ended permanently.
     pub fn healed(&self) {
         let now = self.now();
         self.lock().healed.get_or_insert(now);
     }
 
-    /// What a group of clients has still to see answered before it is healed, if all faults have ended.
+    /// Once all faults have ended, returns a kind of request that must still succeed before the group counts as
+    /// recovered.
     pub fn owed(&self, group: usize) -> Option<Asked> {
         let now = self.now();
         let inner = self.lock();
         inner.stats.group(group).owed(inner.healed?, now)
     }
 
-    /// The present moment in the language's unit.
+    /// Returns the current time in the scenario language's type.
     pub fn nanos(&self) -> Nanos {
         Nanos(self.now().as_nanos() as i64)
     }
 
-    /// The first broken promise, if any.
+    /// Returns the first violation that a checker has found, if any.
     pub fn violation(&self) -> Option<Violation> {
         self.lock().oracles.violations().first().cloned()
     }
 
-    /// A client sends a request.
+    /// Records that a client sends a request, and returns the operation's ID.
     pub fn call(&self, group: usize, client: ClientId, member: MemberId, request: &Request) -> OpId {
         let now = self.now();
         let mut inner = self.lock();
@@ -318,7 +323,7 @@ impl RunLog {
         op
     }
 
-    /// A request of a client has ended.
+    /// Records the outcome of an operation.
     pub fn returned(&self, op: OpId, outcome: Outcome) {
         let now = self.now();
         let mut inner = self.lock();
@@ -350,7 +355,7 @@ impl RunLog {
 }
 
 impl Inner {
-    /// Since when all faults are over.
+    /// Returns the time at which all faults ended, if they have.
     pub fn healed(&self) -> Option<Duration> {
         self.healed
     }
@@ -360,14 +365,14 @@ impl Inner {
         self.oracles.observe(moment, observation);
     }
 
-    /// The next moment.
+    /// Returns a moment at `now` with the next sequence number.
     pub fn moment(&mut self, now: Duration) -> Moment {
         self.sequence += 1;
         Moment::new(now.as_nanos() as u64, self.sequence)
     }
 }
 
-/// The word for a request in the event log.
+/// Returns the name of a request's kind in the event log.
 pub fn kind_of(request: &Request) -> &'static str {
     match request {
         Request::Put(_) => "put",
@@ -383,7 +388,7 @@ pub fn kind_of(request: &Request) -> &'static str {
     }
 }
 
-/// The word for an unknown outcome, as the events of a run have it.
+/// Returns the name of an unknown outcome in the event log.
 pub fn doubt_name(doubt: evenkeel_check::history::Doubt) -> &'static str {
     use evenkeel_check::history::Doubt;
     match doubt {

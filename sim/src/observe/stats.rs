@@ -1,4 +1,5 @@
-//! How client groups fare: answers, silences, latencies, errors. What `progress(c)`, `stall(c)` and the like read.
+//! Statistics of the client groups: responses, gaps, latencies and errors. Probes such as `progress(c)` and `stall(c)`
+//! read them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,28 +7,28 @@ use std::time::Duration;
 use evenkeel_check::history::{Asked, Body, Doubt, Outcome, Refusal, Request, TxnOpReply, TxnReply};
 use evenkeel_check::{OpId, WatchKey};
 
-/// Of each group so many of the newest answers are known one by one: two minutes of a thousand in a second.
+/// The number of recent responses kept individually per group: about two minutes at 1,000 responses per second.
 const ACKS_KEPT: usize = 1 << 17;
 
-/// One successful answer.
+/// One successful response.
 #[derive(Clone, Copy, Debug)]
 pub struct Ack {
-    /// When it came.
+    /// The time at which it arrived.
     pub at: Duration,
-    /// How long it took.
+    /// The request's latency.
     pub latency: Duration,
-    /// To a read.
+    /// Whether the request was a range request.
     pub read: bool,
-    /// To what may have changed a key.
+    /// Whether the request could change a key.
     pub wrote: bool,
-    /// To what did, as far as the answer tells.
+    /// Whether the request did change a key, as far as the response shows.
     pub changed: bool,
-    /// By one member alone, from what it had.
+    /// Whether the request was serializable, so that one member served it from its local state.
     pub local: bool,
 }
 
 impl Ack {
-    /// Whether this is what only a majority can give.
+    /// Returns whether this is a response of the kind `asked`, which requires a quorum.
     fn is(&self, asked: Asked) -> bool {
         match asked {
             Asked::Put => self.wrote,
@@ -36,8 +37,8 @@ impl Ack {
     }
 }
 
-/// The kind of an error, as `errors(c)` gives it: what a client can tell apart by its code. A server that stops and a
-/// connection that breaks are `unavailable`.
+/// Returns the kind of error that `errors(c)` reports. It distinguishes only what a client can tell from the status, so
+/// a stopping server and a broken connection are both `unavailable`.
 fn doubt_as_told(doubt: Doubt) -> &'static str {
     match doubt {
         Doubt::Timeout => "timeout",
@@ -48,7 +49,8 @@ fn doubt_as_told(doubt: Doubt) -> &'static str {
     }
 }
 
-/// A refusal that follows from the data (a compacted revision, a lease that is gone) is an answer and no error.
+/// Returns the kind of error that `errors(c)` reports for a rejection. A rejection that follows from the stored state,
+/// such as a compacted revision or a missing lease, is not an error.
 fn refusal_as_told(refusal: &Refusal) -> Option<&'static str> {
     match refusal {
         Refusal::Compacted | Refusal::FutureRevision | Refusal::LeaseNotFound | Refusal::LeaseExists => None,
@@ -75,33 +77,33 @@ fn has_changed(reply: &TxnReply) -> bool {
 #[derive(Clone, Debug, Default)]
 pub struct Group {
     acks: Vec<Ack>,
-    /// Successful answers that are older, and when the last of them came.
+    /// The number of successful responses dropped from `acks`. `older_until` is the time of the last one.
     older: u64,
     older_until: Option<Duration>,
-    /// The longest time without one among these, from the beginning on.
+    /// The longest gap between the dropped responses, including the gap from the start of the run.
     older_gap: Duration,
     errors: Vec<(Duration, &'static str)>,
-    /// When the last of the older errors came.
+    /// The time of the last error dropped from `errors`.
     older_errors_until: Option<Duration>,
-    /// What it can be counted on to ask for.
+    /// The kinds of request that the group is certain to send.
     asks: Vec<Asked>,
-    /// The last write and the last read that it was denied by a majority. For a user who may do nothing that is all the service
-    /// there is.
+    /// The last write and the last linearizable read that were denied permission. A denial counts as being served,
+    /// because a user without permissions can get no other response.
     denied: [Option<Ack>; 2],
-    /// Since when it asks for nothing any more.
+    /// The time at which the group stopped sending requests.
     stopped: Option<Duration>,
-    /// When it asks for the last time, if that is known from the beginning.
+    /// The time of the group's last request, if it is known in advance.
     last_request: Option<Duration>,
-    /// Requests under way.
+    /// The number of requests in flight.
     open: usize,
-    /// Its streams of watches, by their first watch: when each had events last, or began.
+    /// For each watch stream, identified by its first watch, the time at which it last received events or was opened.
     watches: BTreeMap<WatchKey, Duration>,
-    /// The longest time without events that has ended.
+    /// The longest completed gap between watch events.
     watch_gap: Duration,
 }
 
 impl Group {
-    /// The longest time that a stream of watches was without events, while there was load.
+    /// Returns the longest time that a watch stream received no events while the load was running.
     pub fn watch_stall(&self, now: Duration) -> Duration {
         self.watches.values().map(|heard| self.since(*heard, now)).fold(self.watch_gap, Duration::max)
     }
@@ -110,7 +112,7 @@ impl Group {
         self.stopped.unwrap_or(now).saturating_sub(then)
     }
 
-    /// What has not been answered in this time, of what the group can be counted on to ask for.
+    /// Returns a kind of request that the group is certain to send but that got no response between `from` and `to`.
     pub fn owed(&self, from: Duration, to: Duration) -> Option<Asked> {
         self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
     }
@@ -119,7 +121,8 @@ impl Group {
         self.acks(from, to).iter().chain(self.denied.iter().flatten().filter(move |ack| (from..=to).contains(&ack.at)))
     }
 
-    /// Whether all of that, or at least something, was answered; or nothing was asked any more.
+    /// Returns whether the group got at least one response in the window, including one for each kind of request that
+    /// it is certain to send. Also true if the group had finished before the window.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
         ended || self.answers(from, to).next().is_some() && self.owed(from, to).is_none()
@@ -140,28 +143,28 @@ impl Group {
         }
     }
 
-    /// Whether all answers from then on are known one by one.
+    /// Returns whether all responses since `from` are still kept individually.
     pub fn knows_from(&self, from: Duration) -> bool {
         self.older_until.is_none_or(|until| until < from)
     }
 
-    /// Whether all errors from then on are.
+    /// Returns whether all errors since `from` are still kept.
     pub fn knows_errors_from(&self, from: Duration) -> bool {
         self.older_errors_until.is_none_or(|until| until < from)
     }
 
-    /// Successful answers from `from` to `to`, of those that are known one by one.
+    /// Returns the successful responses between `from` and `to` that are still kept individually.
     pub fn acks(&self, from: Duration, to: Duration) -> &[Ack] {
         let first = self.acks.partition_point(|ack| ack.at < from);
         let last = self.acks.partition_point(|ack| ack.at <= to);
         &self.acks[first..last.max(first)]
     }
 
-    /// The longest time between two successful answers within the window, its ends included.
+    /// Returns the longest gap between successful responses in the window, including the gaps at its two ends.
     pub fn longest_gap(&self, from: Duration, to: Duration) -> Duration {
         let ended = self.stopped.or(self.last_request.filter(|_| self.open == 0));
         let last = ended.map_or(to, |ended| to.min(ended));
-        // From the beginning on it is known whatever was forgotten.
+        // For a window that starts at zero, `older_gap` covers the dropped responses.
         let forgotten = self.older_until.filter(|_| from.is_zero());
         let (mut before, mut longest) = forgotten.map_or((from, Duration::ZERO), |until| (until, self.older_gap));
         for at in self.acks(from, to).iter().map(|ack| ack.at).chain([last]) {
@@ -171,7 +174,7 @@ impl Group {
         longest
     }
 
-    /// The latency below which this share of the answers in the window stayed.
+    /// Returns the latency quantile `share` of the responses in the window.
     pub fn latency(&self, share: f64, from: Duration, to: Duration) -> Option<Duration> {
         let mut sorted: Vec<Duration> = self.acks(from, to).iter().map(|ack| ack.latency).collect();
         sorted.sort_unstable();
@@ -189,44 +192,44 @@ impl Group {
 #[derive(Clone, Debug, Default)]
 pub struct Stats {
     groups: Vec<Group>,
-    /// The group, and the answer as if it came at once.
+    /// For each request in flight, its group and a provisional `Ack` whose time is the time of sending.
     open: BTreeMap<OpId, (usize, Ack)>,
 }
 
 impl Stats {
-    /// Room for so many groups.
+    /// Creates empty statistics for `groups` client groups.
     pub fn new(groups: usize) -> Stats {
         Stats { groups: vec![Group::default(); groups], open: BTreeMap::new() }
     }
 
-    /// A group can be counted on to ask for these.
+    /// Declares the kinds of request that a group is certain to send.
     pub fn will_ask(&mut self, group: usize, asks: Vec<Asked>) {
         self.groups[group].asks = asks;
     }
 
-    /// A group's last request is made then, or as soon as the one before is answered.
+    /// Declares that a group sends its last request at `at`, or as soon as the previous one has completed.
     pub fn will_stop(&mut self, group: usize, at: Duration) {
         self.groups[group].last_request = Some(at);
     }
 
-    /// From now on nobody asks for anything: what is not answered is no gap.
+    /// Records that the load has ended. Later time without responses does not count as a gap.
     pub fn stopped(&mut self, now: Duration) {
         for group in &mut self.groups {
             group.stopped.get_or_insert(now);
         }
     }
 
-    /// A group's figures.
+    /// Returns a group's statistics.
     pub fn group(&self, index: usize) -> &Group {
         &self.groups[index]
     }
 
-    /// Successful answers of all groups.
+    /// Returns the number of successful responses in all groups.
     pub fn acks(&self) -> u64 {
         self.groups.iter().map(|group| group.older + group.acks.len() as u64).sum()
     }
 
-    /// When writes of anybody were answered, until then.
+    /// Returns the sorted times of the successful writes of all groups, up to `until`.
     pub fn writes(&self, until: Duration) -> Vec<Duration> {
         let acks = self.groups.iter().flat_map(|group| group.acks(Duration::ZERO, until));
         let mut writes: Vec<Duration> = acks.filter(|ack| ack.wrote).map(|ack| ack.at).collect();
@@ -234,7 +237,8 @@ impl Stats {
         writes
     }
 
-    /// A stream of watches begins or has events; or it ends, unless it `goes_on`.
+    /// Records activity on a watch stream. `goes_on` is true when the stream starts or receives events, and false when
+    /// it ends.
     pub(crate) fn watched(&mut self, group: usize, first: WatchKey, now: Duration, goes_on: bool) {
         let group = &mut self.groups[group];
         let heard = if goes_on { group.watches.insert(first, now) } else { group.watches.remove(&first) };
@@ -341,7 +345,7 @@ mod tests {
         stats.will_stop(0, second(5));
         assert!(stats.group(0).is_served(second(6), second(60)));
         assert!(!stats.group(0).is_served(second(5), second(60)));
-        // Its last request waited for the one before, and for an answer.
+        // The last request was delayed by the previous one, and then waits for its response.
         stats.called(0, OpId(1), second(7), &Request::Put(Put::default()));
         assert!(!stats.group(0).is_served(second(9), second(60)));
         assert_eq!(stats.group(0).longest_gap(second(0), second(60)), second(60));

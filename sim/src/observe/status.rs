@@ -1,6 +1,6 @@
-//! What is known of one member, and what follows from it: a change of its standing is an election, or a leader's end.
+//! The last known state of one member, and the events derived from its changes, such as elections and step-downs.
 //!
-//! A simulated member reports all of it itself (its server is told to look there); a real one is asked again and again.
+//! A simulated member reports its state through the server's observer. A real member is polled.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::names::Names;
 use super::run_log::RunLog;
 use crate::record::trace::Value;
 
-/// What expressions may ask about one member, as last reported.
+/// The last reported state of one member, which expressions can query.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     /// Term, role, leader.
@@ -28,37 +28,37 @@ pub struct Status {
     pub revision: i64,
     /// State hash.
     pub state_hash: u128,
-    /// It serves clients.
+    /// Whether it serves clients.
     pub ready: bool,
-    /// Since when it does.
+    /// The time at which it began to serve clients.
     pub ready_since: Duration,
-    /// The ID in its data directory, once its server has said that the cluster does not have that ID.
+    /// The ID in its data directory, once its server has reported that the cluster does not have that ID.
     pub dropped: Option<u64>,
-    /// Why its server gave up.
+    /// The reason why its server failed or did not start.
     pub fatal: Option<String>,
-    /// What it does not trust, without a reason that the run gave it.
+    /// A failure that it reported although no injected fault or step explains it. This fails the run.
     pub doubt: Option<String>,
-    /// The release it runs at, such as `3.6`.
+    /// The release that it runs, such as `3.6`.
     pub release: Option<&'static str>,
-    /// The level of its stored data.
+    /// Its storage version.
     pub storage: Option<&'static str>,
-    /// The migration of its stored data that goes on: its place among what happened.
+    /// The index of the event for its storage migration, while one is in progress.
     pub(crate) migration: Option<usize>,
-    /// When entries entered its log, and how many.
+    /// The time and the number of entries of each append to its Raft log.
     pub appended: Vec<(Duration, u64)>,
-    /// Snapshots it sent that were taken.
+    /// The number of Raft snapshots that it sent successfully.
     pub snapshots_sent: u64,
-    /// The most entries its log has held in memory.
+    /// The largest number of entries that its Raft log has held in memory.
     pub log_entries: u64,
-    /// The most payload bytes.
+    /// The largest number of payload bytes that its Raft log has held in memory.
     pub log_bytes: u64,
 }
 
-/// So many of the newest appends are known one by one; older ones count as one.
+/// The number of recent appends that are kept individually. Older ones are merged into one.
 const APPENDS_KEPT: usize = 1 << 16;
 
 impl Status {
-    /// Entries enter its log.
+    /// Records an append to the member's Raft log.
     pub(crate) fn appended(&mut self, at: Duration, entries: u64) {
         self.appended.push((at, entries));
         if APPENDS_KEPT < self.appended.len() {
@@ -68,7 +68,7 @@ impl Status {
     }
 }
 
-/// One member's reporter; lives as long as the run, over restarts of the member.
+/// Tracks one member's [`Status`] for the whole run, across restarts.
 pub struct StatusReporter {
     pub(crate) number: MemberId,
     pub(crate) run_log: RunLog,
@@ -77,12 +77,12 @@ pub struct StatusReporter {
 }
 
 impl StatusReporter {
-    /// Of the member with this number nothing is known yet.
+    /// Creates a reporter with an empty status for the member with this number.
     pub fn new(number: u64, run_log: RunLog, names: Names) -> StatusReporter {
         StatusReporter { number: MemberId(number), run_log, names, seen: Mutex::default() }
     }
 
-    /// Looks at what was reported last.
+    /// Calls `look` with the last reported status.
     pub fn with<T>(&self, look: impl FnOnce(&Status) -> T) -> T {
         look(&self.seen.lock().expect("one thread"))
     }
@@ -92,7 +92,7 @@ impl StatusReporter {
         self.with(|seen| seen.standing)
     }
 
-    /// The process is gone: nothing it reported about its standing holds any more.
+    /// Records that the process is gone. Resets the role and the leader, and keeps the term.
     pub fn stopped(&self) {
         let led = {
             let mut seen = self.seen.lock().expect("one thread");
@@ -108,30 +108,31 @@ impl StatusReporter {
         self.run_log.observe(Observation::Stopped { member: self.number });
     }
 
-    /// The process is asked to stop. It may take as long as a request may, serving nobody: nobody counts on it any more.
+    /// Records that the process was asked to stop. A graceful shutdown can take as long as a request timeout, so the
+    /// checkers no longer expect the member to serve clients.
     pub fn stopping(&self) {
         self.run_log.observe(Observation::Stopping { member: self.number });
     }
 
-    /// The server would not start.
+    /// Records that the server did not start, or exited with an error.
     pub fn refused(&self, reason: &str) {
         self.change(|seen| seen.fatal = Some(reason.to_owned()));
         self.exited(1);
         self.run_log.log("refused", &[("node", Value::U64(self.number.0)), ("reason", Value::Text(reason))]);
     }
 
-    /// Something new is known.
+    /// Updates the status.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Status)) {
         change(&mut self.seen.lock().expect("one thread"));
     }
 
-    /// The server ended by itself, and not because it was asked to. It serves nobody until it is started again.
+    /// Records that the server exited without being asked to. It serves no clients until it is restarted.
     pub(crate) fn exited(&self, code: u8) {
         self.run_log.observe(Observation::Stopped { member: self.number });
         self.happened("exit", [("code", Told::Number(code.into()))]);
     }
 
-    /// Something happened at this member. Gives its place among what happened.
+    /// Records an event at this member and returns the event's index.
     pub(crate) fn happened<const N: usize>(&self, name: &str, fields: [(&str, Told); N]) -> usize {
         self.run_log.note(Happening {
             name: name.to_owned(),
@@ -143,7 +144,7 @@ impl StatusReporter {
         })
     }
 
-    /// Its term, role or leader are these now.
+    /// Records a new term, role or leader, and derives elections and step-downs from the change.
     pub(crate) fn stands(&self, standing: Standing) {
         let before = self.standing();
         self.change(|seen| seen.standing = standing);
@@ -175,7 +176,7 @@ impl StatusReporter {
     }
 }
 
-/// The word for a role.
+/// Returns the name of a role in the event log.
 pub fn role_name(role: Role) -> &'static str {
     match role {
         Role::Follower => "follower",

@@ -1,5 +1,5 @@
-//! Requests, answers and messages in words, for traces and what is drawn from them. Asked for only when there is a
-//! trace; never part of the chain.
+//! Formats requests, responses and peer messages for traces and the reports built from them. These texts are produced
+//! only when a trace is recorded, and are never part of the run's hash.
 
 use bytes::Bytes;
 use evenkeel_check::OpId;
@@ -16,7 +16,7 @@ use super::names::Names;
 use super::run_log::doubt_name;
 pub use evenkeel_check::history::words::bytes;
 
-/// A request, and the keys and ranges it names, as `key` or `[from, to)`.
+/// Formats a request. Also returns the keys and ranges that it names, as `key` or `[from, to)`.
 pub fn request(request: &Request) -> (String, Vec<String>) {
     let mut named = Vec::new();
     match request {
@@ -51,7 +51,7 @@ fn rows(reply: &RangeReply) -> String {
     }
 }
 
-/// What a watch saw.
+/// Formats watch events.
 pub fn events(events: &[Event]) -> String {
     list(events, |event| {
         let (key, at) = (bytes(&event.kv.key), event.kv.modified);
@@ -63,7 +63,7 @@ pub fn events(events: &[Event]) -> String {
     })
 }
 
-/// How an operation ended.
+/// Formats the outcome of an operation.
 pub fn outcome(outcome: &Outcome) -> String {
     let (header, body) = match outcome {
         Outcome::Ok(header, body) => (header, body),
@@ -92,7 +92,8 @@ pub fn outcome(outcome: &Outcome) -> String {
     format!("{text}; {}, {}", header.revision, header.term)
 }
 
-/// What a log entry says, and the client operation that wrote it, as far as its values tell.
+/// Formats the payload of a Raft log entry. Also returns the client operation that wrote it, if its values identify
+/// one.
 pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
     let Ok(said) = pb::InternalRaftRequest::decode(data) else { return ("?".to_owned(), None) };
     let range = |key: &Bytes, end: &Bytes| keys(&KeyRange::span(key.clone(), end.clone()));
@@ -143,7 +144,7 @@ pub fn payload(data: &[u8], names: &Names) -> (String, Option<OpId>) {
     (text, op)
 }
 
-/// What entered a log.
+/// Formats Raft log entries. Also returns the IDs of the client operations that wrote them.
 pub fn entries(entries: &[evenkeel_raft::Entry], names: &Names) -> (String, Vec<u64>) {
     let told = entries.iter().map(|entry| match &entry.payload {
         Payload::Empty => (entry.index.0, entry.term.0, ("empty".to_owned(), None)),
@@ -159,7 +160,7 @@ fn written(entries: Vec<(u64, u64, (String, Option<OpId>))>) -> (String, Vec<u64
     (text, ops.collect())
 }
 
-/// A message between members: what sort it is, its term, what it says, the operations whose writes it carries.
+/// Describes a peer message: its kind, its term, its contents, and the operations whose writes it contains.
 pub fn message(raw: &Bytes, names: &Names) -> Json {
     let (say, term, text, ops) = match Envelope::decode(raw.clone()) {
         Ok(Envelope { body: Some(envelope::Body::Raft(raft)), .. }) => {

@@ -1,4 +1,5 @@
-//! What members tell each other, for the ledger: a promise that leaves before its bytes are durable is a violation.
+//! Reports peer messages to the event log and the durability check. It is a violation to send a vote or an
+//! acknowledgement before the state that it confirms is durable.
 
 use bytes::Bytes;
 use evenkeel::env::MessageKind;
@@ -14,7 +15,7 @@ use super::trace_text;
 use crate::env::net::{Fate, NetEvent};
 use crate::record::trace::Value;
 
-/// Reports one event of the network.
+/// Records one network event.
 pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     let (name, from, to, kind, bytes, id, fate) = match event {
         NetEvent::Sent { id, from, to, kind, bytes, fate, .. } => (
@@ -71,13 +72,13 @@ fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind
     };
     let term = Term(said.term);
     let promise = match said {
-        // Vouches for no entry: a member that knows a newer term says so to a leader that does not.
+        // This acknowledges no entry. It informs an outdated leader of a newer term.
         Said { append_accepted: Some(Accepted { matched: 0 }), .. } => return,
         Said { append_accepted: Some(Accepted { matched }), .. } => {
             Promise::AppendAccepted { matched: Index(matched), term }
         }
-        // These vouch for nothing that a member could contradict after forgetting its newest term: whoever refused
-        // has not voted, and whoever answers a leader's heartbeat did not elect it by that.
+        // A member that forgets its newest term cannot contradict these messages: neither a rejection nor a response to
+        // a heartbeat is a vote.
         Said { append_rejected: Some(_), .. }
         | Said { heartbeat_response: Some(_), .. }
         | Said { read_request: Some(_), .. } => return,

@@ -1,4 +1,4 @@
-//! One server process: started, signalled, waited for. It dies with whoever plays.
+//! Starts, signals and waits for one server process. The process dies when its parent does.
 
 #![allow(clippy::disallowed_methods, reason = "starts real processes and reads their logs")]
 
@@ -14,19 +14,19 @@ use tokio::sync::watch;
 
 use crate::os::fork::dies_with_its_parent;
 
-/// So much of the end of a log tells why a server gave up.
+/// The number of bytes at the end of a server's log file that are searched for the reason of its exit.
 const LOG_TAIL_BYTES: u64 = 4096;
 
 /// How a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
-    /// Its exit code, or the signal, in words.
+    /// Its exit code or signal, as text.
     pub how: String,
-    /// The last line of its log.
+    /// The last line of its log file.
     pub last: String,
-    /// A task of it panicked.
+    /// Whether one of its tasks panicked.
     pub panicked: bool,
-    /// It ended in good order, as who was removed does.
+    /// Whether it exited successfully, as a removed member does.
     pub succeeded: bool,
 }
 
@@ -34,12 +34,12 @@ pub struct End {
 pub struct Process {
     pid: Pid,
     ended: watch::Receiver<Option<End>>,
-    /// It was told to end.
+    /// Whether it was sent SIGKILL or SIGTERM.
     told: AtomicBool,
 }
 
 impl Process {
-    /// Starts a program that logs to the end of this file.
+    /// Starts a program and appends its standard error to the file `log`.
     pub fn start(program: &Path, arguments: &[String], log: &Path) -> io::Result<Process> {
         let file = File::options().append(true).create(true).open(log)?;
         let mut command = Command::new(program);
@@ -49,13 +49,13 @@ impl Process {
         command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(file);
         dies_with_its_parent(&mut command);
         let child = tokio::process::Command::from(command).spawn()?;
-        let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("nobody has waited for it yet");
+        let pid = child.id().and_then(|id| Pid::from_raw(id as i32)).expect("the child has not been reaped yet");
         let (tell, ended) = watch::channel(None);
         tokio::spawn(wait(child, log.to_owned(), tell));
         Ok(Process { pid, ended, told: AtomicBool::default() })
     }
 
-    /// Sends a signal, unless it has ended.
+    /// Sends a signal, unless the process has ended.
     pub fn signal(&self, signal: Signal) {
         if self.end().is_none() {
             self.told.fetch_or(signal == Signal::KILL || signal == Signal::TERM, Ordering::Relaxed);
@@ -63,7 +63,7 @@ impl Process {
         }
     }
 
-    /// Whether it was told to end.
+    /// Returns whether the process was sent SIGKILL or SIGTERM.
     pub fn is_signalled(&self) -> bool {
         self.told.load(Ordering::Relaxed)
     }
@@ -73,7 +73,7 @@ impl Process {
         self.ended.borrow().clone()
     }
 
-    /// Tells when it has ended.
+    /// Returns a receiver that is updated when the process ends.
     pub fn ended(&self) -> watch::Receiver<Option<End>> {
         self.ended.clone()
     }

@@ -1,7 +1,7 @@
-//! The members of a run as processes of this machine, started, killed, paused and started again.
+//! Starts, kills, pauses and restarts members that run as local processes.
 //!
-//! As in the simulated world there is a machine for every member there will ever be: here a directory, two ports and a
-//! list of arguments.
+//! As in the simulation, every member that the run will ever have gets a machine in advance. Here a machine is a
+//! directory, three ports and a list of arguments.
 
 #![allow(clippy::disallowed_methods, reason = "real files")]
 
@@ -32,40 +32,40 @@ use crate::observe::run_log::RunLog;
 
 /// The cluster token of every run.
 const TOKEN: &str = "parity";
-/// A member asked to stop is killed when it has not done so after this long.
+/// A member is killed if its graceful shutdown takes longer than this.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// What was committed so long ago is applied by every member that has caught up.
+/// A member counts as caught up if it has applied everything that was committed this long ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
-/// A machine with other work to do may be late by so much, and nobody is to blame.
+/// Extra time that the checkers allow for delays on a busy host.
 const LATENESS_NANOS: u64 = 5 * NANOS_PER_SECOND;
 
-/// What a cluster needs of the world outside.
+/// The external resources that a cluster needs.
 #[derive(Clone, Debug)]
 pub struct Ground {
-    /// The server's program.
+    /// The path of the server binary.
     pub server: PathBuf,
 }
 
-/// One member's place.
+/// The directory, ports and process of one member.
 pub struct Machine {
-    /// n1 is 1.
+    /// The machine's number, which is 1 for n1.
     pub number: u64,
-    /// What is known of its member.
+    /// The observer of its member.
     pub look: Arc<MemberObserver>,
     client: u16,
     peer: u16,
-    /// Another port of its, for a member that tells a second address.
+    /// A spare port, for a member that advertises a second peer URL.
     spare: u16,
     directory: PathBuf,
     told: Mutex<Told>,
-    /// The releases of the roll under way, old and new.
+    /// The old and the new release of the rolling upgrade or downgrade in progress.
     roll: Mutex<Option<(Release, Release)>>,
     life: Mutex<Option<Life>>,
-    /// The process before, which may still have to end.
+    /// The previous process, which may not have exited yet.
     before: Mutex<Option<Arc<Process>>>,
 }
 
-/// What its next process is told, besides what every one is.
+/// The settings of a machine's next process that can change during a run.
 #[derive(Clone)]
 struct Told {
     release: Release,
@@ -74,12 +74,12 @@ struct Told {
     replaces: bool,
 }
 
-/// One process life.
+/// One process incarnation.
 #[derive(Clone)]
 struct Life {
-    /// None until the one before has ended.
+    /// `None` until the previous process has exited.
     process: Arc<Mutex<Option<Arc<Process>>>>,
-    /// It ended by itself, or was killed.
+    /// Whether the process has exited or was killed.
     over: Arc<std::sync::atomic::AtomicBool>,
 }
 
@@ -95,9 +95,9 @@ impl Life {
 
 /// All members.
 pub struct Cluster {
-    /// n1 first.
+    /// All machines, starting with n1.
     pub machines: Vec<Machine>,
-    /// Who is who.
+    /// The member IDs and the current membership.
     pub names: Names,
     run_log: RunLog,
     settings: Settings,
@@ -115,10 +115,10 @@ pub fn name(number: u64) -> String {
     format!("n{number}")
 }
 
-/// Members are seen as clients see them.
+/// Whether members can be observed only through their client API.
 pub const FROM_OUTSIDE: bool = true;
 
-/// What the oracles are told about a world that shows only what clients see, on a machine that may be busy.
+/// Adapts the checkers' configuration to black-box observation on a host that may be busy.
 pub fn oracles(config: OracleConfig) -> OracleConfig {
     OracleConfig {
         black_box_only: true,
@@ -131,8 +131,7 @@ pub fn oracles(config: OracleConfig) -> OracleConfig {
 }
 
 impl Cluster {
-    /// Places with empty directories and no process: one for each founder, and as many more as will join. One
-    /// port is enough for a real one's clients.
+    /// Creates a machine for each initial member and for each of the `joiners`. No process is started yet.
     pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, _: &Draws, ground: &Ground) -> Cluster {
         let directory = TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
         let names = Names::default();
@@ -163,7 +162,7 @@ impl Cluster {
         Cluster { machines, names, run_log, settings, ground, agreement, directory }
     }
 
-    /// Runs something beside the members.
+    /// Spawns a client task.
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -171,12 +170,13 @@ impl Cluster {
         tokio::spawn(task)
     }
 
-    /// What members showed that cannot be: the oracle, and one sentence.
+    /// Returns the checker's name and a message if the members have contradicted each other.
     pub fn broken(&self) -> Option<(&'static str, String)> {
         self.agreement.broken()
     }
 
-    /// Sends a `MemberAdd` request. From outside it is not known whether a refusal is justified.
+    /// Sends a `MemberAdd` request. A rejection is not checked, because the client API does not show whether it is
+    /// justified.
     pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
         call.await
     }
@@ -186,22 +186,22 @@ impl Cluster {
         &self.machines[number as usize - 1]
     }
 
-    /// Where members find a member.
+    /// Returns a member's peer URL.
     pub fn peer_url(&self, number: u64) -> String {
         url(self.machine(number).peer)
     }
 
-    /// Another address of the same machine, on which nobody listens.
+    /// Returns a second peer URL of the same machine, on which nothing listens.
     pub fn spare_peer_url(&self, number: u64) -> String {
         url(self.machine(number).spare)
     }
 
-    /// Where clients find a member.
+    /// Returns a member's client URL.
     pub fn client_url(&self, number: u64) -> String {
         url(self.machine(number).client)
     }
 
-    /// How clients connect: by sockets, without a certificate.
+    /// Returns the connection options for clients, which use real sockets and no certificate.
     pub fn client_options(&self, _: Option<&str>) -> ConnectOptions {
         ConnectOptions::new()
     }
@@ -216,21 +216,21 @@ impl Cluster {
         self.numbers().map(|number| self.machine(number))
     }
 
-    /// A machine that never ran, for a new member.
+    /// Returns an unused machine for a new member.
     pub fn spare(&self) -> Option<u64> {
         self.machines.iter().map(|machine| machine.number).find(|number| self.names.id(*number) == 0)
     }
 
-    /// The leader of the newest term, as it sees itself.
+    /// Returns the running member that considers itself the leader, or the one with the highest term if several do.
     pub fn leader(&self) -> Option<u64> {
         let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
         leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
     }
 
-    /// Starts a member, as soon as its process before has ended.
+    /// Starts a member as soon as its previous process has exited.
     pub fn start(&self, number: u64) {
         let machine = self.machine(number);
-        assert!(!machine.is_up(), "n{number} runs already");
+        assert!(!machine.is_up(), "n{number} is already running");
         let life = Life { process: Arc::default(), over: Arc::default() };
         *machine.life.lock().expect("one thread") = Some(life.clone());
         let before = machine.before.lock().expect("one thread").take();
@@ -300,11 +300,11 @@ impl Cluster {
         flags.into_iter().map(|(flag, value)| format!("--{flag}={value}")).collect()
     }
 
-    /// Ends a member's process at once.
+    /// Kills a member's process.
     pub fn kill(&self, number: u64, _: Crash) {
         let machine = self.machine(number);
         let Some(life) = machine.life.lock().expect("one thread").take() else { return };
-        // What it answered before is not news any more: a dead leader would be elected once again.
+        // Ignore status responses still in flight. They would record a dead leader as elected again.
         life.over.store(true, std::sync::atomic::Ordering::Relaxed);
         if let Some(process) = life.process() {
             process.signal(Signal::KILL);
@@ -314,12 +314,12 @@ impl Cluster {
         self.run_log.happened("fault.kill", Some(number));
     }
 
-    /// Asks a member to stop, and waits until it has.
+    /// Shuts a member down gracefully, and waits until it has exited.
     pub async fn stop(&self, number: u64) {
         let life = self.machine(number).life.lock().expect("one thread").clone();
         let Some(process) = life.and_then(|life| life.process()) else { return };
         self.machine(number).look.stopping();
-        // It hands over and is gone before anybody has asked it again.
+        // A leader transfers its leadership and exits before the next poll, so record the step-down here.
         if self.leader() == Some(number) {
             self.run_log.happened("step_down", Some(number));
         }
@@ -329,17 +329,17 @@ impl Cluster {
         self.kill(number, Crash::Kill);
     }
 
-    /// Stops a member's process where it is.
+    /// Pauses a member's process.
     pub fn pause(&self, number: u64) {
         self.machine(number).signal(Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes a paused process.
     pub fn resume(&self, number: u64) {
         self.machine(number).signal(Signal::CONT);
     }
 
-    /// The machine's next process joins the cluster as it is now.
+    /// Configures the machine's next process to join the cluster with its current membership.
     pub fn will_join(&self, number: u64) {
         self.will_join_with(number, None);
     }
@@ -347,7 +347,7 @@ impl Cluster {
     fn will_join_with(&self, number: u64, joining: Option<u64>) {
         let mut members = self.names.present();
         members.push(number);
-        // Who asked to add that one may still wait for the answer: `etcdctl member list` shows it.
+        // Include a member whose `MemberAdd` request may still be in flight, as `etcdctl member list` would.
         members.extend(joining.filter(|joining| self.names.id(*joining) != 0));
         members.sort_unstable();
         members.dedup();
@@ -355,8 +355,8 @@ impl Cluster {
         (told.members, told.joins) = (members, true);
     }
 
-    /// For a machine that joined, or was to join: the list of members may have changed since it was told.
-    /// `joining` is being added.
+    /// Updates the member list of a machine that is configured to join, because the membership may have changed.
+    /// `joining` is the machine that is currently being added, if any.
     pub fn rejoin(&self, number: u64, joining: Option<u64>) {
         let joins = self.machine(number).told.lock().expect("one thread").joins;
         if joins {
@@ -364,10 +364,10 @@ impl Cluster {
         }
     }
 
-    /// The machine's directory is emptied, and its next process takes the place of the member that was there.
+    /// Empties the machine's data directory, and configures its next process to replace the previous member.
     pub fn will_replace(&self, number: u64) {
         let machine = self.machine(number);
-        // Out of the way, whoever still writes there.
+        // Rename the directory instead of deleting it, because the old process may still be writing to it.
         let aside = self.directory.path().join(format!("{}.lost", name(number)));
         let _ = std::fs::remove_dir_all(&aside);
         let _ = std::fs::rename(&machine.directory, aside);
@@ -375,25 +375,25 @@ impl Cluster {
         machine.told.lock().expect("one thread").replaces = true;
     }
 
-    /// The machine's next process is of another release.
+    /// Sets the release of the machine's next process.
     pub fn set_release(&self, number: u64, release: Release) {
         self.machine(number).told.lock().expect("one thread").release = release;
     }
 
-    /// A roll to a release begins: until it ends, the machine may come back with either.
+    /// Starts a rolling upgrade or downgrade. Until it ends, the machine may restart with either release.
     pub fn begin_roll(&self, number: u64, to: Release) {
         let machine = self.machine(number);
         *machine.roll.lock().expect("one thread") = Some((machine.release(), to));
     }
 
-    /// It has ended.
+    /// Ends the machine's rolling upgrade or downgrade.
     pub fn end_roll(&self, number: u64) {
         *self.machine(number).roll.lock().expect("one thread") = None;
     }
 
-    /// All members serve in the same term, and have applied what anybody had committed `CATCH_UP` ago. They are not
-    /// looked at in one moment, and the load may go on: more cannot be seen. (That equal revisions have equal hashes is
-    /// looked at all the time.)
+    /// Returns whether all members serve clients in the same term and have applied everything that was committed
+    /// `CATCH_UP` ago. A stricter test is not possible, because members are polled at different times and the load may
+    /// continue. The observer separately checks that equal revisions have equal hashes.
     pub fn converged(&self) -> bool {
         let goal = self.agreement.committed(self.run_log.now().saturating_sub(CATCH_UP));
         let mut terms = self.members().map(|machine| machine.look.standing().term);
@@ -438,7 +438,7 @@ impl Machine {
         self.told.lock().expect("one thread").release
     }
 
-    /// Bytes of all files in its directory.
+    /// The total size of the files in its directory.
     pub fn disk_bytes(&self) -> u64 {
         fn of(directory: &std::path::Path) -> u64 {
             let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
@@ -452,27 +452,28 @@ impl Machine {
         of(&self.directory)
     }
 
-    /// It has begun a log: its member has founded the cluster, or joined it.
+    /// Whether it has a WAL, which means that its member has bootstrapped or joined the cluster.
     pub fn has_data(&self) -> bool {
         self.directory.join("member/wal").exists()
     }
 
-    /// Syncs of its log, as its process tells.
+    /// The number of WAL fsyncs, according to its metrics.
     pub fn syncs(&self) -> u64 {
         self.look.syncs()
     }
 
-    /// The releases of the roll under way, old and new.
+    /// The old and the new release of the rolling upgrade or downgrade in progress.
     pub fn rolling(&self) -> Option<(Release, Release)> {
         *self.roll.lock().expect("one thread")
     }
 
-    /// Its process runs (and did not end by itself).
+    /// Whether its process is running.
     pub fn is_up(&self) -> bool {
         self.life.lock().expect("one thread").as_ref().is_some_and(|life| !life.is_over())
     }
 
-    /// Its process was started and neither killed nor stopped by the scenario; it may have ended by itself.
+    /// Whether its process was started and the scenario has not killed or stopped it. The process may have exited on
+    /// its own.
     pub fn is_meant_to_run(&self) -> bool {
         self.life.lock().expect("one thread").is_some()
     }

@@ -1,26 +1,26 @@
-//! A member's page of metrics: what its status does not tell.
+//! Reads the values from a member's `/metrics` endpoint that its `Status` response lacks.
 
 use std::io;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// No page is longer.
+/// The maximum number of bytes read from one response.
 const PAGE_BYTES_MAX: u64 = 1 << 20;
 
-/// What is read off a page.
+/// The values parsed from a metrics response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The cluster version, once there is one.
     pub cluster_version: Option<String>,
-    /// Leases that it found expired.
+    /// The number of leases that the member has expired.
     pub leases_expired: u64,
-    /// Syncs of its log.
+    /// The number of WAL fsyncs.
     pub syncs: u64,
 }
 
 impl Page {
-    /// Fetches the page of whoever serves HTTP on this port of loopback.
+    /// Fetches the metrics from this loopback port.
     pub async fn fetch(port: u16) -> io::Result<Page> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;

@@ -1,11 +1,10 @@
-//! The world of a run when it is real: server processes of this machine on loopback, real disks, real time.
+//! A cluster of real server processes on the loopback interface, with real disks and real time.
 //!
-//! The load, the script, the expectations and the oracles are those of [`crate::run`]; this is what stands in its
-//! place where a simulated world would be.
+//! It replaces the simulated cluster. The workload, steps, expectations and checkers are still those of [`crate::run`].
 //!
-//! - [`members`]: the members, as processes that are started, killed, paused and told to stop.
-//! - [`child`]: one of them; [`ports`]: where they listen.
-//! - [`observer`]: what is known of a member, by asking it again and again; [`metrics`]: its metrics.
+//! - [`members`] starts, kills, pauses and stops the members.
+//! - [`child`] manages one process, and [`ports`] allocates the ports that the processes listen on.
+//! - [`observer`] polls a member's status, and [`metrics`] reads its metrics.
 
 pub mod child;
 pub mod members;

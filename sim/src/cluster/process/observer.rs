@@ -1,8 +1,8 @@
-//! What is known of a real member: it is asked for its status again and again, and now and then for more.
+//! Observes a real member by polling its status frequently, and its metrics and hash less often.
 //!
-//! A look is as fresh as `LOOK_INTERVAL` allows, so an election is seen late by that much, and what begins and ends
-//! between two looks is not seen. Members are also compared with each other, as far as a client can do that: nobody
-//! else may lead in a term, and histories of equal revisions have equal hashes.
+//! An election is detected up to `LOOK_INTERVAL` late, and a state that begins and ends between two polls is missed.
+//! The observer also compares the members as far as a client can: a term has at most one leader, and equal revisions
+//! have equal hashes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
@@ -21,36 +21,36 @@ use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::status::StatusReporter;
 
-/// Between two questions for a member's status.
+/// The interval between status requests.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
-/// Between two looks at its metrics, and at the hash of its history.
+/// The interval between requests for the metrics and the hash of the revision history.
 const PAGE_INTERVAL: Duration = Duration::from_millis(500);
-/// A member that does not answer for so long is asked anew.
+/// The timeout of each request.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Leaders and hashes of so many terms and revisions are remembered.
+/// The number of terms, revisions and commit indexes that are remembered.
 const REMEMBERED: usize = 10_000;
 
-/// What members must agree on, as far as it was seen.
+/// The observed values on which all members must agree.
 #[derive(Default)]
 pub struct Agreement(Mutex<Agreed>);
 
 #[derive(Default)]
 struct Agreed {
     leaders: BTreeMap<u64, u64>,
-    /// By compact revision and revision.
+    /// The first member that reported a hash, and that hash, by compact revision and revision.
     hashes: BTreeMap<(i64, i64), (u64, u32)>,
-    /// The largest commit index that anybody had, and when that was seen.
+    /// Each new maximum of the commit index over all members, with the time at which it was observed.
     committed: VecDeque<(Duration, u64)>,
     broken: Option<(&'static str, String)>,
 }
 
 impl Agreement {
-    /// The oracle that has to say something, and what.
+    /// Returns the checker's name and a message for the first disagreement, if there was one.
     pub fn broken(&self) -> Option<(&'static str, String)> {
         self.0.lock().expect("one thread").broken.clone()
     }
 
-    /// The largest commit index that was seen up to a moment.
+    /// Returns the largest commit index that was observed up to the time `until`.
     pub fn committed(&self, until: Duration) -> u64 {
         let agreed = self.0.lock().expect("one thread");
         agreed.committed.iter().rev().find(|(at, _)| *at <= until).map_or(0, |(_, index)| *index)
@@ -95,12 +95,12 @@ impl Agreement {
     }
 }
 
-/// One member's reporter, and what it needs to ask.
+/// Polls one member and updates its status.
 pub struct MemberObserver {
     reporter: StatusReporter,
     page: Mutex<Page>,
     agreement: Arc<Agreement>,
-    /// Entries that were counted as appended: those that were committed, since a process tells of no others.
+    /// The number of entries counted as appended. A real member reports only committed entries, so only those count.
     counted: AtomicU64,
 }
 
@@ -113,7 +113,7 @@ impl Deref for MemberObserver {
 }
 
 impl MemberObserver {
-    /// Of the member with this number nothing is known yet.
+    /// Creates an observer for the member with this number.
     pub fn new(number: u64, run_log: RunLog, names: Names, agreement: Arc<Agreement>) -> Arc<MemberObserver> {
         Arc::new(MemberObserver {
             reporter: StatusReporter::new(number, run_log, names),
@@ -123,18 +123,18 @@ impl MemberObserver {
         })
     }
 
-    /// Syncs of its log since it started.
+    /// The number of WAL fsyncs since the process started.
     pub fn syncs(&self) -> u64 {
         self.page.lock().expect("one thread").syncs
     }
 
-    /// Its process was started.
+    /// Resets the state for a newly started process.
     pub fn started(&self) {
         *self.page.lock().expect("one thread") = Page::default();
         self.change(|seen| seen.fatal = None);
     }
 
-    /// Looks at a member for as long as the process lives that `lives` tells of.
+    /// Polls the member for as long as `lives` returns true.
     pub async fn watch(self: Arc<MemberObserver>, connection: Connection, port: u16, lives: impl Fn() -> bool) {
         let time = self.run_log.time().clone();
         let mut page_due = Duration::ZERO;
@@ -178,7 +178,7 @@ impl MemberObserver {
         let now = self.run_log.now();
         self.agreement.commits(now, status.raft_index);
         self.change(|seen| {
-            // A process that has just started knows little of what was committed; it was counted before.
+            // A restarted process may report a lower commit index. Do not count those entries twice.
             let counted = self.counted.fetch_max(status.raft_index, Ordering::Relaxed);
             if counted < status.raft_index {
                 seen.appended(now, status.raft_index - counted);
@@ -187,7 +187,7 @@ impl MemberObserver {
             seen.applied = status.raft_applied_index;
             seen.revision = header.revision;
             seen.release = minor(&status.version);
-            // The lowest level is told by its absence, as etcd 3.5 does.
+            // Like etcd 3.5, a member with the oldest storage version does not report one.
             seen.storage = minor(&status.storage_version).or(Some(Release::V3_5.minor()));
             seen.ready = true;
         });
@@ -196,7 +196,7 @@ impl MemberObserver {
         }
     }
 
-    /// Reads its page, and returns the cluster version there.
+    /// Reads the member's metrics and returns the cluster version in them.
     async fn page(&self, port: u16) -> Option<String> {
         let page = tokio::time::timeout(PATIENCE, Page::fetch(port)).await.ok()?.ok()?;
         let before = std::mem::replace(&mut *self.page.lock().expect("one thread"), page.clone());
@@ -206,15 +206,16 @@ impl MemberObserver {
         page.cluster_version
     }
 
-    /// Its page told a cluster version, after it had told `before`.
+    /// Records the cluster version from the metrics, which were read after the status `before`.
     ///
-    /// The page does not say how far the member had read the log. So it is asked once more: the version is as old as
-    /// something between the two answers. Without that, a member that lags would take an agreed version back.
+    /// The metrics do not include the applied index, so this requests the status again: the version belongs to an index
+    /// between the two responses. Otherwise a lagging member could revert the recorded version.
     async fn version(&self, version: String, before: &pb::StatusResponse, connection: &Connection) {
         let Ok(Ok(after)) = tokio::time::timeout(PATIENCE, connection.status(pb::StatusRequest {})).await else {
             return;
         };
-        // A member of release 3.5 does not tell. While somebody runs another one, that one does; else none can be under way.
+        // A 3.5 member does not report downgrades. With mixed releases, rely on a newer member. If all members run 3.5,
+        // no downgrade can be in progress.
         let mut releases = self.names.present().into_iter().filter_map(|number| self.run_log.release_of(number));
         let mixed = releases.next().is_some_and(|first| releases.any(|other| other != first));
         if before.downgrade_info != after.downgrade_info || before.downgrade_info.is_none() && mixed {

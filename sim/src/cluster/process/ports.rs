@@ -1,18 +1,18 @@
-//! Ports of loopback for members that will listen there again after a restart.
+//! Allocates loopback ports that members keep across restarts.
 
 use std::net::TcpListener;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Below the range from which the kernel takes those of outgoing connections: nobody takes one while its member is
+/// These ports lie below the kernel's ephemeral range, so an outgoing connection cannot take one while its member is
 /// down.
 const PORTS: Range<u16> = 20_000..32_000;
 
-/// A port that nobody listens on, and that this process has not handed out before; processes begin their search at
-/// different places.
+/// Returns a free port that this process has not returned before. Different processes start their search at different
+/// ports.
 ///
 /// # Panics
-/// When all are taken.
+/// Panics if no port in the range is free.
 pub fn free() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     let width = PORTS.end - PORTS.start;

@@ -1,7 +1,8 @@
-//! What the network has done lately, from which follows whether a leader may refuse a new member as "unhealthy cluster".
+//! Tracks recent network activity, to check whether a leader may reject a new member with "unhealthy cluster".
 //!
-//! etcd's rule is that the voters which have been connected for a while must be a quorum of the cluster with one more voter.
-//! The check counts only voters about which there is no doubt, so it accepts every refusal that a fault can explain.
+//! By etcd's rule, the voters that have been connected for a while must form a quorum of the cluster with one more
+//! voter. The check counts only voters that are certainly connected, so it accepts every rejection that a fault can
+//! explain.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -11,7 +12,7 @@ use evenkeel_raft::NodeId;
 
 use crate::env::net::NetEvent;
 
-/// Fed by the network's tap.
+/// The recent contacts between members, collected from network events.
 #[derive(Clone, Default)]
 pub struct Contacts(Arc<Mutex<Seen>>);
 
@@ -21,14 +22,14 @@ struct Seen {
     arrived: BTreeMap<(NodeId, NodeId), Duration>,
     /// When a member last learned that another one's process is gone.
     reset: BTreeMap<(NodeId, NodeId), Duration>,
-    /// The faults that are on links now.
+    /// The number of active link faults.
     faults: usize,
-    /// When the last one ended.
+    /// The time at which the last link fault ended.
     healed: Duration,
 }
 
 impl Contacts {
-    /// Takes note of an event of the network.
+    /// Records a network event.
     pub fn note(&self, event: &NetEvent<'_>, now: impl FnOnce() -> Duration) {
         let mut seen = self.0.lock().expect("one thread");
         match *event {
@@ -42,7 +43,8 @@ impl Contacts {
         }
     }
 
-    /// Whether nothing has disturbed the connection after `steady_since`, and `leader` has heard `peer` after `heard_since`.
+    /// Returns whether the connection has been undisturbed since `steady_since`, and `leader` has received a message
+    /// from `peer` since `heard_since`.
     pub fn is_steady(&self, peer: NodeId, leader: NodeId, steady_since: Duration, heard_since: Duration) -> bool {
         let seen = self.0.lock().expect("one thread");
         seen.faults == 0

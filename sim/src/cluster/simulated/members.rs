@@ -1,7 +1,6 @@
-//! The members of a run: the server's own `serve` on simulated disks, clocks and network, started, killed, paused
-//! and started again.
+//! Starts, kills, pauses and restarts members that run the server's `serve` with a simulated disk, clock and network.
 //!
-//! There is a machine for every member there will ever be; who is one at present, [`Names`] knows.
+//! Every member that the run will ever have gets a machine in advance. [`Names`] tracks the current membership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -49,39 +48,39 @@ use crate::observe::traffic;
 const TOKEN: &str = "simulation";
 /// The machine that clients run on.
 const CLIENT_MACHINE: u8 = 200;
-/// Who has not applied what was committed so long ago is behind.
+/// The maximum age of the commit index that `converged` compares the members with.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
-/// A member asked to stop is killed when it has not done so after this long.
+/// A member is killed if its graceful shutdown takes longer than this.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// What a stopped member has said is on its way for so long; its machine still delivers it.
+/// The time that a machine gets to deliver the last messages of a member that has shut down.
 const LAST_PACKETS: Duration = Duration::from_millis(100);
 
 /// One member and the machine it runs on.
 pub struct Machine {
-    /// n1 is 1.
+    /// The machine's number, which is 1 for n1.
     pub number: u64,
     /// Its disk.
     pub disk: SimDisk,
     /// Its clocks.
     pub clock: SimClock,
-    /// What it reports.
+    /// The observer of its member.
     pub look: Arc<MemberObserver>,
-    /// What its clock gains, as a share, when no step says otherwise.
+    /// The baseline drift of its clock, as a fraction. Steps can override it.
     drift: f64,
-    /// The share of writes and syncs that fail, likewise.
+    /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
     node: NodeHandle,
     config: Mutex<Config>,
-    /// The releases of the roll under way, old and new.
+    /// The old and the new release of the rolling upgrade or downgrade in progress.
     roll: Mutex<Option<(Release, Release)>>,
     life: Mutex<Option<Life>>,
-    /// When its last pause ended; none while it is paused.
+    /// The time at which its last pause ended, or `None` while it is paused.
     resumed: Mutex<Option<Duration>>,
-    /// A step has changed the speed of its clock, so the durations that it measures cannot be predicted.
+    /// Whether a step has changed its clock's rate, which makes the durations that it measures unpredictable.
     pub has_drifted: AtomicBool,
 }
 
-/// One process life.
+/// One process incarnation.
 struct Life {
     stop: Option<oneshot::Sender<()>>,
     ended: watch::Receiver<bool>,
@@ -89,29 +88,29 @@ struct Life {
 
 /// All members.
 pub struct Cluster {
-    /// n1 first.
+    /// All machines, starting with n1.
     pub machines: Vec<Machine>,
     /// The network between them.
     pub net: SimNet,
-    /// Who is who.
+    /// The member IDs and the current membership.
     pub names: Names,
-    /// Where backups are restored, one at a time.
+    /// The machines on which backups are restored. The lock allows one restore at a time.
     pub restored: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
     run_log: RunLog,
     draws: Draws,
     clients: NodeHandle,
-    /// When [`Cluster::converged`] last took a mark, and what was committed then.
+    /// The time at which [`Cluster::converged`] last sampled the commit index, and that index.
     caught_up: Mutex<(Duration, u64)>,
     contacts: Contacts,
-    /// A refusal of a new member for which there was no reason.
+    /// The message for the first unjustified rejection of a new member.
     wrong_refusal: Mutex<Option<String>>,
 }
 
-/// What a cluster needs of the world outside: a simulated one needs nothing.
+/// The external resources that a cluster needs. A simulated cluster needs none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ground;
 
-/// Where members find a member, around its number.
+/// The text before and after the member's number in a peer URL.
 pub const PEER_URL: (&str, &str) = ("http://10.0.0.", ":2380");
 
 /// The name of a member.
@@ -119,10 +118,10 @@ pub fn name(number: u64) -> String {
     format!("n{number}")
 }
 
-/// Members tell all of what they do.
+/// Whether members can be observed only through their client API. Simulated members report their internal events.
 pub const FROM_OUTSIDE: bool = false;
 
-/// What the oracles are told: everything is seen, and nothing is late.
+/// Returns the checkers' configuration unchanged, because a simulation is fully observable and has no host delays.
 pub fn oracles(config: OracleConfig) -> OracleConfig {
     config
 }
@@ -140,7 +139,7 @@ fn station(number: u64) -> NodeId {
 }
 
 impl Cluster {
-    /// Machines with empty disks, switched off: one for each founder, and as many more as will join.
+    /// Creates a machine with an empty disk for each initial member and for each of the `joiners`. None is started yet.
     pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
         let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
         let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
@@ -184,7 +183,7 @@ impl Cluster {
         }
     }
 
-    /// Runs something on the clients' machine.
+    /// Spawns a task on the clients' machine.
     pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
@@ -192,10 +191,10 @@ impl Cluster {
         self.clients.spawn(task)
     }
 
-    /// Nothing outlives a simulation.
+    /// Does nothing, because a simulation leaves no processes behind.
     pub async fn end(&self) {}
 
-    /// What members showed that cannot be, and that no oracle is told.
+    /// Returns the name and the message of a violation that the cluster detects itself, outside the checkers.
     pub fn broken(&self) -> Option<(&'static str, String)> {
         if let Some(number) = self.names.unwanted_voter() {
             return Some(("roles", format!("n{number} was added as a learner and votes, but no step promoted it")));
@@ -208,7 +207,8 @@ impl Cluster {
         Some(("trust", format!("n{number} {why}")))
     }
 
-    /// The leader, if by etcd's rule it has no reason to refuse a new member as "unhealthy cluster" at this moment.
+    /// Returns the leader if, by etcd's rule, it currently has no reason to reject a new member with "unhealthy
+    /// cluster".
     fn healthy_leader(&self) -> Option<u64> {
         let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
         let config = self.machine(leader).config();
@@ -232,7 +232,8 @@ impl Cluster {
         (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
     }
 
-    /// Sends a `MemberAdd` request, and notes a refusal as "unhealthy cluster" that nothing justifies.
+    /// Sends a `MemberAdd` request, and records a violation if it is rejected with "unhealthy cluster" without a
+    /// reason.
     pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
         let (sent, before) = (self.run_log.now(), self.healthy_leader());
         let outcome = call.await;
@@ -247,22 +248,22 @@ impl Cluster {
         outcome
     }
 
-    /// Where members find a member.
+    /// Returns a member's peer URL.
     pub fn peer_url(&self, number: u64) -> String {
         peer_url(number)
     }
 
-    /// Another address of the same machine, on which nobody listens.
+    /// Returns a second peer URL of the same machine, on which nothing listens.
     pub fn spare_peer_url(&self, number: u64) -> String {
         peer_url(number).replace(PEER_URL.1, ":2390")
     }
 
-    /// Where clients find a member.
+    /// Returns a member's client URL.
     pub fn client_url(&self, number: u64) -> String {
         client_url(number)
     }
 
-    /// How clients connect that have a certificate of this name, or none.
+    /// Returns the connection options for a client with a certificate for `name`, or without a certificate.
     pub fn client_options(&self, name: Option<&str>) -> ConnectOptions {
         ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
     }
@@ -272,7 +273,7 @@ impl Cluster {
         &self.machines[number as usize - 1]
     }
 
-    /// The machine, as the network knows it: its founder's id, whoever runs on it now.
+    /// Returns the machine's ID in the network. This is the ID that an initial member on it has, and it never changes.
     pub fn station(&self, number: u64) -> NodeId {
         station(number)
     }
@@ -287,12 +288,12 @@ impl Cluster {
         self.numbers().map(|number| self.machine(number))
     }
 
-    /// A machine that never ran, for a new member.
+    /// Returns an unused machine for a new member.
     pub fn spare(&self) -> Option<u64> {
         self.machines.iter().map(|machine| machine.number).find(|number| self.names.id(*number) == 0)
     }
 
-    /// The leader of the newest term, as it sees itself.
+    /// Returns the running member that considers itself the leader, or the one with the highest term if several do.
     pub fn leader(&self) -> Option<u64> {
         let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
         leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
@@ -301,7 +302,7 @@ impl Cluster {
     /// Starts a member.
     pub fn start(&self, number: u64) {
         let machine = self.machine(number);
-        assert!(!machine.is_up(), "n{number} runs already");
+        assert!(!machine.is_up(), "n{number} is already running");
         self.discard_dropped(machine);
         let seed = self.draws.draw(self.draws.label(&format!("node/n{number}/seed")));
         let env = Env {
@@ -317,7 +318,7 @@ impl Cluster {
         let (has_ended, ended) = watch::channel(false);
         let config = machine.config();
         let (look, was_bootstrapped) = (machine.look.clone(), machine.has_checkpoint());
-        // A machine that was killed has a new handle: the old one's tasks never run.
+        // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let net = self.net.clone();
         node.spawn(async move {
@@ -338,7 +339,7 @@ impl Cluster {
                             true
                         }
                     };
-                    // The kernel closes what a process had open, whoever ended it.
+                    // The kernel closes the sockets of a process that exits on its own, too.
                     if by_itself {
                         net.unplug(station(number), End::Refused);
                     }
@@ -346,7 +347,7 @@ impl Cluster {
                 Err(ServeError::Refused(reason)) if reason == REMOVED => look.says_farewell(),
                 Err(error) => {
                     match &error {
-                        // Without room nobody can begin a log.
+                        // A full disk is a valid reason for a failed bootstrap.
                         ServeError::Data(reason) | ServeError::Damaged(reason)
                             if !was_bootstrapped && is_out_of_space(reason) => {}
                         ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
@@ -360,18 +361,18 @@ impl Cluster {
         *machine.life.lock().expect("one thread") = Some(Life { stop: Some(stop), ended });
     }
 
-    /// Removes the data directory if the last process told the operator to do so.
+    /// Removes the data directory if the previous process asked the operator to do so.
     fn discard_dropped(&self, machine: &Machine) {
         let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
         machine.look.change(|seen| seen.dropped = None);
         machine.disk.wipe();
-        // As long as the machine has no newer ID, the checkers still hold it to what it stored under this one.
+        // Until the machine has a newer ID, the checkers still expect the data that it stored under this one.
         if self.names.id(machine.number) != id {
             self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
         }
     }
 
-    /// Ends a member's process at once.
+    /// Kills a member's process, or cuts its power.
     pub fn kill(&self, number: u64, crash: Crash) {
         let machine = self.machine(number);
         if machine.life.lock().expect("one thread").take().is_none() {
@@ -391,7 +392,7 @@ impl Cluster {
         }
     }
 
-    /// Asks a member to stop, and waits until it has.
+    /// Shuts a member down gracefully, and waits until it has exited.
     pub async fn stop(&self, number: u64) {
         let machine = self.machine(number);
         let (stop, mut ended) = {
@@ -413,14 +414,14 @@ impl Cluster {
         self.kill(number, Crash::Kill);
     }
 
-    /// Stops a member's tasks where they are.
+    /// Pauses a member's tasks.
     pub fn pause(&self, number: u64) {
         self.run_log.aside("paused", || json!({"node": number}));
         *self.machine(number).resumed.lock().expect("one thread") = None;
         Handle::current().pause(self.machine(number).node.id());
     }
 
-    /// Lets them go on.
+    /// Resumes a member's tasks.
     pub fn resume(&self, number: u64) {
         self.run_log.aside("resumed", || json!({"node": number}));
         self.machine(number).resumed.lock().expect("one thread").get_or_insert(self.run_log.now());
@@ -431,7 +432,7 @@ impl Cluster {
         change(&mut self.machine(number).config.lock().expect("one thread"));
     }
 
-    /// The machine's next process joins the cluster as it is now.
+    /// Configures the machine's next process to join the cluster with its current membership.
     pub fn will_join(&self, number: u64) {
         self.will_join_with(number, None);
     }
@@ -439,7 +440,7 @@ impl Cluster {
     fn will_join_with(&self, number: u64, joining: Option<u64>) {
         let mut members = self.names.present();
         members.push(number);
-        // Who asked to add that one may still wait for the answer: `etcdctl member list` shows it.
+        // Include a member whose `MemberAdd` request may still be in flight, as `etcdctl member list` would.
         members.extend(joining.filter(|joining| self.names.id(*joining) != 0));
         members.sort_unstable();
         members.dedup();
@@ -451,7 +452,7 @@ impl Cluster {
         });
     }
 
-    /// The machine gets a new disk, and its next process takes the place of the member that was there.
+    /// Wipes the machine's disk, and configures its next process to replace the previous member.
     pub fn will_replace(&self, number: u64) {
         self.discard_dropped(self.machine(number));
         self.machine(number).disk.wipe();
@@ -459,34 +460,35 @@ impl Cluster {
         self.configure(number, |config| config.replace = true);
     }
 
-    /// For a machine that joined, or was to join: the list of members may have changed since it was told.
-    /// `joining` is being added.
+    /// Updates the member list of a machine that is configured to join, because the membership may have changed.
+    /// `joining` is the machine that is currently being added, if any.
     pub fn rejoin(&self, number: u64, joining: Option<u64>) {
         if self.machine(number).config().initial_cluster_state == ClusterState::Existing {
             self.will_join_with(number, joining);
         }
     }
 
-    /// The machine's next process is of another release.
+    /// Sets the release of the machine's next process.
     pub fn set_release(&self, number: u64, release: Release) {
         self.configure(number, |config| config.release = release);
     }
 
-    /// A roll to a release begins: until it ends, the machine may come back with either.
+    /// Starts a rolling upgrade or downgrade. Until it ends, the machine may restart with either release.
     pub fn begin_roll(&self, number: u64, to: Release) {
         let machine = self.machine(number);
         *machine.roll.lock().expect("one thread") = Some((machine.config().release, to));
     }
 
-    /// It has ended.
+    /// Ends the machine's rolling upgrade or downgrade.
     pub fn end_roll(&self, number: u64) {
         *self.machine(number).roll.lock().expect("one thread") = None;
     }
 
-    /// All members run and hold the same log, commit index and state.
+    /// Returns whether all members are running and have the same term, commit index and state, with all commits
+    /// applied.
     ///
-    /// Since that may never be so at one moment while there is load, it is enough that all follow in one term and have
-    /// applied whatever was committed when this was asked before.
+    /// Under load this may never be true at any one moment. It is therefore enough that there is a leader, and that all
+    /// members are in the same term and have applied everything that was committed at a recent earlier call.
     pub fn converged(&self) -> bool {
         let now = self.run_log.now();
         let mut caught_up = self.caught_up.lock().expect("one thread");
@@ -554,13 +556,13 @@ impl Machine {
         machine
     }
 
-    /// Its clock goes as the cluster's settings have it; says what it gains.
+    /// Restores the clock's baseline drift, and returns it.
     pub fn reset_drift(&self) -> f64 {
         self.clock.set_drift((self.drift * 1e6) as i32);
         self.drift
     }
 
-    /// Its disk fails as the cluster's settings have it.
+    /// Restores the disk's baseline error rate, and ends all other disk faults.
     pub fn reset_disk(&self) {
         let share = self.disk_errors;
         self.disk.set_faults(|faults| *faults = Faults { write_error: share, sync_error: share, ..Faults::default() });
@@ -571,22 +573,23 @@ impl Machine {
         self.config().release
     }
 
-    /// Bytes of all files on its disk.
+    /// The total size of the files on its disk.
     pub fn disk_bytes(&self) -> u64 {
         self.disk.files().iter().map(|(_, len)| len).sum()
     }
 
-    /// It has begun a log: its member has founded the cluster, or joined it.
+    /// Whether it has a WAL, which means that its member has begun to bootstrap or join the cluster.
     pub fn has_data(&self) -> bool {
         self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
     }
 
-    /// It has finished its bootstrap. A WAL without a checkpoint is left from an interrupted one, which begins again.
+    /// Whether it has finished its bootstrap. A WAL without a checkpoint is left by an interrupted one, which starts
+    /// over.
     fn has_checkpoint(&self) -> bool {
         self.disk.files().iter().any(|(path, _)| path.ends_with(".ckpt"))
     }
 
-    /// Syncs of its disk.
+    /// The number of syncs on its disk.
     pub fn syncs(&self) -> u64 {
         self.disk.counters().syncs
     }
@@ -595,17 +598,17 @@ impl Machine {
         self.config.lock().expect("one thread").clone()
     }
 
-    /// The releases of the roll under way, old and new.
+    /// The old and the new release of the rolling upgrade or downgrade in progress.
     pub fn rolling(&self) -> Option<(Release, Release)> {
         *self.roll.lock().expect("one thread")
     }
 
-    /// Its process runs (and was not given up by itself).
+    /// Whether its process is running.
     pub fn is_up(&self) -> bool {
         self.life.lock().expect("one thread").as_ref().is_some_and(|life| !*life.ended.borrow())
     }
 
-    /// Its process was started and neither killed nor stopped by the scenario; it may have ended by itself.
+    /// Whether its process was started and the scenario has not killed or stopped it. It may have exited on its own.
     pub fn is_meant_to_run(&self) -> bool {
         self.life.lock().expect("one thread").is_some()
     }
@@ -662,13 +665,14 @@ fn config(number: u64, settings: &Settings) -> Config {
     config
 }
 
-/// Who is too damaged to start stays down: the oracles learn of a new member only from the step that makes one.
+/// Configures the corruption checks. Automatic rejoining is off, because the checkers learn of a new member only from
+/// the step that creates it. A member that is too corrupt to start therefore stays down.
 fn checks(settings: &Settings) -> Checks {
     let every = settings.corrupt_check.to_std();
     if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::USUAL } }
 }
 
-/// No run lasts as long as a server waits between two compactions by revisions.
+/// Configures auto-compaction. Revision mode runs every second, because the default interval is longer than any run.
 fn auto_compaction(settings: &Settings) -> Option<Keep> {
     let time = settings.auto_compaction.to_std();
     let count = i64::try_from(settings.auto_compaction_revisions).unwrap_or(i64::MAX);
@@ -676,7 +680,7 @@ fn auto_compaction(settings: &Settings) -> Option<Keep> {
     if time.is_zero() { revisions } else { Some(Keep::Time(time)) }
 }
 
-/// As of a server that ships, unless a response carries less: then history is looked through in smaller parts as well.
+/// Starts from the production limits. If the scenario uses smaller batches, history is scanned in smaller parts too.
 fn watch_limits(settings: &Settings) -> WatchLimits {
     let (usual, events) = (WatchLimits::USUAL, settings.watch_batch as usize);
     WatchLimits {

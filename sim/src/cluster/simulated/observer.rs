@@ -1,4 +1,5 @@
-//! The look inside a member: what its server reports becomes observations, happenings and lines of the event log.
+//! Turns the events that a simulated member reports into observations for the checkers, events for expressions, and
+//! lines of the event log.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
@@ -21,11 +22,11 @@ mod auth;
 mod corruption;
 mod events;
 
-/// Hears all that one member tells; lives as long as the run, over restarts of the member.
+/// Receives all events of one member for the whole run, across restarts.
 pub struct MemberObserver {
     reporter: StatusReporter,
     disk: SimDisk,
-    /// Written, but the disk did not have it for good when it was last asked.
+    /// The WAL batches that were written but were not yet durable at the last check.
     undurable: Mutex<Vec<Batch>>,
     tail: Mutex<corruption::Tail>,
 }
@@ -56,14 +57,14 @@ impl MemberObserver {
         })
     }
 
-    /// The process is gone: nothing it reported about its standing holds any more.
+    /// Records that the process is gone, and forgets its pending writes.
     pub fn stopped(&self) {
         self.undurable.lock().expect("one thread").clear();
         self.reporter.stopped();
     }
 
-    /// The member does not trust its data, or what another one sent, any more. It may when its disk has failed; that it was
-    /// full is no reason.
+    /// Handles a member's report that its own data, or data from a peer, is corrupt or unusable. This is a violation
+    /// unless its disk has had a fault. A full disk is not a valid reason.
     pub fn doubts(&self, reason: &str) {
         self.undo_corruption();
         let counters = self.disk.counters();
@@ -73,7 +74,7 @@ impl MemberObserver {
         }
     }
 
-    /// The member ends, since it was removed.
+    /// Handles the exit of a member that was removed. This is a violation unless a step requested the removal.
     pub fn says_farewell(&self) {
         if !self.names.was_sent_away(self.number.0) {
             self.change(|seen| {
@@ -83,7 +84,7 @@ impl MemberObserver {
         self.exited(0);
     }
 
-    /// The member ends because the entry that added `id` was dropped.
+    /// Handles the exit of a member because the entry that added `id` was dropped.
     pub fn says_it_is_no_member(&self, id: evenkeel_raft::NodeId) {
         let is_member = self.names.configuration().members().contains(&id);
         self.change(|seen| {
@@ -95,13 +96,13 @@ impl MemberObserver {
         self.refused(evenkeel::cluster::NOT_A_MEMBER);
     }
 
-    /// A value that the member has just written, or kept; nothing when its disk has lost it.
+    /// Reads a value from the member's WAL. Returns an empty value if the disk has lost or corrupted it.
     fn value(&self, at: &ValueRef) -> Bytes {
         let found = self.disk.peek(&segment_file(at.segment), at.offset.into(), at.len as usize);
         found.filter(|value| value_crc(value) == at.crc).unwrap_or_default()
     }
 
-    /// Reports what has become durable of what was written.
+    /// Reports the written batches that have become durable.
     fn settle(&self) {
         let mut waiting = self.undurable.lock().expect("one thread");
         let mut durable = Vec::new();
@@ -133,7 +134,7 @@ impl MemberObserver {
         }
     }
 
-    /// Tells who takes part from an entry on. Who is unknown so far gives its machine away by its address.
+    /// Reports a configuration entry. A member whose ID is not known yet is mapped to its machine by its peer URL.
     fn configured(&self, entry: &evenkeel_raft::Entry, config: &evenkeel_raft::ConfigEntry) {
         let configuration = &config.configuration;
         for id in configuration.members() {
@@ -167,8 +168,8 @@ impl MemberObserver {
         self.run_log.observe(Observation::Configured { index, term, configuration: told });
     }
 
-    /// The member has a state that it did not get by applying entries. (The one before the first entry is not comparable: who
-    /// joins knows nothing yet.)
+    /// Reports a state that the member did not reach by applying entries. The state at index 0 is not compared, because
+    /// a joining member has no data yet.
     fn found(&self, index: u64, revision: i64, state_hash: u128) {
         if 0 < index {
             let (index, revision, hash) = (Index(index), Revision(revision), folded(state_hash));
@@ -195,12 +196,12 @@ impl MemberObserver {
     }
 }
 
-/// Whether a member gives a full disk as its reason.
+/// Returns whether an error message reports a full disk.
 pub fn is_out_of_space(reason: &str) -> bool {
     reason.contains(&std::io::Error::from_raw_os_error(libc::ENOSPC).to_string())
 }
 
-/// The machine whose address occurs in what an entry tells the state machine.
+/// Returns the machine whose peer URL occurs in the payload of a configuration entry.
 fn addressed(data: &[u8]) -> Option<u64> {
     let (before, after) = (super::members::PEER_URL.0.as_bytes(), super::members::PEER_URL.1.as_bytes());
     let start = data.windows(before.len()).position(|window| window == before)? + before.len();
@@ -214,7 +215,7 @@ fn folded(hash: u128) -> u64 {
 }
 
 fn segment_file(segment: u32) -> String {
-    // Not by `format!`, which pads a character at a time: this is asked twice for every entry.
+    // This runs twice per entry, so avoid `format!`, which pads one character at a time.
     let mut name = *b"wal/0000000000000000.seg";
     for (digit, shift) in name[..20].iter_mut().rev().zip((0..u32::BITS).step_by(4)) {
         *digit = b"0123456789abcdef"[(segment >> shift) as usize % 16];

@@ -6,7 +6,8 @@ use evenkeel_check::history::KeyRange;
 use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 
-/// What an entry that changed users or roles means to the oracle. A role without permissions means nothing.
+/// Returns the change that an entry makes for the access checker, if any. Adding a role without permissions is not a
+/// change.
 pub fn change(entry: &pb::InternalRaftRequest) -> Option<Change> {
     let password = |user: String, hash: String| {
         let password = BASE64_STANDARD.decode(hash).ok().and_then(|bytes| String::from_utf8(bytes).ok());

@@ -1,8 +1,8 @@
 //! Corruption of the newest write in a member's WAL.
 //!
-//! A member may react in two ways. It may drop the batch and say so, and then the durability check allows it to start with a
-//! shorter log. Or it may refuse to start, and then the fault is undone, as by an operator who has a good copy of the file. A
-//! member that starts with a shorter log and says nothing fails the run.
+//! A member may react in two ways. It may drop the batch and report that, in which case the durability check allows it
+//! to start with a shorter log. Or it may refuse to start, in which case the fault is undone, as if an operator had
+//! restored a good copy of the file. A member that silently starts with a shorter log fails the run.
 
 use evenkeel_check::observation::Observation;
 use evenkeel_scenario::verb::TailFault;
@@ -12,7 +12,7 @@ use super::{MemberObserver, segment_file};
 
 /// A zeroed write loses at most one block.
 const BLOCK_BYTES: u64 = 4096;
-/// Where the end file has the segment and the offset up to which the WAL is durable (`storage/src/wal/end.rs`).
+/// The position in the end file of the segment and offset up to which the WAL is durable (`storage/src/wal/end.rs`).
 const DURABLE_END_AT: u64 = 32;
 
 /// What is known about the end of one member's WAL.
@@ -25,7 +25,7 @@ pub(super) struct Tail {
 }
 
 pub(super) enum Fault {
-    /// The bits of these masks are flipped, from this offset on.
+    /// The bytes starting at `offset` are XORed with `masks`.
     Flipped {
         file: String,
         offset: u64,
@@ -37,8 +37,9 @@ pub(super) enum Fault {
 }
 
 impl MemberObserver {
-    /// Corrupts the newest durable batch of a member that is down. `below` draws a number. With `only_if_recorded`, a batch is
-    /// spared that the end file does not cover yet. Returns whether there was a batch to corrupt.
+    /// Corrupts the newest durable batch of a member that is down. `below` draws a random number. With
+    /// `only_if_recorded`, a batch that the end file does not cover yet is left intact. Returns whether a batch was
+    /// corrupted.
     pub fn corrupt_tail(&self, how: TailFault, only_if_recorded: bool, below: impl FnOnce(u64) -> u64) -> bool {
         let mut tail = self.tail.lock().expect("one thread");
         let Some((segment, offset, len)) = tail.newest.take() else { return false };
@@ -66,7 +67,7 @@ impl MemberObserver {
         true
     }
 
-    /// The member has said that it drops its last batch.
+    /// Handles the member's report that it has dropped its last batch.
     pub(super) fn last_batch_dropped(&self) {
         self.run_log.happened("wal.tail_dropped", Some(self.number.0));
         if self.tail.lock().expect("one thread").fault.take().is_some() {
@@ -74,7 +75,7 @@ impl MemberObserver {
         }
     }
 
-    /// The member has refused to start.
+    /// Undoes the fault after the member has refused to start.
     pub(super) fn undo_corruption(&self) {
         if let Some(fault) = self.tail.lock().expect("one thread").fault.take() {
             self.toggle(&fault, false);

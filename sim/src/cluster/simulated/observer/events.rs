@@ -1,4 +1,4 @@
-//! Each event of a member, as the oracles, the expressions and the event log hear of it.
+//! Passes each event of a member to the checkers, the expressions and the event log.
 
 use bytes::Bytes;
 use evenkeel::config::Keep;
@@ -17,7 +17,7 @@ use crate::observe::failpoints::Pause;
 use crate::observe::trace_text;
 use crate::record::trace::Value;
 
-/// Of what one entry wrote, so much is told in a trace.
+/// The maximum number of one entry's writes that a trace shows.
 const WRITES_TOLD: usize = 6;
 
 impl Observer for MemberObserver {
@@ -65,7 +65,7 @@ impl Observer for MemberObserver {
                 };
                 self.run_log.observe(Observation::Booted { member, found });
                 self.found(applied.0, revision, state_hash);
-                // Opening the log syncs its tail: what survived without a sync is durable from here on.
+                // Opening the WAL syncs its tail, so unsynced data that survived is now durable.
                 let stored = Stored::HardState { term: found.term, vote: found.vote };
                 self.run_log.observe(Observation::Durable { member, stored });
                 for (place, (index, term)) in log.iter().enumerate() {
@@ -230,7 +230,7 @@ impl Observer for MemberObserver {
             }
             Event::ClusterVersion { version, downgrade } => {
                 let minor = |version: evenkeel::release::Version| format!("{}.{}", version.major, version.minor);
-                // Told before the entry itself is.
+                // This event precedes the `Applied` event of its entry.
                 let index = self.with(|seen| seen.applied) + 1;
                 if self.run_log.agreed(index..=index, version.map(minor), downgrade.is_some()) {
                     self.run_log.happened("downgrade.enabled", None);
