@@ -1,37 +1,37 @@
-//! Why a stream or a connection ends, and why a stream does not begin.
+//! Error codes, connection errors, and the errors of opening a stream.
 
 use std::fmt;
 
-/// The reason in a RST_STREAM or GOAWAY frame. `as u32` gives its number.
+/// The error code of a RST_STREAM or GOAWAY frame. `as u32` gives its value on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {
-    /// Nothing is wrong.
+    /// No error occurred, as in a graceful shutdown.
     NoError = 0,
-    /// A rule was broken.
+    /// The protocol was violated.
     ProtocolError = 1,
-    /// The sender's own fault, or a code that is not known.
+    /// The sender had an internal error. Unknown codes also map to this one.
     InternalError = 2,
-    /// A window was overrun, or grew too large.
+    /// A flow-control window was exceeded or grew too large.
     FlowControlError = 3,
-    /// Settings were not confirmed.
+    /// A SETTINGS frame was not acknowledged in time.
     SettingsTimeout = 4,
-    /// A frame came after the end of its stream.
+    /// A frame arrived after the end of its stream.
     StreamClosed = 5,
     /// A frame or a header list had the wrong size.
     FrameSizeError = 6,
-    /// Nothing was done for the stream: it may be tried again.
+    /// The stream was not processed, so the request can be retried.
     RefusedStream = 7,
-    /// The stream is no longer wanted.
+    /// The stream is no longer needed.
     Cancel = 8,
-    /// A header block could not be unpacked.
+    /// A header block could not be decoded.
     CompressionError = 9,
-    /// A tunnel broke.
+    /// The connection of a CONNECT request failed.
     ConnectError = 10,
     /// The peer causes too much load.
     EnhanceYourCalm = 11,
-    /// The transport is not safe enough.
+    /// The transport does not meet the security requirements.
     InadequateSecurity = 12,
-    /// HTTP/1.1 is to be used.
+    /// The request must use HTTP/1.1.
     Http11Required = 13,
 }
 
@@ -56,41 +56,42 @@ impl From<u32> for ErrorCode {
     }
 }
 
-/// The connection is over, with all its streams. Write the output if that takes no long wait, then close.
+/// A fatal error that ends the connection and all of its streams. The owner should write the remaining output, if that
+/// is possible without a long wait, and then close the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Error {
-    /// The peer broke a rule: the code that it is told, and what it sent.
+    /// The peer violated the protocol. The fields are the error code to send to it and a description of the violation.
     Protocol(ErrorCode, &'static str),
     /// The peer does not speak HTTP/2.
     Preface,
-    /// A header block cannot be unpacked.
+    /// A header block cannot be decoded.
     Compression,
     /// A header list is far over the limit.
     HeadersTooLarge,
-    /// Small header blocks unpack to huge lists.
+    /// Small header blocks decode to very large header lists (an HPACK bomb).
     HeaderFlood,
-    /// A header block comes in too many small frames.
+    /// A header block is split into too many small CONTINUATION frames.
     ContinuationFlood,
-    /// Too many streams were reset as soon as opened.
+    /// Too many streams were reset immediately after they were opened (a rapid reset attack).
     ResetFlood,
-    /// Too many streams broke the rules.
+    /// The peer caused too many stream errors.
     StreamErrorFlood,
-    /// Too many pings.
+    /// The peer sent too many PING frames.
     PingFlood,
-    /// Too many settings.
+    /// The peer sent too many SETTINGS frames.
     SettingsFlood,
-    /// Too many frames carry nothing.
+    /// The peer sent too many frames that carry no part of a request or response.
     EmptyFrameFlood,
-    /// Much waits to be sent, and the peer takes none of it.
+    /// A large amount of data is queued, and the peer has accepted none of it within the stall timeout.
     Stalled,
-    /// The peer's settings did not come in time.
+    /// The peer's preface and settings did not arrive in time.
     PrefaceTimeout,
-    /// The peer did not answer a ping in time.
+    /// The peer did not respond to a keep-alive ping in time.
     PingTimeout,
 }
 
 impl Error {
-    /// All that [`Error::name`] returns.
+    /// Every value that [`Error::name`] can return.
     pub const NAMES: &[&str] = &[
         "protocol",
         "preface",
@@ -108,7 +109,7 @@ impl Error {
         "ping_timeout",
     ];
 
-    /// Its kind, as a label for a metric.
+    /// Returns the kind of error, for use as a metric label.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Protocol(..) => "protocol",
@@ -128,7 +129,7 @@ impl Error {
         }
     }
 
-    /// What the peer is told.
+    /// Returns the error code that is sent to the peer in the GOAWAY frame.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Protocol(code, _) => *code,
@@ -176,14 +177,15 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// No stream was opened, and nothing was sent.
+/// The reason why a stream could not be opened. Nothing was sent to the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenError {
-    /// The server allows no more streams. Try again when one has ended, or settings came.
+    /// The server's limit on concurrent streams is reached. Retry after a stream has ended or new settings have
+    /// arrived.
     Busy,
-    /// The connection is going away, or has used up its numbers. Take another.
+    /// The connection is shutting down or has run out of stream IDs. Use another connection.
     Closed,
-    /// The server takes no header list of this size. Fail the call.
+    /// The header list exceeds the server's limit. Fail the request.
     TooLarge,
 }
 

@@ -1,19 +1,21 @@
-//! Tells a flood from a busy peer.
+//! Flood detection: distinguishes a flood of cheap frames from a busy peer.
 //!
-//! Honest peers send pings, window updates and resets in proportion to their calls, however many those are. So work
-//! earns such frames, and only what was not earned counts against the limit of a period.
+//! A legitimate peer sends pings, window updates and resets in proportion to its requests, however many those are.
+//! Useful work therefore earns credit for such frames, and only frames without credit count against the limit of a
+//! period.
 
 use std::time::Duration;
 
 use crate::{Error, Limits};
 
-/// Frames of each kind that one piece of work earns.
+/// The number of frames of each kind that one unit of work earns credit for.
 const EARNED_BY_WORK: u64 = 4;
-/// What can be saved up: enough for the late frames of a million streams that ended together.
+/// The maximum accumulated credit. It covers the late frames of a million streams that ended at the same time.
 const SAVED_MAX: u64 = 4 << 20;
-/// Data count once more for each so many bytes, since a peer may grant them back in pieces.
+/// Data counts as one more unit of work per this many bytes, because a peer may return the window in small updates.
 const WORK_BYTES: usize = 256;
-/// Hasty resets are counted over so many periods. Their limit is high: floods that share a busy server would stay below it.
+/// Rapid resets are counted over this many periods. Their limit is high, so floods that share a busy server would not
+/// reach it within a single period.
 const RESET_PERIODS: u32 = 12;
 
 #[derive(Clone, Copy)]
@@ -28,7 +30,7 @@ pub(crate) enum Flood {
 
 #[derive(Default)]
 struct Account {
-    /// How much of all that was ever earned is used or has lapsed.
+    /// The part of the total earned credit that has been used or has expired.
     spent: u64,
     unearned: u64,
     period_end: Duration,
@@ -42,12 +44,12 @@ pub(crate) struct Floods {
 }
 
 impl Floods {
-    /// Headers, or so many bytes of data, went one way or the other.
+    /// Records that headers, or `data_bytes` of data, were sent or received.
     pub fn note_traffic(&mut self, data_bytes: usize) {
         self.traffic += 1 + (data_bytes / WORK_BYTES) as u64;
     }
 
-    /// We have ended a stream in good order.
+    /// Records that this endpoint ended a stream normally.
     pub fn note_answer(&mut self) {
         self.answers += 1;
     }

@@ -1,22 +1,23 @@
-//! The numbers of the protocol, and what can be said about a frame without knowing its connection.
+//! Protocol constants, and the parsing and validation of frames that needs no connection state.
 
 use std::ops::Range;
 
 use crate::{Error, ErrorCode};
 
-/// What a client says first.
+/// The connection preface, which a client sends first.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// A stream's number: odd, and rising within a connection.
+/// A stream ID. IDs are odd and increase within a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(pub u32);
 
-/// In the place of a stream, for frames about all of them.
+/// The stream ID of frames that apply to the whole connection.
 pub const CONNECTION: StreamId = StreamId(0);
 pub const STREAM_MAX: StreamId = StreamId(i32::MAX as u32);
 
 pub const HEAD_BYTES: usize = 9;
-/// The payload that every peer takes. We send no larger: it is also a stream's turn.
+/// The payload size that every peer must accept. We never send larger frames, and a stream sends at most this much per
+/// round-robin turn.
 pub const PAYLOAD_BYTES: usize = 1 << 14;
 pub const PAYLOAD_BYTES_MAX: u32 = (1 << 24) - 1;
 pub const PRIORITY_BYTES: usize = 5;
@@ -54,7 +55,7 @@ pub mod setting {
     pub const MAX_HEADER_LIST_SIZE: u16 = 6;
 }
 
-/// What precedes a payload.
+/// A frame header.
 #[derive(Clone, Copy)]
 pub struct Head {
     pub len: usize,
@@ -82,7 +83,8 @@ impl Head {
         self.flags & flag != 0
     }
 
-    /// Whether length and stream suit the kind. After this, the fixed parts of the payload are known to be there.
+    /// Checks that the length and stream ID are valid for the frame type. On success, the payload is long enough for
+    /// its fixed-size fields.
     pub fn check(self, len_max: u32) -> Result<(), Error> {
         let (on_stream, padding) = (self.stream != CONNECTION, usize::from(self.has(flag::PADDED)));
         let (is_in_place, has_size) = match self.kind {
@@ -108,7 +110,8 @@ impl Head {
         if self.kind == kind::HEADERS && self.has(flag::PRIORITY) { PRIORITY_BYTES } else { 0 }
     }
 
-    /// Where the data or the header block lies in the payload: after the priority, before the padding.
+    /// Returns the range of the data or header block in the payload, which excludes the priority fields and the
+    /// padding.
     pub fn content(self, payload: &[u8]) -> Result<Range<usize>, Error> {
         let (before, after) = if self.has(flag::PADDED) { (1, payload[0].into()) } else { (0, 0) };
         let start = before + self.priority_bytes();
@@ -119,12 +122,12 @@ impl Head {
     }
 }
 
-/// The first four bytes.
+/// Reads the first four bytes as a big-endian integer.
 pub fn number(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(*bytes.first_chunk().expect("the frame's size was checked"))
 }
 
-/// The same without the reserved bit.
+/// Like `number`, but clears the reserved bit.
 pub fn number_31(bytes: &[u8]) -> u32 {
     number(bytes) & (u32::MAX >> 1)
 }

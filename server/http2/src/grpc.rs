@@ -1,6 +1,7 @@
-//! What gRPC adds to HTTP/2: messages with a prefix, gzip, and the spelling of `grpc-timeout` and `grpc-message`.
+//! The gRPC layer on top of HTTP/2: length-prefixed messages, gzip compression, and the encoding of `grpc-timeout` and
+//! `grpc-message`.
 //!
-//! Memory follows the bytes that came, never the length that a prefix claims.
+//! Memory is allocated for the bytes that have arrived, never for the length that a prefix declares.
 
 use std::fmt::{self, Write as _};
 use std::io::{Read, Write as _};
@@ -16,7 +17,7 @@ const RESOURCE_EXHAUSTED: i32 = 8;
 const INTERNAL: i32 = 13;
 
 const TIMEOUT_DIGITS_MAX: usize = 8;
-/// With their nanoseconds.
+/// The timeout units and their lengths in nanoseconds.
 const TIMEOUT_UNITS: [(u8, u64); 6] = [
     (b'n', 1),
     (b'u', 1_000),
@@ -25,15 +26,15 @@ const TIMEOUT_UNITS: [(u8, u64); 6] = [
     (b'M', 60_000_000_000),
     (b'H', 3_600_000_000_000),
 ];
-/// 292 years, as in Go. It can be added to any time.
+/// About 292 years, as in Go. Adding it to a time does not overflow.
 const TIMEOUT_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
 
-/// A message cannot be taken. End its call with this status, which is that of Go's gRPC.
+/// The reason why a message was rejected. End the RPC with this status, which matches that of grpc-go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// For `grpc-status`.
+    /// The value for `grpc-status`.
     pub code: i32,
-    /// For `grpc-message`, not yet encoded.
+    /// The value for `grpc-message`, before percent-encoding.
     pub message: String,
 }
 
@@ -51,12 +52,12 @@ fn refuse<T>(code: i32, why: impl fmt::Display) -> Result<T, Refusal> {
 
 #[derive(Debug)]
 enum Held {
-    /// One piece as it came, or nothing.
+    /// A single chunk that has not been copied. It may be empty.
     Shared(Bytes),
     Copied(BytesMut),
 }
 
-/// Makes messages of the data of one stream.
+/// Splits the data of one stream into gRPC messages.
 #[derive(Debug)]
 pub struct Deframer {
     held: Held,
@@ -65,12 +66,13 @@ pub struct Deframer {
 }
 
 impl Deframer {
-    /// The limit holds for each message, packed and unpacked. `gzip`: whether `grpc-encoding` said so.
+    /// Creates a deframer. `limit_bytes` applies to each message, both before and after decompression. `gzip` says
+    /// whether `grpc-encoding` is gzip.
     pub fn new(limit_bytes: usize, gzip: bool) -> Self {
         Self { held: Held::Shared(Bytes::new()), limit_bytes: limit_bytes.try_into().unwrap_or(u32::MAX), gzip }
     }
 
-    /// Takes the next data.
+    /// Appends the next chunk of data.
     pub fn push(&mut self, data: Bytes) {
         self.let_go_of_input();
         match &mut self.held {
@@ -79,7 +81,8 @@ impl Deframer {
         }
     }
 
-    /// The next whole message, unpacked; not copied if it came in one piece. After `None`, no read buffer is pinned.
+    /// Returns the next complete message, decompressed. An uncompressed message that arrived in one chunk is not
+    /// copied. After this returns `None`, the deframer holds no reference to a read buffer.
     pub fn next_message(&mut self) -> Result<Option<Bytes>, Refusal> {
         let limit = self.limit_bytes as usize;
         match self.prefix() {
@@ -99,12 +102,12 @@ impl Deframer {
         }
     }
 
-    /// Bytes that were pushed and not yet taken, prefixes included.
+    /// Returns the number of bytes that were pushed and not yet consumed, including prefixes.
     pub fn buffered(&self) -> usize {
         self.bytes().len()
     }
 
-    /// Bytes that the next message still lacks; 0 until its prefix is whole.
+    /// Returns the number of bytes that the next message still lacks, or 0 if its prefix is incomplete.
     pub fn missing(&self) -> usize {
         self.prefix().map_or(0, |(_, len)| len.saturating_sub(self.buffered() - PREFIX_BYTES))
     }
@@ -127,7 +130,7 @@ impl Deframer {
             Held::Shared(bytes) if bytes.len() == end => std::mem::take(bytes),
             Held::Shared(bytes) => bytes.split_to(end),
             Held::Copied(bytes) if end < bytes.len() - end => bytes.split_to(end).freeze(),
-            // A small rest is to pin no large buffer: it is treated as input.
+            // Treat a small remainder as input, which is copied later, so that it does not keep a large buffer alive.
             Held::Copied(bytes) => {
                 self.held = Held::Shared(std::mem::take(bytes).freeze());
                 return self.take(len);
@@ -158,19 +161,19 @@ fn gunzip(packed: &[u8], limit: usize) -> Result<Bytes, Refusal> {
     }
 }
 
-/// What precedes a message of this length, which is under 4 GiB.
+/// Returns the prefix for a message of `len` bytes. `len` must be less than 4 GiB.
 pub fn prefix(len: usize, compressed: bool) -> [u8; 5] {
     let len = u32::try_from(len).expect("a message is under 4 GiB").to_be_bytes();
     [compressed.into(), len[0], len[1], len[2], len[3]]
 }
 
-/// Packs a message, for speed rather than size. Adds no prefix.
+/// Compresses a message, favoring speed over size. Does not add a prefix.
 pub fn gzip(message: &[u8]) -> Vec<u8> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(message).and_then(|()| encoder.finish()).expect("a vector takes all")
+    encoder.write_all(message).and_then(|()| encoder.finish()).expect("writing to a Vec cannot fail")
 }
 
-/// Reads a `grpc-timeout`: up to eight digits and a unit.
+/// Parses a `grpc-timeout` value: up to eight digits and a unit.
 pub fn parse_timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last().filter(|(_, digits)| (1..=TIMEOUT_DIGITS_MAX).contains(&digits.len()))?;
     let (_, nanos) = TIMEOUT_UNITS.iter().find(|(letter, _)| letter == unit)?;
@@ -178,28 +181,31 @@ pub fn parse_timeout(text: &[u8]) -> Option<Duration> {
     Some(Duration::from_nanos(nanos.saturating_mul(count.into())).min(TIMEOUT_MAX))
 }
 
-/// Writes one in the finest unit that fits, rounded up.
+/// Formats a `grpc-timeout` value in the finest unit that fits, rounding up.
 pub fn format_timeout(timeout: Duration) -> String {
     let nanos = timeout.min(TIMEOUT_MAX).as_nanos() as u64;
     let mut spellings = TIMEOUT_UNITS.iter().map(|(letter, unit)| (nanos.div_ceil(*unit), char::from(*letter)));
-    let (count, unit) = spellings.find(|(count, _)| *count < 10u64.pow(TIMEOUT_DIGITS_MAX as u32)).expect("hours fit");
+    let (count, unit) = spellings
+        .find(|(count, _)| *count < 10u64.pow(TIMEOUT_DIGITS_MAX as u32))
+        .expect("the maximum timeout fits in hours");
     format!("{count}{unit}")
 }
 
-/// Writes a `grpc-message`. Spaces at its ends are escaped too: strict peers refuse a field that has them.
+/// Percent-encodes a `grpc-message` value. Leading and trailing spaces are also escaped, because strict peers reject a
+/// field that has them.
 pub fn encode_text(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for (at, byte) in text.bytes().enumerate() {
         if byte.is_ascii_graphic() && byte != b'%' || byte == b' ' && 0 < at && at + 1 < text.len() {
             encoded.push(byte.into());
         } else {
-            write!(encoded, "%{byte:02X}").expect("a string takes all");
+            write!(encoded, "%{byte:02X}").expect("writing to a String cannot fail");
         }
     }
     encoded
 }
 
-/// Reads one. What is no escape stays as it is.
+/// Decodes a `grpc-message` value. Invalid escape sequences are left unchanged.
 pub fn decode_text(mut text: &[u8]) -> String {
     let mut decoded = Vec::with_capacity(text.len());
     while let Some(&byte) = text.split_off_first() {

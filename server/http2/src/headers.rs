@@ -1,16 +1,17 @@
-//! A header list as it came, and whether it is a well-formed request, response or list of trailers.
+//! A decoded header list, and its validation as a request, a response or trailers.
 //!
-//! What `:authority`, `:scheme` and `:path` say is not judged. Of HTTP/1.1's fields about the connection, only
-//! `connection` and a `te` other than `trailers` are refused: Go's gRPC server lets the others pass.
+//! The values of `:authority`, `:scheme` and `:path` are not interpreted. Of the connection-specific fields of
+//! HTTP/1.1, only `connection` and a `te` other than `trailers` are rejected, because the grpc-go server accepts the
+//! others.
 
 use std::fmt;
 
 use crate::limits::IDLE_BUFFER_BYTES;
 
-/// What a field counts for besides its name and value.
+/// The size that a field adds to a header list in addition to its name and value.
 pub(crate) const FIELD_OVERHEAD_BYTES: usize = 32;
 
-/// What a field means for the form of its list. Each is a bit.
+/// The role of a field in the validation of its list. Each variant is one bit.
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
     Method = 1,
@@ -27,7 +28,7 @@ const REGULAR: u8 = Kind::Length as u8 | Kind::Plain as u8;
 
 impl Kind {
     pub fn of(name: &[u8], value: &[u8]) -> Self {
-        // Without an early exit, these loops take many bytes at a step.
+        // These loops have no early exit, so that the compiler can vectorize them.
         let is_foreign = |byte: &u8| !byte.is_ascii_graphic() | byte.is_ascii_uppercase() | (*byte == b':');
         let bad_name = name.strip_prefix(b":").unwrap_or(name).iter().fold(false, |bad, byte| bad | is_foreign(byte));
         let bad_value = value.iter().fold(false, |bad, byte| bad | (byte.is_ascii_control() & (*byte != b'\t')));
@@ -49,24 +50,24 @@ impl Kind {
     }
 }
 
-/// The fields of one list in their order, pseudo fields included.
+/// The fields of one header list in order, including pseudo-header fields.
 #[derive(Clone, Default)]
 pub struct Headers {
-    /// Names and values in turn.
+    /// The names and values, concatenated alternately.
     pub(crate) text: Vec<u8>,
-    /// Where each field's name and value end.
+    /// The end offsets of each field's name and value in `text`.
     ends: Vec<(usize, usize)>,
     kinds: u8,
 }
 
 impl Headers {
-    /// The value of the first field of this name, which is in lower case.
+    /// Returns the value of the first field with this name. `name` must be lowercase.
     #[inline]
     pub fn get(&self, name: &str) -> Option<&[u8]> {
         self.iter().find(|field| field.0 == name.as_bytes()).map(|field| field.1)
     }
 
-    /// Names and values.
+    /// Iterates over the names and values.
     #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         let mut start = 0;
@@ -75,7 +76,7 @@ impl Headers {
         })
     }
 
-    /// What it counts for against [`crate::Limits::header_list_bytes`].
+    /// Returns the size of the list as counted against [`crate::Limits::header_list_bytes`].
     pub fn size(&self) -> usize {
         self.text.len() + self.ends.len() * FIELD_OVERHEAD_BYTES
     }
@@ -94,7 +95,7 @@ impl Headers {
         IDLE_BUFFER_BYTES < self.text.capacity().max(self.ends.capacity() * size_of::<(usize, usize)>())
     }
 
-    /// A name and a value were appended to the text.
+    /// Records a field whose name and value have just been appended to `text`.
     pub(crate) fn end_field(&mut self, value_len: usize, kind: Kind) {
         self.ends.push((self.text.len() - value_len, self.text.len()));
         let kind = kind as u8;
@@ -116,7 +117,7 @@ impl Headers {
         self.kinds & !REGULAR == 0
     }
 
-    /// One that is no number promises nothing.
+    /// Returns the value of `content-length`. A value that does not parse as a `u32` is ignored.
     pub(crate) fn content_length(&self) -> Option<u32> {
         if self.kinds & Kind::Length as u8 == 0 {
             return None;
@@ -125,7 +126,7 @@ impl Headers {
     }
 }
 
-/// Names only: values may be secrets.
+/// Prints only the names, because values may be secrets.
 impl fmt::Debug for Headers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter().map(|(name, _)| String::from_utf8_lossy(name))).finish()

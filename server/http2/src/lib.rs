@@ -1,15 +1,19 @@
-//! HTTP/2 (RFC 9113) for both ends of a connection, and gRPC's framing on top. No I/O, clock, task or chance.
+//! A sans-I/O implementation of HTTP/2 (RFC 9113) for clients and servers, with gRPC message framing on top. The crate
+//! performs no I/O, reads no clock, spawns no tasks and uses no randomness.
 //!
-//! The owner of a [`Connection`] goes round these duties:
-//! 1. While [`Connection::wants_input`], read, and call [`Connection::receive`] until it has no event.
-//! 2. [`Connection::grant`] what was consumed, and send. Sending never refuses: [`Connection::queued`] says when to pause.
-//! 3. Write [`Connection::output`], report it as [`Connection::sent`], and take every [`Connection::next_drained`].
-//! 4. Ask [`Connection::next_tick`] anew, and call [`Connection::tick`] then.
+//! The owner of a [`Connection`] drives it in a loop:
+//! 1. While [`Connection::wants_input`] is true, read from the socket and call [`Connection::receive`] until it returns
+//!    no event.
+//! 2. Call [`Connection::grant`] for the data that was consumed, and send. Sending never fails, so use
+//!    [`Connection::queued`] to apply backpressure.
+//! 3. Write [`Connection::output`] to the socket, report the written bytes with [`Connection::sent`], and call
+//!    [`Connection::next_drained`] until it returns `None`.
+//! 4. Query [`Connection::next_tick`] again, and call [`Connection::tick`] at that time.
 //!
-//! It takes what Go's gRPC server takes, such as an `:authority` of any kind or none. What a peer can make it hold or do
-//! is bounded by [`Limits`], and no frame makes it walk all streams.
+//! The server accepts what the grpc-go server accepts, such as an arbitrary or missing `:authority`. [`Limits`] bounds
+//! the memory and work that a peer can cause, and no frame triggers a scan of all streams.
 //!
-//! Left out on purpose: server push, priorities (checked, then ignored), and the upgrade from HTTP/1.1.
+//! Server push, priorities (validated, then ignored) and the upgrade from HTTP/1.1 are deliberately not supported.
 
 mod connection;
 mod error;

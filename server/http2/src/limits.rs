@@ -1,51 +1,57 @@
-//! What one end allows the other. The defaults suit a server of gRPC.
+//! The limits that an endpoint imposes on its peer. The defaults suit a gRPC server.
 
 use std::time::Duration;
 
-/// A buffer of this size is kept even by an idle connection.
+/// An idle connection keeps buffers up to this size.
 pub(crate) const IDLE_BUFFER_BYTES: usize = 4 << 10;
 
-/// The limits of one connection. Sizes that the protocol cannot express are taken as the nearest that it can.
+/// The limits of one connection. Sizes outside the range that the protocol allows are clamped to that range.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Streams that a client may have open; more are refused. `u32::MAX` is not announced.
+    /// The maximum number of concurrent streams of a client. Further streams are reset with `REFUSED_STREAM`.
+    /// `u32::MAX` is not advertised.
     pub streams: u32,
-    /// Bytes that the peer may send on a stream before any are granted.
+    /// The initial flow-control window of a stream, in bytes.
     pub stream_window: u32,
-    /// Bytes that the peer may have under way on all streams.
+    /// The flow-control window of the connection: the bytes that the peer may have in flight on all streams together.
     pub connection_window: u32,
-    /// The largest payload of a frame from the peer.
+    /// The maximum payload size of a frame from the peer.
     pub frame_bytes: u32,
-    /// Names and values of one list, and 32 for each field. More costs the stream, over 1 MiB more the connection.
+    /// The maximum size of a header list: its names and values, plus 32 bytes per field. A larger list resets the
+    /// stream. A list that exceeds the limit by more than 1 MiB closes the connection.
     pub header_list_bytes: u32,
-    /// A peer that was silent for so long is pinged; by a client only while a stream is open.
+    /// A keep-alive ping is sent after the peer has been silent for this long. A client pings only while a stream is
+    /// open.
     pub ping_interval: Option<Duration>,
-    /// How long it may stay silent after that.
+    /// How long the peer may remain silent after a keep-alive ping.
     pub ping_timeout: Duration,
-    /// How long the peer may take for its preface and first settings.
+    /// The timeout for the peer's connection preface and first SETTINGS frame.
     pub preface_timeout: Duration,
-    /// How long a server that goes away takes new streams from a client that does not confirm the news.
+    /// During graceful shutdown, how long a server accepts new streams from a client that does not acknowledge the ping
+    /// after the first GOAWAY.
     pub go_away_timeout: Duration,
-    /// With more than this queued, some data must leave within `stall_timeout`.
+    /// While more than this many bytes are queued, some data must be sent within `stall_timeout`.
     pub stall_bytes: usize,
-    /// How long windows, or the socket, may stay shut on more than `stall_bytes`.
+    /// How long flow control or the socket may block all data while more than `stall_bytes` are queued.
     pub stall_timeout: Duration,
-    /// CONTINUATION frames of under 1 KiB in one header block.
+    /// The maximum number of CONTINUATION frames smaller than 1 KiB in one header block.
     pub small_continuations: u32,
-    /// The time in which each of the following is counted; hasty resets in twelve times that.
+    /// The period to which each of the following limits applies. For `hasty_resets` the period is twelve times as long.
     pub flood_period: Duration,
-    /// Streams that a client resets in the millisecond in which they came, beyond a few for each that was answered.
+    /// The limit on rapid resets: streams that a client resets within the millisecond in which they arrived. Each
+    /// completed response allows a few more.
     pub hasty_resets: u32,
-    /// Streams that had to be reset for the peer's fault, beyond a few for each that was answered.
+    /// The limit on streams that are reset because of an error by the peer. Each completed response allows a few more.
     pub stream_errors: u32,
-    /// Pings, beyond a few for each frame of headers or data.
+    /// The limit on PING frames. Each HEADERS or DATA frame allows a few more.
     pub pings: u32,
-    /// SETTINGS frames.
+    /// The limit on SETTINGS frames.
     pub settings: u32,
-    /// Frames that carry nothing for a call (empty data, priorities, window updates, late resets, unknown kinds),
-    /// beyond a few for each frame of headers or data.
+    /// The limit on frames that carry no part of a request or response: empty DATA frames, priorities, window updates,
+    /// late resets and unknown frame types. Each HEADERS or DATA frame allows a few more.
     pub empty_frames: u32,
-    /// Bytes by which header lists are larger than any honest packing explains.
+    /// The limit on bytes by which decoded header lists exceed the size that legitimate compression can explain. It
+    /// protects against HPACK bombs.
     pub inflated_header_bytes: u32,
 }
 

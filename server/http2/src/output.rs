@@ -1,21 +1,23 @@
-//! Frames on their way out, in one buffer for one write. Bytes that were shown to the owner never change.
+//! The output buffer, which collects outgoing frames for a single write. Bytes never change after they have been
+//! returned to the connection's owner.
 
 use crate::ErrorCode;
 use crate::frame::{CONNECTION, HEAD_BYTES, Head, PAYLOAD_BYTES, PREFACE, StreamId, flag, kind};
 use crate::hpack::Encoder;
 use crate::limits::IDLE_BUFFER_BYTES;
 
-/// Data are added up to this size. Other frames are always added.
+/// DATA frames are added until the buffer reaches this size. Other frames are always added.
 const FULL_BYTES: usize = 256 << 10;
 
 #[derive(Default)]
 pub(crate) struct Output {
     bytes: Vec<u8>,
-    /// What lies before this has been sent.
+    /// The bytes before this offset have been sent.
     start: usize,
-    /// The last DATA frame and its place, until it is shown. More data of its stream may join it.
+    /// The offset and header of the last DATA frame, until the owner sees it. More data of the same stream may be
+    /// appended to that frame.
     growing: Option<(usize, Head)>,
-    /// The greatest length since the last trim.
+    /// The maximum length since the last trim.
     peak: usize,
     pub encoder: Encoder,
 }
@@ -48,7 +50,7 @@ impl Output {
         self.bytes.capacity()
     }
 
-    /// Gives back all that is not in use.
+    /// Frees unused capacity, down to the size that an idle connection keeps.
     pub fn shrink(&mut self) {
         self.bytes.shrink_to(IDLE_BUFFER_BYTES);
     }
@@ -57,7 +59,7 @@ impl Output {
         IDLE_BUFFER_BYTES < self.bytes.capacity()
     }
 
-    /// Gives back what was not needed since the last time.
+    /// Frees the capacity that has not been needed since the last trim.
     pub fn trim(&mut self) {
         self.bytes.shrink_to(2 * std::mem::take(&mut self.peak));
     }
@@ -117,7 +119,7 @@ impl Output {
         }
     }
 
-    /// Leaves room for a head, to be written when the length is known.
+    /// Reserves space for a frame header, which is written once the length is known.
     fn begin(&mut self, kind: u8, stream: StreamId) -> (usize, Head) {
         self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
         (self.bytes.len() - HEAD_BYTES, Head { len: 0, kind, flags: 0, stream })

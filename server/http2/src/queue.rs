@@ -1,5 +1,5 @@
-//! What one stream has yet to send. Large pieces are shared; small ones are copied together, so that the count of
-//! bytes is near the memory that they hold.
+//! The send queue of one stream. Large chunks are shared without copying. Small chunks are copied into a common buffer,
+//! so that the queue's length stays close to the memory that it retains.
 
 use std::collections::VecDeque;
 
@@ -9,13 +9,14 @@ use crate::frame::PAYLOAD_BYTES;
 
 const SHARED_BYTES_MIN: usize = 256;
 
-/// Fields that wait. They are packed only when they leave, for blocks must keep their order.
+/// Queued trailers. They are encoded only when they are sent, because HPACK requires header blocks to be sent in the
+/// order of encoding.
 pub(crate) type Trailers = Vec<(Vec<u8>, Vec<u8>)>;
 
 #[derive(Default)]
 pub(crate) struct Queue {
     pieces: VecDeque<Bytes>,
-    /// Comes after the pieces.
+    /// The data that follows `pieces`.
     tail: BytesMut,
     len: usize,
     pub trailers: Option<Trailers>,
@@ -49,7 +50,7 @@ impl Queue {
         }
     }
 
-    /// Hands over the first `bytes`, in pieces.
+    /// Removes the first `bytes` bytes and passes them to `to` in chunks.
     pub fn take(&mut self, mut bytes: usize, mut to: impl FnMut(&[u8])) {
         self.len -= bytes;
         while let Some(piece) = self.pieces.pop_front_if(|piece| piece.len() <= bytes) {

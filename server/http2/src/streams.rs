@@ -1,14 +1,14 @@
-//! The open streams of a connection, 40 bytes each.
+//! The table of a connection's open streams, at 40 bytes per stream.
 //!
-//! Numbers only rise, so a vector stays sorted by appending. A stream that ends leaves a gap, and gaps are swept when
-//! they outnumber the streams. Unlike a tree this does not allocate as calls come and go; unlike a hash table without a
-//! secret it cannot be made slow by a choice of numbers.
+//! Stream IDs only increase, so appending keeps a vector sorted. A closed stream leaves a gap, and gaps are swept when
+//! they outnumber the streams. Unlike a tree, the vector does not allocate as streams open and close. Unlike an unkeyed
+//! hash table, it cannot be slowed down by a peer's choice of IDs.
 
 use crate::StreamId;
 use crate::limits::IDLE_BUFFER_BYTES;
 use crate::queue::Queue;
 
-/// So many gaps are not worth a sweep.
+/// Up to this many gaps do not justify a sweep.
 pub(crate) const GAPS_IGNORED: usize = 16;
 
 /// What the peer may send next.
@@ -21,19 +21,20 @@ pub(crate) enum Expect {
 
 pub(crate) struct Stream {
     pub id: StreamId,
-    /// What we may send, less the peer's initial window: a change of that setting touches no stream.
+    /// The send window minus the peer's initial window size, so that a change of that setting need not update any
+    /// stream.
     pub credit: i32,
-    /// What the peer knows that it may send.
+    /// The receive window that has been advertised to the peer.
     pub window: i32,
-    /// Granted, and not yet told.
+    /// Bytes that the owner has granted but that have not been advertised yet.
     pub granted: u32,
-    /// What is left of a request's `content-length`.
+    /// The bytes of a request's `content-length` that have not arrived yet.
     pub promised: Option<u32>,
     pub expect: Expect,
-    /// Our owner has ended it. The end has left unless there is a queue.
+    /// Whether the owner has ended the stream. END_STREAM is already in the output unless there is a queue.
     pub is_ended: bool,
     is_gap: bool,
-    /// Never empty.
+    /// The data waiting to be sent. If present, the queue is not empty.
     pub queue: Option<Box<Queue>>,
 }
 
@@ -45,7 +46,7 @@ impl Stream {
         Self { id, credit: 0, window, granted: 0, promised: None, expect, is_ended: false, is_gap: false, queue: None }
     }
 
-    /// Takes note of a piece of the peer's body. False if that belies its `content-length`.
+    /// Records a chunk of the peer's body. Returns false if the body contradicts its `content-length`.
     pub fn take_body(&mut self, bytes: usize, end: bool) -> bool {
         self.expect = if end { Expect::Nothing } else { Expect::Body };
         let Some(promised) = self.promised else { return true };
@@ -60,10 +61,10 @@ impl Stream {
 
 #[derive(Default)]
 pub(crate) struct Streams {
-    /// The last is no gap.
+    /// The streams in order of ID. The last slot is never a gap.
     slots: Vec<Stream>,
     len: usize,
-    /// The most slots since the last trim.
+    /// The maximum number of slots since the last trim.
     peak: usize,
 }
 
@@ -77,7 +78,7 @@ impl Streams {
     }
 
     fn place(&self, id: StreamId) -> Option<usize> {
-        // It is here if no later number is missing, and else further on.
+        // The stream is at this position if no higher ID is missing, and otherwise after it.
         let first = (self.slots.len().checked_sub(1)?).saturating_sub(self.last()?.0.checked_sub(id.0)? as usize / 2);
         let at = match self.slots[first].id == id {
             true => first,
@@ -116,7 +117,7 @@ impl Streams {
         2 * self.slots.len() + IDLE_BUFFER_BYTES / size_of::<Stream>() < self.slots.capacity()
     }
 
-    /// Gives back what was not needed since the last time.
+    /// Frees the capacity that has not been needed since the last trim.
     pub fn trim(&mut self) {
         self.slots.shrink_to(2 * std::mem::take(&mut self.peak).max(self.slots.len()));
     }

@@ -1,6 +1,6 @@
-//! The peer's header blocks: gathered, unpacked, and taken as a request, a response or trailers.
+//! Incoming header blocks: reassembles and decodes them, and handles them as a request, a response or trailers.
 //!
-//! Every block is unpacked, also for a stream that is refused or gone, since later blocks build on it.
+//! Every block is decoded, even for a refused or closed stream, because later blocks depend on the HPACK table state.
 
 use super::{Connection, Event, Phase, Received};
 use crate::floods::Flood;
@@ -8,14 +8,16 @@ use crate::frame::{Head, PRIORITY_BYTES, flag, number_31};
 use crate::streams::{Expect, Stream};
 use crate::{Error, ErrorCode, StreamId};
 
-/// A list is unpacked so far beyond its limit, to save the connection.
+/// A header list is decoded up to this many bytes beyond its limit, so that only the stream fails and not the
+/// connection.
 const EXCESS_BYTES_MAX: usize = 1 << 20;
 const SMALL_CONTINUATION_BYTES: usize = 1 << 10;
-/// An honest list is no larger than both tables, and so many times its block.
+/// A legitimate header list is at most `HONEST_LIST_BYTES` (enough for the static and dynamic tables) plus
+/// `HONEST_INFLATION` times the size of its block.
 const HONEST_LIST_BYTES: usize = 8 << 10;
 const HONEST_INFLATION: usize = 64;
 
-/// What a HEADERS frame says besides its block.
+/// The contents of a HEADERS frame other than its header block.
 #[derive(Clone, Copy)]
 struct Start {
     stream: StreamId,
@@ -23,7 +25,7 @@ struct Start {
     depends_on_itself: bool,
 }
 
-/// A block that waits for a CONTINUATION.
+/// An incomplete header block that is waiting for a CONTINUATION frame.
 pub(super) struct Unfinished {
     start: Start,
     block: Vec<u8>,
@@ -37,7 +39,7 @@ impl Unfinished {
 }
 
 impl Connection {
-    /// The memory of a header block whose last frame has not come yet.
+    /// Returns the memory held by a header block whose last frame has not arrived yet.
     pub fn unfinished_header_bytes(&self) -> usize {
         self.unfinished.as_ref().map_or(0, |unfinished| unfinished.block.capacity())
     }
@@ -85,7 +87,7 @@ impl Connection {
         let is_new = self.last_stream < stream;
         self.last_stream = self.last_stream.max(stream);
         if is_new && matches!(self.phase, Phase::Gone { .. }) {
-            // Our GOAWAY refuses it.
+            // The GOAWAY that we sent already refuses this stream.
             self.last_dropped = stream;
             self.floods.note_traffic(0);
             Ok(None)
@@ -98,7 +100,7 @@ impl Connection {
         } else if start.depends_on_itself {
             self.stream_error(stream, ErrorCode::ProtocolError)
         } else if (self.limits.header_list_bytes as usize) < self.headers.size() {
-            // The code is that of Go's gRPC.
+            // grpc-go uses the same error code.
             self.stream_error(stream, ErrorCode::FrameSizeError)
         } else if is_new {
             self.on_request(stream, end)
@@ -115,7 +117,7 @@ impl Connection {
         }
         self.floods.note_traffic(0);
         if self.limits.streams as usize <= self.streams.len() {
-            // A client that cannot know the limit yet has broken no rule.
+            // A client that has not acknowledged our settings may not know the limit, so this is not a stream error.
             self.count(if self.peer.knows_our_settings { Flood::StreamErrors } else { Flood::HastyResets })?;
             self.write_reset(id, ErrorCode::RefusedStream);
             return Ok(None);
@@ -125,7 +127,7 @@ impl Connection {
     }
 
     fn on_response_or_trailers(&mut self, id: StreamId, end: bool) -> Received {
-        let stream = self.streams.get_mut(id).expect("it is open");
+        let stream = self.streams.get_mut(id).expect("the stream is open");
         let is_interim = self.headers.is_response() && matches!(self.headers.get(":status"), Some([b'1', _, _]));
         let is_well_formed = match stream.expect {
             Expect::Nothing => return self.stream_error(id, ErrorCode::StreamClosed),

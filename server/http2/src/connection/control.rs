@@ -1,5 +1,5 @@
-//! The peer's frames that carry neither headers nor data. Each is counted against a flood, unless it gives up a call
-//! that has waited.
+//! Incoming control frames: all frames that carry neither headers nor data. Each counts toward a flood limit, except a
+//! reset of an open stream that is not a rapid reset.
 
 use super::lifetime::FAREWELL_PING;
 use super::{Connection, Event, Greeting, Phase, Received};
@@ -44,7 +44,8 @@ impl Connection {
                 setting::ENABLE_PUSH if 1 < value => return Err(Error::protocol("push neither on nor off")),
                 setting::MAX_CONCURRENT_STREAMS => self.peer.streams = value,
                 setting::INITIAL_WINDOW_SIZE if WINDOW_MAX < value => return Err(WINDOW_TOO_LARGE),
-                // As in Go's gRPC, no stream is searched for whose window this makes too large. Ours do not overflow.
+                // Like grpc-go, we do not check whether this makes the window of an open stream too large. Our window
+                // arithmetic cannot overflow.
                 setting::INITIAL_WINDOW_SIZE => self.peer.stream_window = value,
                 setting::MAX_FRAME_SIZE if !(PAYLOAD_BYTES as u32..=PAYLOAD_BYTES_MAX).contains(&value) => {
                     return Err(Error::protocol("a limit for frames that is out of range"));
@@ -70,7 +71,8 @@ impl Connection {
 
     pub(super) fn on_go_away(&mut self, payload: &[u8]) -> Received {
         self.count(Flood::EmptyFrames)?;
-        // That of a client speaks of pushed streams. It closes the connection itself when its calls are over.
+        // A client's GOAWAY refers only to pushed streams. The client closes the connection when its requests have
+        // finished.
         if !self.is_server {
             let last = StreamId(number_31(payload));
             self.peer.last_taken = Some(self.peer.last_taken.map_or(last, |before| before.min(last)));

@@ -1,7 +1,8 @@
-//! What happens with time, and how a connection ends.
+//! Timers and connection shutdown.
 //!
-//! A server goes away in two steps. It announces that it will, with a ping behind the news; when the ping returns, all
-//! requests that the client sent unawares have come, and the second GOAWAY names the last. So none is refused.
+//! A server shuts a connection down gracefully in two steps. It first sends a GOAWAY, followed by a ping. When the ping
+//! is acknowledged, every request that the client sent before it saw the GOAWAY has arrived, and a second GOAWAY gives
+//! the ID of the last one. As a result, no request is refused.
 
 use std::time::Duration;
 
@@ -13,13 +14,14 @@ use crate::{Error, ErrorCode, Headers, StreamId};
 
 pub(super) const FAREWELL_PING: &[u8; 8] = b"farewell";
 const KEEP_ALIVE_PING: &[u8; 8] = b"anybody?";
-/// Buffers shrink to what they needed in this time.
+/// Buffers shrink to the size that they needed during this period.
 const TRIM_PERIOD: Duration = Duration::from_secs(5);
-/// A larger list of headers is not kept until then.
+/// `release_buffers` frees a header buffer above this size without waiting for the next trim.
 const KEPT_HEADER_BYTES: usize = 64 << 10;
-/// Sending tells no time, so a stall is timed from the next input, or from a tick at most so much later.
+/// The send methods do not receive the current time. A stall is therefore timed from the next input, or from a tick
+/// that is at most this much later.
 const STALL_NOTICED_WITHIN: Duration = Duration::from_secs(1);
-/// No stream is young for longer.
+/// A reset counts as a rapid reset for at most this long after its stream was opened.
 const YOUTH: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Copy, PartialEq)]
@@ -31,16 +33,16 @@ pub(super) enum Phase {
 }
 
 pub(super) struct Timers {
-    /// The latest that we were told.
+    /// The latest time that the owner has passed in.
     pub now: Duration,
     began: Duration,
     heard: Duration,
     pinged: Option<Duration>,
-    /// The peer took output while we did not listen to it.
+    /// Whether the peer read output while we had paused reading from it.
     was_reading: bool,
     stalled: Option<Duration>,
     trimmed: Duration,
-    /// Streams after this one are young until then.
+    /// Resets of streams above this ID count as rapid resets until this time.
     young: (StreamId, Duration),
 }
 
@@ -68,7 +70,7 @@ impl Timers {
 }
 
 impl Connection {
-    /// Begins to end the connection in good order. Open streams go on.
+    /// Starts a graceful shutdown of the connection. Open streams continue.
     pub fn go_away(&mut self, now: Duration) {
         if self.phase != Phase::Open {
             return;
@@ -81,18 +83,20 @@ impl Connection {
         self.phase = Phase::Leaving { until: now.saturating_add(self.limits.go_away_timeout) };
     }
 
-    /// Ends the connection for a reason that only its owner knows, and returns that. A GOAWAY is in the output.
+    /// Fails the connection with an error that the owner detected, and returns that error. A GOAWAY is added to the
+    /// output.
     pub fn abort(&mut self, error: Error) -> Error {
         self.fail(error);
         error
     }
 
-    /// The memory of the buffers for headers and output. Queued data is not included.
+    /// Returns the memory held by the header and output buffers. Queued data is not included.
     pub fn buffer_bytes(&self) -> usize {
         self.output.capacity() + self.headers.capacity() + self.unfinished_header_bytes()
     }
 
-    /// Frees a large [`Connection::headers`] now. If memory `is_short`, also frees the output's buffer if that is empty.
+    /// Frees the buffer of [`Connection::headers`] if it is large. If `is_short` is set, meaning that memory is low,
+    /// also shrinks the output buffer if it is empty.
     pub fn release_buffers(&mut self, is_short: bool) {
         if KEPT_HEADER_BYTES < self.headers.capacity() {
             self.headers = Headers::default();
@@ -102,13 +106,15 @@ impl Connection {
         }
     }
 
-    /// Whether it is time to close: we or our server have gone away, no stream is open, and all is written.
+    /// Returns whether the socket can be closed: this endpoint has sent its final GOAWAY or the server has sent one, no
+    /// stream is open, and all output has been written.
     pub fn is_done(&self) -> bool {
         let is_gone = matches!(self.phase, Phase::Gone { .. } | Phase::Failed(_)) || self.peer.last_taken.is_some();
         is_gone && self.streams.len() == 0 && self.output.len() == 0
     }
 
-    /// When [`Connection::tick`] is due, which may be in the past. Any other call can bring it forward.
+    /// Returns the time at which [`Connection::tick`] is due, which may be in the past. Any other call can make it
+    /// earlier.
     pub fn next_tick(&self) -> Option<Duration> {
         if matches!(self.phase, Phase::Failed(_)) {
             return None;
@@ -117,7 +123,7 @@ impl Connection {
         [self.greeting_due(), self.ping_due(), self.farewell_due(), self.trim_due(), stall].into_iter().flatten().min()
     }
 
-    /// Does what is due, if anything. After an error a GOAWAY is in the output.
+    /// Runs the timers that are due, if any. After an error, the output contains a GOAWAY.
     pub fn tick(&mut self, now: Duration) -> Result<(), Error> {
         if let Phase::Failed(error) = self.phase {
             return Err(error);
@@ -143,7 +149,7 @@ impl Connection {
                 return Err(Error::PingTimeout);
             }
             self.output.frame(kind::PING, 0, CONNECTION, KEEP_ALIVE_PING);
-            // Which earns the answer.
+            // Earn flood credit for the acknowledgement of this ping.
             self.floods.note_traffic(0);
         }
         if has_come(self.farewell_due()) {
@@ -181,11 +187,11 @@ impl Connection {
         self.timers.stalled?.checked_add(self.limits.stall_timeout)
     }
 
-    /// Ours, or its answer.
+    /// Returns when the next keep-alive ping is due, or when the outstanding one times out.
     fn ping_due(&self) -> Option<Duration> {
         match self.timers.pinged {
             Some(pinged) => pinged.checked_add(self.limits.ping_timeout),
-            // Servers of gRPC send a client away that pings without a call.
+            // gRPC servers disconnect a client that pings without an active RPC.
             None if !self.is_server && self.streams.len() == 0 => None,
             None => self.timers.heard.checked_add(self.limits.ping_interval?),
         }
@@ -200,7 +206,7 @@ impl Connection {
         is_worth_it.then(|| self.timers.trimmed + TRIM_PERIOD)
     }
 
-    /// The last of the peer's streams that our owner may have acted on.
+    /// Returns the last stream opened by the peer that the owner may have processed.
     fn last_taken(&self) -> StreamId {
         match self.phase {
             Phase::Gone { last } => last,
@@ -216,7 +222,7 @@ impl Connection {
     }
 
     pub(super) fn fail(&mut self, error: Error) {
-        // Clients of gRPC ping less often after these very words.
+        // gRPC clients increase their ping interval when they receive exactly this text.
         let why = if error == Error::PingFlood { "too_many_pings".into() } else { error.to_string() };
         self.output.go_away(self.last_taken(), error.code(), &why);
         self.phase = Phase::Failed(error);

@@ -1,8 +1,9 @@
-//! One end of a connection: its state, and how it begins.
+//! The state of one endpoint of a connection, and connection setup.
 //!
-//! `receive` takes frames apart and handles data, `blocks` headers, `control` the other frames. `send` has windows and
-//! turns, `lifetime` timers and the end. A stream is gone once both ends have ended it or one has reset it; there are
-//! no events for it from then on, and calls that name it do nothing.
+//! `receive` parses frames and handles DATA frames, `blocks` handles header blocks, and `control` handles all other
+//! frames. `send` implements flow control and scheduling, and `lifetime` implements timers and shutdown. A stream is
+//! closed once both endpoints have ended it or either has reset it. A closed stream produces no more events, and method
+//! calls for it do nothing.
 
 mod blocks;
 mod control;
@@ -22,44 +23,44 @@ use crate::streams::Streams;
 use crate::{Error, ErrorCode, Headers, Limits, StreamId};
 use lifetime::{Phase, Timers};
 
-/// What the peer did.
+/// An event caused by input from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A well-formed request, final response or list of trailers is in [`Connection::headers`].
+    /// A well-formed request, final response or trailer section is available from [`Connection::headers`].
     Headers {
-        /// A new one, for a request.
+        /// The stream. For a request, it is a new stream.
         stream: StreamId,
-        /// The peer sends no more on it.
+        /// Whether the peer has ended the stream.
         end: bool,
     },
-    /// A piece of a body. Call [`Connection::grant`] to get more.
+    /// A chunk of a body has arrived. Call [`Connection::grant`] to let the peer send more.
     Data {
-        /// Whose.
+        /// The stream that the data belongs to.
         stream: StreamId,
-        /// A slice of the input. Empty only at the end.
+        /// A slice of the input buffer. It can be empty only if `end` is true.
         data: Bytes,
-        /// The peer sends no more on it.
+        /// Whether the peer has ended the stream.
         end: bool,
     },
-    /// A stream is gone: reset by the peer, by us for the peer's fault, or refused by a GOAWAY.
+    /// A stream was reset by the peer, reset by this endpoint because of an error by the peer, or refused by a GOAWAY.
     Reset {
-        /// One that was open.
+        /// The stream, which was open until this event.
         stream: StreamId,
-        /// Why.
+        /// The error code.
         code: ErrorCode,
     },
-    /// The peer's settings came.
+    /// The peer's settings have arrived.
     Settings,
-    /// The peer takes no new streams. Resets follow for those that it has not taken.
+    /// The peer sent GOAWAY and accepts no new streams. A `Reset` event follows for each stream that it did not accept.
     GoAway {
-        /// Why.
+        /// The error code.
         code: ErrorCode,
     },
 }
 
 type Received = Result<Option<Event>, Error>;
 
-/// How far the peer has come with its first words.
+/// The part of the peer's connection preface that is expected next.
 #[derive(Clone, Copy, PartialEq)]
 enum Greeting {
     Preface,
@@ -67,18 +68,18 @@ enum Greeting {
     Done,
 }
 
-/// What the peer has said of itself.
+/// The settings and state that the peer has announced.
 struct Peer {
     greeting: Greeting,
     knows_our_settings: bool,
     streams: u32,
     stream_window: u32,
     header_list_bytes: u32,
-    /// The last stream that a server which goes away has taken.
+    /// The last stream ID in the server's GOAWAY: the highest stream that it accepted.
     last_taken: Option<StreamId>,
 }
 
-/// One end of an HTTP/2 connection. Times are since any fixed moment.
+/// One endpoint of an HTTP/2 connection. Times are durations since an arbitrary fixed instant.
 pub struct Connection {
     is_server: bool,
     limits: Limits,
@@ -87,30 +88,31 @@ pub struct Connection {
     timers: Timers,
     floods: Floods,
     streams: Streams,
-    /// The highest that the client has used.
+    /// The highest stream ID that the client has used.
     last_stream: StreamId,
-    /// The highest that we have reset or ignored. Up to here, frames for streams that are gone may be innocent.
+    /// The highest stream ID that we have reset or ignored. Frames for closed streams up to this ID may have been in
+    /// flight, so they are not errors.
     last_dropped: StreamId,
     decoder: Decoder,
     headers: Headers,
     unfinished: Option<blocks::Unfinished>,
-    /// Bytes of input that the last call left.
+    /// The number of input bytes that the last call of `receive` left unconsumed.
     unread: usize,
-    /// Bytes of data since the connection's window was last renewed.
+    /// The bytes of DATA frames received since the last WINDOW_UPDATE for the connection.
     unrenewed: u32,
-    /// At most so much of the output was caused by input alone.
+    /// An upper bound on the unsent output that was generated in response to input, such as acknowledgements.
     reply_bytes: usize,
     flow: send::Flow,
     output: Output,
 }
 
 impl Connection {
-    /// The end that accepted. Its settings are in the output.
+    /// Creates the server endpoint. Its SETTINGS frame is already in the output.
     pub fn server(limits: Limits, now: Duration) -> Self {
         Self::new(true, limits, now)
     }
 
-    /// The end that dialled. Its preface is in the output, and streams may be opened at once.
+    /// Creates the client endpoint. Its preface is already in the output, and streams can be opened immediately.
     pub fn client(limits: Limits, now: Duration) -> Self {
         Self::new(false, limits, now)
     }
@@ -147,17 +149,17 @@ impl Connection {
         }
     }
 
-    /// The fields of the last [`Event::Headers`], until the next call of `receive` or `tick`.
+    /// Returns the fields of the last [`Event::Headers`]. They are valid until the next call of `receive` or `tick`.
     pub fn headers(&self) -> &Headers {
         &self.headers
     }
 
-    /// How many streams are open, in one direction or both.
+    /// Returns the number of open or half-closed streams.
     pub fn streams(&self) -> usize {
         self.streams.len()
     }
 
-    /// Whether this one is.
+    /// Returns whether the stream is open or half-closed.
     pub fn is_open(&self, stream: StreamId) -> bool {
         self.streams.get(stream).is_some()
     }

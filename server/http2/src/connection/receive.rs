@@ -1,7 +1,7 @@
-//! From input to frames, and the peer's data with their windows.
+//! Parses input into frames, and handles incoming DATA frames and their flow control.
 //!
-//! Only the windows of streams hold the peer back. That of the connection is renewed as data arrive, so a stream that
-//! nobody reads never stops the others.
+//! Only stream windows apply backpressure to the peer. The connection window is replenished as data arrives, so an
+//! unread stream never blocks the other streams.
 
 use std::time::Duration;
 
@@ -13,13 +13,14 @@ use crate::frame::{CONNECTION, FIRST_WINDOW, HEAD_BYTES, Head, PREFACE, WINDOW_M
 use crate::streams::Expect;
 use crate::{Error, ErrorCode, StreamId};
 
-/// With more than this unsent, the peer has to read before it is read. Data alone never come near it.
+/// Reading pauses while more than this many bytes are unsent. DATA frames alone stay far below this limit.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
-/// A window is renewed in so many steps.
+/// The number of WINDOW_UPDATE frames in which a full window is replenished.
 const UPDATES_PER_WINDOW: u32 = 4;
 
 impl Connection {
-    /// Consumes input up to the next event; `None` asks for more. After an error a GOAWAY is in the output.
+    /// Consumes input up to the next event. Returns `None` if more input is needed. After an error, the output contains
+    /// a GOAWAY.
     pub fn receive(&mut self, input: &mut BytesMut, now: Duration) -> Result<Option<Event>, Error> {
         if let Phase::Failed(error) = self.phase {
             return Err(error);
@@ -35,14 +36,14 @@ impl Connection {
         received.inspect_err(|error| self.fail(*error))
     }
 
-    /// False while too many headers and control frames are unsent. A client's own requests do not count: if both ends
-    /// waited for the other to read, neither would.
+    /// Returns false while too many header and control frames are unsent. A client's own requests do not count, because
+    /// the connection would deadlock if each endpoint waited for the other to read.
     pub fn wants_input(&self) -> bool {
         (if self.is_server { self.output.len() } else { self.reply_bytes }) <= UNSENT_BYTES_MAX
     }
 
-    /// The peer may send so much more on this stream, which may be more than came. Small grants are gathered while
-    /// the peer has more room left than they would add.
+    /// Allows the peer to send `bytes` more on this stream. The amount may exceed what has been received. Grants are
+    /// batched until they add up to the peer's remaining window or to a quarter of the initial window.
     pub fn grant(&mut self, stream: StreamId, bytes: usize) {
         let Some(stream) = self.streams.get_mut(stream).filter(|stream| stream.expect != Expect::Nothing) else {
             return;
@@ -90,7 +91,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Whether such a frame may come now.
+    /// Checks that a frame with this header is allowed in the current state.
     fn check(&self, head: Head) -> Result<(), Error> {
         if self.peer.greeting != Greeting::Done && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
             return Err(Error::Preface);
@@ -136,7 +137,7 @@ impl Connection {
         let Some(stream) = self.streams.get_mut(id) else {
             return match self.may_be_late(id) {
                 true if data.is_empty() => self.ignore(),
-                // Whole windows of small messages may have been under way, so these are not counted.
+                // A full window of small messages may have been in flight, so these frames do not count as a flood.
                 true => Ok(None),
                 false => self.stream_error(id, ErrorCode::StreamClosed),
             };
@@ -157,7 +158,7 @@ impl Connection {
         if stream.is_over() {
             self.forget(id);
         } else if !end {
-            // The padding, and what was gathered if the peer now runs short.
+            // Return the padding to the window, and send batched grants if the peer's window is now low.
             self.grant(id, head.len - data.len());
             if data.is_empty() {
                 return self.ignore();
@@ -167,7 +168,7 @@ impl Connection {
         Ok(Some(Event::Data { stream: id, data, end }))
     }
 
-    /// Whether the peer may have sent on this stream before it learnt that the stream is gone.
+    /// Returns whether the peer may have sent a frame on this stream before it learned that the stream was closed.
     pub(super) fn may_be_late(&self, stream: StreamId) -> bool {
         !self.is_server || stream <= self.last_dropped
     }
@@ -176,7 +177,7 @@ impl Connection {
         self.count(Flood::EmptyFrames).map(|()| None)
     }
 
-    /// Resets a stream for the peer's fault. The owner hears of it only if it knows the stream.
+    /// Resets a stream because of an error by the peer. The owner gets an event only if the stream was open.
     pub(super) fn stream_error(&mut self, stream: StreamId, code: ErrorCode) -> Received {
         self.count(Flood::StreamErrors)?;
         self.write_reset(stream, code);

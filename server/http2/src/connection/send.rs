@@ -1,7 +1,9 @@
-//! What our owner sends: straight into the output when nothing stands before it, else queued, and then in turns.
+//! Outgoing headers and data. Data goes directly into the output buffer if no other data is waiting. Otherwise it is
+//! queued, and the streams' queues are served round-robin.
 //!
-//! A stream with a queue is in exactly one of two places: among the turns, or among those whose own window is shut.
-//! The latter cost nothing until it opens, however many they are.
+//! A stream with queued data is either in the round-robin queue (`turns`) or in the set of streams blocked by their own
+//! flow-control window (`shut`), never in both. Blocked streams cost no CPU time until their window opens, however many
+//! there are.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,11 +18,12 @@ use crate::streams::{Expect, GAPS_IGNORED, Stream};
 use crate::{ErrorCode, OpenError, StreamId};
 
 pub(super) struct Flow {
-    /// What we may send on all streams.
+    /// The connection's send window.
     pub window: u32,
-    /// Streams that were reset stay until their turn or a sweep.
+    /// The round-robin queue. A stream that was reset remains here until its turn or the next sweep.
     turns: VecDeque<StreamId>,
-    /// By credit: those that a larger initial window lets go on are the last.
+    /// The streams blocked by their own window, ordered by credit. Those that a larger initial window unblocks come
+    /// last.
     shut: BTreeSet<(i32, StreamId)>,
     drained: BTreeSet<StreamId>,
     queued: usize,
@@ -44,7 +47,7 @@ impl Flow {
         stream.credit += bytes as i32;
     }
 
-    /// Takes as much of `wanted` out of both windows as they have.
+    /// Deducts up to `wanted` bytes from the stream and connection windows, and returns the amount that both allow.
     fn spend(&mut self, stream: &mut Stream, initial: u32, wanted: usize) -> usize {
         let bytes = wanted.min(self.window.min(initial.saturating_add_signed(stream.credit)) as usize);
         self.window -= bytes as u32;
@@ -80,7 +83,7 @@ impl Flow {
 }
 
 impl Connection {
-    /// Begins a request. Only for clients.
+    /// Opens a stream and sends the request headers. Only a client may call this.
     pub fn open(&mut self, fields: &[(&[u8], &[u8])], end: bool) -> Result<StreamId, OpenError> {
         assert!(!self.is_server, "a server opens no streams");
         let id = StreamId((self.last_stream.0 + 1) | 1);
@@ -100,8 +103,9 @@ impl Connection {
         Ok(id)
     }
 
-    /// Sends a response, or trailers, which wait behind queued data. Names are in lower case, pseudo fields first.
-    /// A server that ends a stream before its client did resets it afterwards with `NoError`.
+    /// Sends response headers or trailers. Trailers are sent after any queued data. Field names must be lowercase, and
+    /// pseudo-header fields must come first. If a server ends a stream before the client does, the stream is then reset
+    /// with `NoError`.
     pub fn send_headers(&mut self, stream: StreamId, fields: &[(&[u8], &[u8])], end: bool) {
         let Some(state) = self.streams.get_mut(stream).filter(|state| !state.is_ended) else { return };
         state.is_ended = end;
@@ -117,7 +121,7 @@ impl Connection {
         }
     }
 
-    /// Sends a piece of a body. What windows or a full output hold back is queued.
+    /// Sends a chunk of a body. Data that does not fit into the flow-control windows or the output buffer is queued.
     pub fn send_data(&mut self, stream: StreamId, mut data: Bytes, end: bool) {
         if let Some((written, queue)) = self.write_at_once(stream, &data, end) {
             data.advance(written);
@@ -125,14 +129,16 @@ impl Connection {
         }
     }
 
-    /// Like [`Connection::send_data`]. Allocates only for what is held back. Pieces sent in a row share a frame.
+    /// Like [`Connection::send_data`], but allocates only for data that must be queued. Consecutive chunks share a
+    /// frame.
     pub fn send_slice(&mut self, stream: StreamId, data: &[u8]) {
         if let Some((written, queue)) = self.write_at_once(stream, data, false) {
             queue.push_slice(&data[written..]);
         }
     }
 
-    /// If there is a rest: how much was written, and where the caller must put the rest.
+    /// Writes as much as possible to the output. If data remains, returns the number of bytes written and the queue to
+    /// which the caller must add the remainder.
     fn write_at_once(&mut self, id: StreamId, data: &[u8], end: bool) -> Option<(usize, &mut Queue)> {
         let stream = self.streams.get_mut(id).filter(|stream| !stream.is_ended)?;
         stream.is_ended = end;
@@ -162,7 +168,7 @@ impl Connection {
 
     fn take_turn(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get_mut(id) else { return };
-        let mut queue = stream.queue.take().expect("only streams with a queue line up");
+        let mut queue = stream.queue.take().expect("only streams with a queue are scheduled");
         let bytes = self.flow.spend(stream, self.peer.stream_window, queue.len().min(PAYLOAD_BYTES));
         if 0 < bytes {
             queue.take(bytes, |piece| self.output.data(id, piece, false));
@@ -196,14 +202,15 @@ impl Connection {
         }
     }
 
-    /// Gives a stream up, with what is queued for it. No event follows.
+    /// Resets a stream and drops its queued data. No event is generated.
     pub fn reset(&mut self, stream: StreamId, code: ErrorCode) {
         if self.forget(stream) {
             self.write_reset(stream, code);
         }
     }
 
-    /// Drops what is queued for a stream whose response has begun, and ends it with these trailers. Only for servers.
+    /// Drops the queued data of a stream whose response has started, and ends the stream with these trailers. Only a
+    /// server may call this.
     pub fn cut(&mut self, stream: StreamId, trailers: &[(&[u8], &[u8])]) {
         assert!(self.is_server, "a client sends no trailers");
         let Some(has_ended) = self.streams.get(stream).map(|stream| stream.expect == Expect::Nothing) else { return };
@@ -214,7 +221,7 @@ impl Connection {
         }
     }
 
-    /// Whether the peer's window for this stream is used up.
+    /// Returns whether the send window of this stream is exhausted.
     pub fn is_window_shut(&self, stream: StreamId) -> bool {
         self.streams.get(stream).is_some_and(|stream| self.peer.stream_window.saturating_add_signed(stream.credit) == 0)
     }
@@ -224,7 +231,7 @@ impl Connection {
         self.output.reset(stream, code);
     }
 
-    /// Whether it was open.
+    /// Removes a stream, and returns whether it was open.
     pub(super) fn forget(&mut self, id: StreamId) -> bool {
         let Some(stream) = self.streams.remove(id) else { return false };
         if let Some(queue) = stream.queue {
@@ -238,22 +245,23 @@ impl Connection {
         true
     }
 
-    /// Bytes of data that are held back for this stream.
+    /// Returns the number of data bytes queued for this stream.
     pub fn queued(&self, stream: StreamId) -> usize {
         self.streams.get(stream).and_then(|stream| stream.queue.as_ref()).map_or(0, |queue| queue.len())
     }
 
-    /// Those of all streams.
+    /// Returns the number of data bytes queued for all streams.
     pub fn queued_in_all(&self) -> usize {
         self.flow.queued
     }
 
-    /// A stream whose queue [`Connection::output`] has emptied, also if it ended with that. Each is kept until taken.
+    /// Returns the next stream whose queue [`Connection::output`] has emptied, even if the stream ended as a result.
+    /// The connection remembers each such stream until it is returned here.
     pub fn next_drained(&mut self) -> Option<StreamId> {
         self.flow.drained.pop_first()
     }
 
-    /// What is to be written, topped up from the queues.
+    /// Fills the output buffer from the stream queues, and returns the bytes to write to the socket.
     pub fn output(&mut self) -> &[u8] {
         while 0 < self.output.room()
             && 0 < self.flow.window
@@ -264,7 +272,7 @@ impl Connection {
         self.output.show()
     }
 
-    /// So much of the output was written.
+    /// Reports that the first `bytes` bytes of the output were written.
     pub fn sent(&mut self, bytes: usize) {
         if 0 < bytes && !self.wants_input() {
             self.timers.note_reading();

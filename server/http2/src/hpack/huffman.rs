@@ -1,10 +1,12 @@
-//! Reads HPACK's Huffman code. The code is canonical, so all tables follow from its lengths, at compile time.
+//! The decoder for HPACK's Huffman code. The code is canonical, so all tables are derived from the code lengths at
+//! compile time.
 //!
-//! Letters, digits and common signs have at most eight bits and take one look-up. The rest is found by its length.
+//! Letters, digits and common punctuation have codes of at most eight bits and need one table lookup. Longer codes are
+//! searched by length.
 
 use crate::Error;
 
-/// The bits of each byte's code, and of the end mark (RFC 7541, appendix B).
+/// The code length, in bits, of each byte value and of the EOS symbol (RFC 7541, appendix B).
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28,
     28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6, 6, 6, 7, 8, 15, 6, 12,
@@ -19,11 +21,12 @@ const LENGTHS: [u8; 257] = [
 const BITS_MAX: usize = 30;
 
 struct Tables {
-    /// By the next eight bits: the symbol and its length, which is 0 if it has more.
+    /// Indexed by the next eight bits: the symbol and its code length. The length is 0 if the code is longer than eight
+    /// bits.
     short: [(u8, u8); 256],
-    /// In the order of their codes.
+    /// The symbols in the order of their codes.
     symbols: [u16; 257],
-    /// By length: the code after the last, and the place in `symbols` after the last.
+    /// Indexed by code length: one past the last code of that length, and one past its position in `symbols`.
     ends: [(usize, usize); BITS_MAX + 1],
 }
 
@@ -52,7 +55,7 @@ static TABLES: Tables = {
     tables
 };
 
-/// The symbol that the high end of `bits` begins with, and its length.
+/// Returns the symbol encoded by the most significant bits of `bits`, and its code length.
 fn first_symbol(bits: u64) -> (u16, usize) {
     let (symbol, length) = TABLES.short[(bits >> 56) as usize];
     if length != 0 {
@@ -65,7 +68,7 @@ fn first_symbol(bits: u64) -> (u16, usize) {
     (9..=BITS_MAX).find_map(of_length).expect("the code is complete")
 }
 
-/// Appends at most 8/5 of the input's length.
+/// Decodes `input` and appends the result to `out`. The result is at most 8/5 of the input's length.
 pub(super) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
     let (mut bits, mut count) = (0u64, 0);
     loop {

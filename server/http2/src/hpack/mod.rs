@@ -1,11 +1,13 @@
-//! HPACK (RFC 7541): header lists to blocks and back.
+//! HPACK (RFC 7541): encodes header lists as header blocks and decodes them.
 //!
-//! It is our own because of what it has to do for every call: unpack into one reused buffer, stop at a size, take a new
-//! `grpc-timeout` into the table without allocating, and check a field's spelling once, not each time that it is named.
-//! That ties the table to [`Headers`]; and `h2`, which has the best-kept HPACK, does not export it. `loona-hpack`
-//! takes 20 µs for a block with one string in Huffman's code, as each call of Go's has: more than all the rest of a put.
+//! The crate has its own implementation because HPACK runs for every RPC. It must decode into one reused buffer, stop
+//! at a size limit, insert each new `grpc-timeout` into the dynamic table without allocating, and validate a field once
+//! instead of on every reference. These requirements tie the table to [`Headers`]. `h2` has the best-maintained
+//! implementation but does not export it. `loona-hpack` takes 20 µs for a block with one Huffman-coded string, which
+//! every request from a Go client contains; that is more than all the other work of a put.
 //!
-//! The encoder writes no Huffman code: what repeats costs one byte anyway, and the rest is not worth the time.
+//! The encoder does not use Huffman coding. Repeated fields already cost one byte each, and compressing the rest is not
+//! worth the CPU time.
 
 mod huffman;
 mod table;
@@ -14,10 +16,11 @@ use crate::Error;
 use crate::headers::{Headers, Kind};
 use table::{TABLE_BYTES_MAX, Table};
 
-/// A longer field would push too many others out of the table.
+/// Longer fields are not indexed, because they would evict too many others from the dynamic table.
 const INDEXED_FIELD_BYTES_MAX: usize = 256;
 
-// How a representation begins. Its number takes the bits below the mark, or the low four.
+// The bit patterns that start each representation. The integer that follows uses the bits below the pattern, or the low
+// four bits.
 const INDEXED: u8 = 0x80;
 const TO_INDEX: u8 = 0x40;
 const RESIZE: u8 = 0x20;
@@ -31,7 +34,8 @@ pub(crate) struct Decoder {
 }
 
 impl Decoder {
-    /// Replaces `list`. Gives up at the field that takes it over `bytes_max`. After an error the table is of no use.
+    /// Decodes `block` into `list`, replacing its contents. Fails at the first field that makes the list larger than
+    /// `bytes_max`. After an error, the decoder must not be used again.
     pub fn decode(&mut self, mut block: &[u8], list: &mut Headers, bytes_max: usize) -> Result<(), Error> {
         list.clear();
         while let Some(&first) = block.first() {
@@ -104,12 +108,13 @@ fn take_string(block: &mut &[u8], out: &mut Vec<u8>) -> Result<(), Error> {
 #[derive(Default)]
 pub(crate) struct Encoder {
     table: Table,
-    /// The table's least capacity since the last block, if it changed: the peer must evict what we did.
+    /// The table's minimum capacity since the last block, if the capacity changed. The peer must evict the same entries
+    /// as we did.
     least_capacity: Option<usize>,
 }
 
 impl Encoder {
-    /// The peer's table holds so much.
+    /// Applies the peer's `SETTINGS_HEADER_TABLE_SIZE`.
     pub fn allow(&mut self, bytes: usize) {
         let capacity = bytes.min(TABLE_BYTES_MAX);
         if capacity != self.table.capacity() {
@@ -118,7 +123,8 @@ impl Encoder {
         }
     }
 
-    /// Blocks must reach the peer in the order in which they were made.
+    /// Appends the header block for `fields` to `out`. Blocks must reach the peer in the order in which they were
+    /// encoded.
     pub fn encode(&mut self, fields: &[(&[u8], &[u8])], out: &mut Vec<u8>) {
         if let Some(least) = self.least_capacity.take() {
             if least < self.table.capacity() {
@@ -128,7 +134,7 @@ impl Encoder {
         }
         for &(name, value) in fields {
             match name {
-                // In a table, a secret could be guessed from the sizes of later blocks.
+                // If a secret were indexed, it could be guessed from the sizes of later blocks.
                 b"token" | b"authorization" | b"proxy-authorization" | b"cookie" | b"set-cookie" => {
                     put_literal(SECRET, 4, name, value, out);
                 }

@@ -1,15 +1,15 @@
-//! The fields that a header block may name by number: the fixed ones from 1, then the recent ones, newest first.
+//! The HPACK index space: the static table starting at index 1, followed by the dynamic table, newest entry first.
 
 use std::collections::VecDeque;
 
 use crate::headers::{FIELD_OVERHEAD_BYTES, Kind};
 
-/// The size that a table begins with. We neither offer nor use more.
+/// The initial size of the dynamic table. We neither advertise nor use a larger one.
 pub(super) const TABLE_BYTES_MAX: usize = 4096;
-/// So many of the fixed fields are pseudo fields.
+/// The number of pseudo-header fields at the start of the static table.
 const FIXED_PSEUDO: usize = 14;
 
-/// RFC 7541, appendix A.
+/// The static table (RFC 7541, appendix A).
 const FIXED: &[(&[u8], &[u8]); 61] = &[
     (b":authority", b""),
     (b":method", b"GET"),
@@ -74,7 +74,7 @@ const FIXED: &[(&[u8], &[u8]); 61] = &[
     (b"www-authenticate", b""),
 ];
 
-/// Where a field lies in the table's text.
+/// The offsets of a field in the table's `text`.
 struct Entry {
     name: u16,
     value: u16,
@@ -83,7 +83,8 @@ struct Entry {
 }
 
 pub(super) struct Table {
-    /// Names and values, oldest first. Those of evicted entries stay until it has twice the table's size.
+    /// The names and values, oldest first. Evicted entries remain until the buffer reaches twice the maximum table
+    /// size.
     text: Vec<u8>,
     entries: VecDeque<Entry>,
     size: usize,
@@ -126,7 +127,7 @@ impl Table {
         FIXED.iter().position(|field| field.0 == name).map(|at| at + 1)
     }
 
-    /// A field that is larger than the table empties it.
+    /// Inserts a field into the dynamic table. A field that is larger than the table empties it.
     pub fn insert(&mut self, name: &[u8], value: &[u8], kind: Kind) {
         let size = name.len() + value.len() + FIELD_OVERHEAD_BYTES;
         self.evict_to(self.capacity.saturating_sub(size));
@@ -161,7 +162,7 @@ impl Table {
 
     fn evict_to(&mut self, size: usize) {
         while size < self.size {
-            let oldest = self.entries.pop_front().expect("the size is that of the entries");
+            let oldest = self.entries.pop_front().expect("a table of nonzero size has entries");
             self.size -= usize::from(oldest.end - oldest.name) + FIELD_OVERHEAD_BYTES;
         }
     }

@@ -1,4 +1,4 @@
-//! What calls, streams and idle connections cost in memory and on the wire.
+//! Tests of what RPCs, streams and idle connections cost in memory and in bytes on the wire.
 
 use allocation_counter::measure;
 use bytes::BytesMut;

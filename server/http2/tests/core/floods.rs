@@ -1,4 +1,5 @@
-//! Each flood loses its connection at its limit, and the honest client that looks most like it does not.
+//! Tests that each kind of flood closes the connection at its limit, and that the most similar legitimate client stays
+//! connected.
 
 use std::time::Duration;
 

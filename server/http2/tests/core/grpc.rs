@@ -1,4 +1,5 @@
-//! Messages, timeouts and texts survive their spelling, and what is wrong is refused in Go's words.
+//! Tests that gRPC messages, timeouts and status texts round-trip through their encodings, and that invalid input is
+//! rejected with the error texts of grpc-go.
 
 use std::time::Duration;
 

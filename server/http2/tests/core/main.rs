@@ -1,4 +1,4 @@
-//! The core from outside: against scripts of frames, the `h2` crate, floods, and itself.
+//! Black-box tests of the HTTP/2 crate: against frame scripts, the `h2` crate, floods, and its own other endpoint.
 #![cfg(not(madsim))]
 
 mod costs;

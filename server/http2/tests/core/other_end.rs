@@ -1,7 +1,7 @@
-//! Against the `h2` crate, as our client and as our server.
+//! Interoperability tests with the `h2` crate as the client and as the server.
 //!
-//! Both ends send the same generated fields, body and trailers on each stream, and check what they get, under generated
-//! windows, tables and sizes of reads. The client gives some calls up in the middle.
+//! On each stream, both endpoints send the same generated headers, body and trailers, and check what they receive.
+//! Window sizes, table sizes and read sizes are also generated. The client cancels some requests partway through.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

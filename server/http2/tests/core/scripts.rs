@@ -1,8 +1,9 @@
-//! Plays the files in `scripts/`, with frames arriving whole and byte by byte.
+//! Runs the files in `scripts/`, with frames delivered both whole and byte by byte.
 //!
-//! A paragraph is a connection, and opens with its claim. A line is `steps => all that follows`: events first, then
-//! frames. Steps in capitals are frames of the peer, the others calls of the owner. Frames that we send are shown with
-//! their length or their numbers. The connection is a server with settings exchanged, until a step `new` makes another.
+//! Each paragraph tests one connection and starts with the behavior that it checks. A line has the form `steps =>
+//! expected output`, where the output lists all events and then all frames. Uppercase steps are frames from the peer,
+//! and other steps are calls by the owner. Outgoing frames are shown with their length or their numeric fields. The
+//! connection is a server that has exchanged settings, until a `new` step replaces it.
 
 use std::time::Duration;
 

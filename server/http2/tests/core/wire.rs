@@ -1,4 +1,4 @@
-//! Frames spelt as words, and two ends joined without a network.
+//! Test helpers: a text notation for frames, and two endpoints connected in memory.
 
 use std::time::Duration;
 
