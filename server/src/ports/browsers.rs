@@ -1,5 +1,5 @@
-//! `--host-whitelist` and `--cors`: what keeps a page in somebody's browser from reading a member's HTTP answers. As in etcd,
-//! neither concerns gRPC or the metrics port.
+//! `--host-whitelist` and `--cors`, which prevent a web page in a browser from reading a member's HTTP responses. As in
+//! etcd, neither applies to gRPC or to the metrics port.
 
 use hyper::Request;
 use hyper::header::{self, HeaderMap, HeaderValue};
@@ -8,7 +8,7 @@ use hyper::http::uri::Authority;
 use super::handshake::Transport;
 use crate::config::Config;
 
-/// Who may; `None` is all.
+/// The allowed hosts and origins. `None` allows all.
 pub struct Browsers {
     hosts: Option<Vec<String>>,
     origins: Option<Vec<String>>,
@@ -19,9 +19,9 @@ impl Browsers {
         Browsers { hosts: config.host_whitelist.clone(), origins: config.cors.clone() }
     }
 
-    /// The headers that the answer gets, or why there is none.
+    /// Returns the CORS headers for the response, or the reason why the request is rejected.
     pub fn admit<B>(&self, request: &Request<B>) -> Result<HeaderMap, String> {
-        // Over TLS the browser has checked the name.
+        // With TLS, the browser has already verified the host name.
         if let Some(hosts) = self.hosts.as_ref().filter(|_| request.extensions().get() != Some(&Transport::Tls)) {
             let header = || Authority::try_from(request.headers().get(header::HOST)?.as_bytes()).ok();
             let called = request.uri().authority().cloned().or_else(header);

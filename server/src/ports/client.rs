@@ -25,10 +25,10 @@ use crate::service::inspect::Inspect;
 
 pub use super::socket::BindError;
 
-/// The metrics ports have a budget of their own, so that probes are answered however busy the client ports are.
+/// The metrics ports have their own memory budget, so that probes get a response however busy the client ports are.
 const METRICS_BUDGET_BYTES: usize = 16 << 20;
 
-/// Ports taken, not yet served.
+/// The ports that have been bound but are not served yet.
 pub struct Listeners {
     clients: Vec<Port>,
     http: Vec<Port>,
@@ -39,7 +39,7 @@ pub struct Listeners {
     serving: JoinSet<()>,
 }
 
-/// Takes all client and metrics ports, or none.
+/// Binds all client and metrics ports. If one fails, none stays bound.
 pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
     let urls =
         [&config.listen_client_urls[..], &config.listen_client_http_urls, &config.advertise_client_urls].concat();
@@ -57,7 +57,7 @@ pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
 }
 
 impl Listeners {
-    /// Begins to serve health and metrics on their own ports, before the member is ready for clients.
+    /// Starts serving health checks and metrics on the metrics ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().show_process();
         self.tls.iter().for_each(|tls| tls.show_in(inspect.metrics(), "client"));
@@ -69,7 +69,7 @@ impl Listeners {
         }
     }
 
-    /// Serves clients until the member drains. Resolves when all connections have ended.
+    /// Serves clients until the member starts draining. Resolves when all connections have closed.
     pub async fn serve(mut self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
         let metrics = inspect.metrics();
         let traffic =
@@ -104,7 +104,7 @@ fn refuse(status: StatusCode, why: String) -> BoxFuture<'static, Response<String
     Box::pin(std::future::ready(response.body(why).expect("a valid header")))
 }
 
-/// Plain HTTP for clients.
+/// The plain HTTP endpoints of the client port.
 struct Web {
     inspect: Arc<dyn Inspect>,
     browsers: Arc<Browsers>,
@@ -124,7 +124,7 @@ impl Pages for Web {
     }
 }
 
-/// Health and metrics.
+/// The health and metrics endpoints of the metrics port.
 struct Probes(Arc<dyn Inspect>);
 
 impl Pages for Probes {

@@ -1,4 +1,4 @@
-//! Connections that this member opens, to a URL of any scheme.
+//! Outgoing connections, for URLs of any supported scheme.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -13,7 +13,8 @@ use super::socket::Stream;
 use super::tls::Tls;
 use crate::config::url::Url;
 
-/// Connects to `url`, with the settings that `tune` makes. Never in the clear when the URL asks for TLS.
+/// Connects to `url`, with the endpoint settings that `tune` applies. Never falls back to plaintext if the URL requires
+/// TLS.
 pub async fn dial(url: &str, tls: Option<&Tls>, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Channel, Error> {
     let Url { is_tls, is_unix, place } = Url::of(url);
     let endpoint = tune(Endpoint::from_shared(format!("http://{}", if is_unix { "localhost" } else { place }))?);
@@ -43,9 +44,9 @@ impl Connector {
         match (url.is_tls, &self.tls) {
             (false, _) => Ok(TokioIo::new(stream)),
             (true, Some(tls)) => tls.connect(stream, url.host()).await.map(TokioIo::new),
-            (true, None) => {
-                Err(io::Error::other("that member speaks TLS: give this one --peer-cert-file, or --peer-auto-tls"))
-            }
+            (true, None) => Err(io::Error::other(
+                "the peer URL requires TLS; set --peer-cert-file or --peer-auto-tls on this member",
+            )),
         }
     }
 }

@@ -1,7 +1,8 @@
-//! From a connection that was accepted to one on which HTTP can begin.
+//! Prepares an accepted connection for HTTP: detects TLS, performs the handshake and waits for the first byte.
 //!
-//! Nobody can block a port by connecting and saying nothing: a handshake has a deadline, and when too many are under way, or
-//! connections run out, the oldest gives way. Not one that has only just begun, or in a rush of honest clients none would end.
+//! Silent connections cannot block a port. Each handshake has a timeout, and the oldest handshake is aborted when too
+//! many are in progress or the connection limit is reached. A handshake that has just started is not aborted, because
+//! otherwise none would complete during a burst of legitimate clients.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,26 +21,26 @@ use super::tls::Tls;
 use crate::env::files::Guests;
 use crate::service::Origin;
 
-/// A handshake takes no longer; as etcd's.
+/// The TLS handshake timeout, which is the same as etcd's.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Under way on one port with TLS.
+/// The maximum number of concurrent handshakes on one TLS port.
 const HANDSHAKES_MAX: usize = 512;
-/// A handshake has so long before it must give way to another.
+/// A handshake may run this long before it can be aborted in favor of another connection.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
-/// Refusals of one port that are logged in a second.
+/// The maximum number of rejected connections that one port logs per second.
 const LOGGED_PER_SECOND: u32 = 20;
-/// What every connection with TLS begins with.
+/// The first byte of every TLS connection.
 const TLS_FIRST_BYTE: u8 = 0x16;
 
 /// The handshakes of one port.
 pub struct Handshakes {
     rules: Arc<Rules>,
     room: Arc<Semaphore>,
-    /// Oldest first, with some that have ended.
+    /// The handshakes in progress, oldest first. May include some that have finished.
     under_way: VecDeque<(Instant, Weak<OwnedSemaphorePermit>, AbortHandle)>,
 }
 
-/// The right to one handshake.
+/// A permit for one handshake.
 pub struct Handshake {
     rules: Arc<Rules>,
     _room: Arc<OwnedSemaphorePermit>,
@@ -49,12 +50,12 @@ struct Rules {
     tls: Option<Tls>,
     takes_plain: bool,
     guests: Guests,
-    /// Refusals since this moment.
+    /// The start of the current logging interval, and the number of rejected connections since then.
     refused: Mutex<(Instant, u32)>,
 }
 
 impl Handshakes {
-    /// None yet.
+    /// Creates the state for a port with no handshakes in progress.
     pub fn new(port: &Port, guests: Guests) -> Handshakes {
         let rules = Rules {
             tls: port.tls.clone(),
@@ -66,9 +67,10 @@ impl Handshakes {
         Handshakes { rules: Arc::new(rules), room: Arc::new(Semaphore::new(most)), under_way: VecDeque::new() }
     }
 
-    /// Waits for room, and has `spawn` start the task of the connection.
+    /// Waits for a handshake permit, and then calls `spawn` to start the connection's task.
     pub async fn begin(&mut self, spawn: impl FnOnce(Handshake) -> AbortHandle) -> AbortHandle {
-        let room = Arc::new(self.making_room(self.room.clone().acquire_owned()).await.expect("never closed"));
+        let room =
+            Arc::new(self.making_room(self.room.clone().acquire_owned()).await.expect("the semaphore is never closed"));
         let alive = Arc::downgrade(&room);
         let task = spawn(Handshake { rules: self.rules.clone(), _room: room });
         if self.rules.tls.is_some() {
@@ -78,9 +80,10 @@ impl Handshakes {
         task
     }
 
-    /// Waits for something of which handshakes hold some. The oldest ends for it, once its grace is over.
+    /// Waits for a resource that handshakes also hold. If it is not available, aborts the oldest handshake once that
+    /// handshake's grace period has passed.
     pub async fn making_room<T>(&mut self, wanted: impl Future<Output = T>) -> T {
-        // Unconstrained: a task that has only used up its turn must not take that for a lack of room.
+        // Unconstrained, so that an exhausted tokio task budget is not mistaken for an unavailable resource.
         let mut wanted = std::pin::pin!(tokio::task::unconstrained(wanted));
         while let Some((began, ..)) = self.under_way.front() {
             tokio::select! {
@@ -88,10 +91,10 @@ impl Handshakes {
                 got = &mut wanted => return got,
                 () = sleep_until(*began + HANDSHAKE_GRACE) => {}
             }
-            let (_, alive, task) = self.under_way.pop_front().expect("just seen");
+            let (_, alive, task) = self.under_way.pop_front().expect("the queue is not empty");
             if 0 < alive.strong_count() {
                 task.abort();
-                self.rules.tell(None, &io::Error::other("its handshake was the oldest of too many"));
+                self.rules.tell(None, &io::Error::other("too many connections; aborted the oldest TLS handshake"));
                 break;
             }
         }
@@ -99,7 +102,7 @@ impl Handshakes {
     }
 }
 
-/// What a connection has turned out to be.
+/// Whether a connection uses TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
     Clear,
@@ -107,14 +110,15 @@ pub enum Transport {
 }
 
 impl Handshake {
-    /// The connection once a first byte of HTTP has come; none when it was refused, or says nothing.
+    /// Returns the connection once its first byte of HTTP has arrived. Returns `None` if it is rejected or stays
+    /// silent.
     pub async fn complete(self, stream: Stream, from: Option<SocketAddr>) -> Option<(Stream, Origin, Transport)> {
         let address = from.map(|from| from.ip());
         let Some(tls) = &self.rules.tls else {
             return Some((speaks(stream).await?, Origin { address, name: None }, Transport::Clear));
         };
         let shaken = timeout(HANDSHAKE_TIMEOUT, async {
-            // Who hangs up without a word has only looked whether the port is open.
+            // A client that disconnects without sending anything was only probing the port, so this is not an error.
             let Some((first, stream)) = first_byte(stream).await else { return Ok(None) };
             match first {
                 TLS_FIRST_BYTE => {
@@ -131,12 +135,12 @@ impl Handshake {
     }
 }
 
-/// Who says nothing holds a file descriptor for nothing.
+/// Waits for the first byte with a timeout, so that a silent client does not hold a file descriptor indefinitely.
 async fn speaks(stream: Stream) -> Option<Stream> {
     Some(timeout(HEADER_TIMEOUT, first_byte(stream)).await.ok()??.1)
 }
 
-/// The first byte, and the stream with that byte still in it. Later reads pass the buffer by.
+/// Peeks at the first byte, and returns it with a stream that still contains it. Later reads bypass the buffer.
 async fn first_byte(stream: Stream) -> Option<(u8, Stream)> {
     let mut stream = BufReader::with_capacity(1, stream);
     let first = *stream.fill_buf().await.ok()?.first()?;

@@ -1,7 +1,8 @@
-//! Plain HTTP, without the transport: a method, a path and a query give a reply.
+//! The plain HTTP endpoints, independent of the transport: maps a method, a path and a query to a response.
 //!
-//! Paths, bodies and codes are etcd's, down to the quoted `"true"` in `/health`: probes, load balancers and
-//! dashboards parse them. Of its methods one differs: `HEAD` asks for health as `GET` does, for load balancers do so.
+//! Paths, bodies and status codes match etcd's, including the quoted `"true"` in `/health`, because probes, load
+//! balancers and dashboards parse them. One method differs from etcd: the health endpoints accept `HEAD` as well as
+//! `GET`, because load balancers use it.
 
 use evenkeel_proto::etcdserverpb::{AlarmMember, AlarmType};
 use serde_json::json;
@@ -11,23 +12,23 @@ use crate::env::space::Room;
 use crate::release::EVENKEEL;
 use crate::service::inspect::Inspect;
 
-/// Which port asks. Each shows only what etcd shows there.
+/// The port on which a request arrived. Each port exposes only the endpoints that etcd exposes there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Surface {
-    /// Everything but `/members`.
+    /// All endpoints except `/members` and `/downgrade/enabled`.
     Client,
     /// Health and metrics.
     Metrics,
-    /// Versions, members and whether a downgrade is under way.
+    /// `/version`, `/members` and `/downgrade/enabled`.
     Peer,
 }
 
-/// What to send back.
+/// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// The HTTP status.
     pub status: u16,
-    /// The body's type.
+    /// The `Content-Type` of the body.
     pub content_type: &'static str,
     /// The body.
     pub body: String,
@@ -50,7 +51,7 @@ impl Reply {
     }
 }
 
-/// Answers one request. `inspect` is `None` as long as the member is not there yet.
+/// Handles one request. `inspect` is `None` while the member is starting.
 pub async fn respond(
     inspect: Option<&dyn Inspect>,
     surface: Surface,
@@ -59,7 +60,7 @@ pub async fn respond(
     query: Option<&str>,
 ) -> Reply {
     if method == "OPTIONS" && surface == Surface::Client {
-        // As browsers ask, whatever the path.
+        // A CORS preflight request, which is accepted for any path.
         return Reply::text(200, "");
     }
     let known = matches!(
@@ -90,7 +91,7 @@ pub async fn respond(
         "/debug/vars" => debug_vars(&inspect.facts()),
         "/members" => members(&inspect.facts()),
         "/downgrade/enabled" => Reply::text(200, inspect.facts().downgrade_enabled.to_string()),
-        _ => Checks::find(path).expect("known").run(inspect, &query).await,
+        _ => Checks::find(path).expect("the path was checked").run(inspect, &query).await,
     }
 }
 
@@ -130,9 +131,9 @@ fn members(facts: &Facts) -> Reply {
     Reply::json(&facts.members.iter().map(member).collect())
 }
 
-/// `/health`: alarms, then this member's disk, then the leader, then a read. Who asks for no word of lack of space, as a
-/// probe that restarts members does, gets none of either kind. Liveness probes also pass `serializable=true`, which ignores
-/// corruption of this member's own data: a restart does not repair it.
+/// `/health`: checks alarms, this member's data and disk, the leader, and a read, in that order. `exclude=NOSPACE`, as
+/// used by probes that restart members, ignores both the NOSPACE alarm and a full disk. Liveness probes also pass
+/// `serializable=true`, which ignores corruption of this member's own data, because a restart does not repair it.
 async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
     let serializable = query.get("serializable") == Some("true");
     let facts = inspect.facts();
@@ -178,7 +179,7 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
-    /// Shown only while the disk is full: etcd has no such check.
+    /// Listed only while the disk is full, because etcd has no such check.
     DiskSpace,
 }
 
@@ -204,7 +205,8 @@ impl Check {
             }
             Check::DataCorruption if inspect.facts().damaged => Err(DAMAGED.into()),
             Check::NonLearner if inspect.facts().is_learner => Err("not supported for learner".into()),
-            // Until then it does all that is asked of it. If all members' disks are full, somebody has to answer.
+            // The member serves all requests until its WAL runs out of space, so it stays ready until then. If the
+            // disks of all members are full, some member must still be reachable.
             Check::DiskSpace if inspect.facts().room == Room::None => Err(DISK_FULL.into()),
             Check::DataCorruption | Check::NonLearner | Check::DiskSpace => Ok(()),
             Check::SerializableRead => inspect.read(true).await,
@@ -213,7 +215,7 @@ impl Check {
     }
 }
 
-/// `/livez` and `/readyz`: all checks of a kind, or one of them by its own path.
+/// `/livez` and `/readyz`: either all checks of one kind, or a single check addressed by its own path.
 struct Checks {
     kind: &'static str,
     checks: &'static [Check],
@@ -275,7 +277,7 @@ impl Checks {
     }
 }
 
-/// The part of a URL behind the question mark. Names and values that matter here need no decoding.
+/// The query string of a URL. The names and values used here need no percent-decoding.
 struct Query<'a>(Vec<(&'a str, &'a str)>);
 
 impl<'a> Query<'a> {

@@ -1,4 +1,5 @@
-//! HTTP/1.0 and 1.1, for probes, scrapes and load balancers; and how they are told from HTTP/2 on the same port.
+//! HTTP/1.0 and HTTP/1.1 for probes, metric scrapes and load balancers, and their detection on a port that also serves
+//! HTTP/2.
 
 use std::convert::Infallible;
 use std::io;
@@ -24,16 +25,16 @@ use super::connection::{GRACE, Site};
 use super::socket::Stream;
 use crate::env::budget::{Account, Reservation};
 
-/// A client has so long for its first line, and as long again for the rest of that request's head.
+/// The timeout for a client's first line, and again for the rest of the first request's headers.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// And so long for each further one: scrapes come every few minutes, and keep their connection.
+/// The timeout for each later request. Scrapers reuse their connection and may send a request only every few minutes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// A first line that is longer is none of HTTP/2.
+/// A first line of this length or more is not an HTTP/2 preface.
 const FIRST_LINE_BYTES_MAX: usize = 1 << 10;
-/// The least that is charged for the buffer of a connection.
+/// The minimum that is charged to the memory budget for a connection's buffer.
 const BUFFER_BYTES_MIN: usize = 16 << 10;
 
-/// Reads the first line, and perhaps more. None when it does not come.
+/// Reads the first line, and possibly more. Returns `None` on timeout or if the connection closes.
 pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
     let mut input = BytesMut::with_capacity(FIRST_LINE_BYTES_MAX);
     let reading = async {
@@ -46,17 +47,19 @@ pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
     Some(input)
 }
 
-/// Whether a connection that begins so is for this module. A line of text that names no version is a wrong preface.
+/// Returns whether a connection that starts with `input` should be served as HTTP/1. A line of text without an HTTP
+/// version is treated as an invalid HTTP/2 preface.
 pub(super) fn is_spoken(input: &[u8]) -> bool {
     let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
     let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
     names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
 }
 
-/// Charges the budget for the buffer in which hyper collects the head of a request. Fails when the budget has no room for it.
+/// A reader that charges the memory budget for the buffer in which hyper collects request headers. Reads fail when the
+/// budget is exhausted.
 struct Charged<R> {
     reader: R,
-    /// Bytes that were read since the last request was handed on.
+    /// The number of bytes read since the last request was dispatched.
     head_bytes: Arc<AtomicUsize>,
     account: Arc<Account>,
     buffer: Reservation,
@@ -76,7 +79,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Charged<R> {
     }
 }
 
-/// Serves a connection of which `input` was read already.
+/// Serves a connection from which `input` has already been read.
 pub(super) async fn serve(
     io: Stream,
     input: BytesMut,
@@ -98,7 +101,7 @@ pub(super) async fn serve(
     let mut builder = Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).half_close(true);
     let mut connection = pin!(builder.serve_connection(io, service));
-    // An error here is a client that broke off or spoke something else: its own affair.
+    // An error here means that the client disconnected or used another protocol, which needs no handling.
     tokio::select! {
         biased;
         _ = connection.as_mut() => return,
@@ -118,7 +121,8 @@ mod tests {
 
     const REQUEST: &[u8] = b"GET /health HTTP/1.1\r\nhost: a\r\n\r\n";
 
-    /// When the connection ends if the client says these things, each after a pause of seconds, and how many answers came.
+    /// Sends each chunk after a pause of the given number of seconds. Returns the time in seconds at which the
+    /// connection closed, and the number of responses.
     async fn end_of(said: &[(u64, &[u8])]) -> (u64, usize) {
         let ((mut client, server), (_running, stop)) = (tokio::io::duplex(1 << 16), watch::channel(false));
         let (site, began) = (Arc::new(Site::new(Arc::new(StillClock::default()), None)), Instant::now());

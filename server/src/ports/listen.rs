@@ -1,10 +1,9 @@
-//! The connections that come in: HTTP/1 and HTTP/2 (prior knowledge) told apart by their
-//! first bytes, one task per connection, all ended in good order on request.
+//! The accept loop, shared by the client, metrics and peer ports. It distinguishes HTTP/1 from HTTP/2 (with prior
+//! knowledge) by the first bytes, runs one task per connection, and shuts all connections down gracefully on request.
 //!
-//! Shared by the client port, the metrics port and the port for other members.
-//!
-//! Each has a seat, so that files and members keep the descriptors that they need (see [`crate::env::files`]). Who finds none
-//! waits: one for each port with its connection, the others in the system's queue.
+//! Each connection holds a permit (`Seat`), so that enough file descriptors remain for data files and peers (see
+//! [`crate::env::files`]). When no permit is free, each port holds one accepted connection until a permit is released,
+//! and further connections wait in the kernel's listen backlog.
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,19 +30,19 @@ use crate::env::files::{self, Guests, Seat};
 use crate::service::Origin;
 use crate::service::inspect::Inspect;
 
-/// When the process is out of file descriptors, accepting again at once would spin.
+/// The pause after a failed accept. Retrying immediately would spin while the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Counts the bytes of a port.
+/// The byte counters of a port.
 #[derive(Clone)]
 pub struct Traffic {
-    /// Those that went out.
+    /// Bytes sent.
     pub sent: IntCounter,
-    /// Those that came in.
+    /// Bytes received.
     pub received: IntCounter,
 }
 
-/// Answers a request that is no gRPC call.
+/// Handles a plain HTTP request, that is, one that is not gRPC.
 pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface: Surface) -> Response<String> {
     let (method, uri) = (request.method(), request.uri());
     let reply = http::respond(inspect, surface, method.as_str(), uri.path(), uri.query()).await;
@@ -60,8 +59,8 @@ pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface:
     response
 }
 
-/// Serves every connection that comes in until `stop` turns true or its sender is gone; resolves when all
-/// connections have ended.
+/// Serves incoming connections until `stop` becomes true or its sender is dropped. Resolves when all connections have
+/// closed.
 pub async fn serve(
     port: Port,
     site: Arc<Site>,
@@ -136,25 +135,25 @@ async fn serve_one(
     if http1::is_spoken(&input) {
         return http1::serve(io, input, known, site, stop).await;
     }
-    // It ends its turns by itself. The runtime's budget would make hundreds of calls wait for nothing.
+    // The connection yields on its own. Tokio's cooperative budget would needlessly delay hundreds of RPCs.
     tokio::task::unconstrained(connection::resume(io, input, known, site, stop)).await;
 }
 
-/// Who is at the other end of a connection on the port for members, until it talks like one. Goes with each request.
+/// Records whether a connection on the peer port has identified itself as a member. Attached to each request.
 #[derive(Clone, Debug, Default)]
 pub struct Stranger {
     is_member: Arc<AtomicBool>,
 }
 
 impl Stranger {
-    /// It opened a stream, as only members do.
+    /// Marks the connection as a member's. Called when it opens a peer stream, which only members do.
     pub fn is_member(&self) {
         self.is_member.store(true, Ordering::Relaxed);
     }
 }
 
-/// Connections that may be cut for somebody who waits, the oldest first: clients with the wrong port must not keep members
-/// out.
+/// Unidentified connections on the peer port. The oldest is closed when another connection is waiting for a permit, so
+/// that clients that use the wrong port cannot lock members out.
 #[derive(Default)]
 struct Strangers(VecDeque<(Stranger, AbortHandle)>);
 
@@ -179,7 +178,7 @@ impl Strangers {
 struct Counted {
     stream: Stream,
     traffic: Option<Traffic>,
-    /// Free again when the descriptor is.
+    /// The connection permit, which is released together with the file descriptor.
     _seat: Seat,
 }
 

@@ -1,12 +1,15 @@
-//! What listens or dials: gRPC and plain HTTP on one port for clients, HTTP alone for metrics, and the streams between
-//! members (`peers`). Begin with `client`; a connection passes `socket`, `handshake` (with `tls`) and `listen`, and is
-//! served by `connection` or `http1`. A call finds its service by `routes`.
+//! Network listeners and outgoing connections: gRPC and plain HTTP on the client port, HTTP only on the metrics port,
+//! and the streams between members (`peers`).
 //!
-//! Two flavours with one face, [`Listeners`]: real sockets in production (`client`), and in simulation streams of
-//! bytes (`simulated`), without TLS and plain HTTP. Ports are taken first and served later, so that a
-//! port in use is found before anything is touched, and on sockets clients that come early wait instead of being refused.
+//! Start reading at `client`. An incoming connection passes through `socket`, `handshake` (with `tls`) and `listen`,
+//! and is then served by `connection` (HTTP/2) or `http1`. `routes` maps each RPC to its service.
 //!
-//! Imports `service` and `env`: ports see the member through the services alone.
+//! [`Listeners`] has two implementations with the same interface. Production builds use real sockets (`client`).
+//! Simulator builds use simulated byte streams (`simulated`), without TLS or plain HTTP. Real ports are bound first and
+//! served later. A port conflict is therefore detected before any data is modified, and early clients wait instead of
+//! being refused.
+//!
+//! This module imports `service` and `env`. It accesses the member only through the services.
 
 #[cfg(not(madsim))]
 mod browsers;

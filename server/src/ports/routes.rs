@@ -1,4 +1,4 @@
-//! Which service answers a client's call. Any `:authority` will do: Go clients send odd ones.
+//! Routes a client RPC to its service. Any `:authority` is accepted, because Go clients send unusual ones.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::generated;
 use crate::service::call::Route;
 use crate::service::{Services, short_way};
 
-/// No method has a longer path, and no more of one is quoted.
+/// No method path is longer than this. Longer paths are truncated in error messages.
 const PATH_BYTES_MAX: usize = 256;
 
 pub(super) struct ClientRoutes(Arc<Services>);
@@ -36,7 +36,7 @@ impl Router for ClientRoutes {
         let Some((service, _)) = path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) else {
             return Route::Refused(Status::unimplemented(format!("malformed method name: {path:?}")));
         };
-        // The connection has seen to the size.
+        // The connection has already enforced the message size limit.
         macro_rules! to {
             ($server:ident, $service:ident) => {
                 generated::unary(

@@ -1,7 +1,8 @@
-//! The client port in simulation: the network's byte streams, served as sockets are. No TLS, no plain HTTP.
+//! The client port in the simulator. It serves the byte streams of the simulated network in the same way as sockets,
+//! without TLS or plain HTTP.
 //!
-//! Clients that come before the member serves are refused, where a socket lets them wait: what scenarios claim about latencies
-//! and errors does not count the time of a start.
+//! Clients that connect before the member is serving are refused, whereas a real socket would let them wait. This keeps
+//! startup time out of the scenarios' expectations about latencies and errors.
 
 use std::io;
 use std::sync::Arc;
@@ -15,16 +16,16 @@ use crate::env::{Accepted, Env, Network};
 use crate::service::inspect::Inspect;
 use crate::service::{Origin, Services};
 
-/// Nobody else has a port of a simulated machine.
+/// Binding cannot fail, because no other process uses the ports of a simulated machine.
 pub type BindError = std::convert::Infallible;
 
-/// Addresses to serve.
+/// The addresses to serve.
 pub struct Listeners {
     clients: Vec<String>,
     network: Arc<dyn Network>,
 }
 
-/// The ports are taken when they are served.
+/// Records the addresses. The ports are bound only when serving starts.
 pub async fn bind(config: &Config, env: &Env) -> Result<Listeners, BindError> {
     Ok(Listeners { clients: config.listen_client_urls.clone(), network: env.network.clone() })
 }
@@ -33,12 +34,12 @@ impl Listeners {
     /// There are no metrics ports in simulation.
     pub fn serve_metrics(&mut self, _: Arc<dyn Inspect>) {}
 
-    /// Serves clients until the member drains, and their connections have ended.
+    /// Serves clients until the member starts draining and all connections have closed.
     pub async fn serve(self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
         let site = Arc::new(Site::for_clients(services));
         let stop = watch::Sender::new(false);
         let ports: Option<Vec<_>> = self.clients.iter().map(|url| self.network.listen(url)).collect();
-        let ports = ports.ok_or_else(|| io::Error::other("in simulation the network has to give the ports"))?;
+        let ports = ports.ok_or_else(|| io::Error::other("the simulated network did not provide the client ports"))?;
         let ports = ports.into_iter().map(|mut port| stream::poll_fn(move |cx| port.poll_recv(cx)));
         let serve = |Accepted { io, name }| {
             let (site, stop) = (site.clone(), stop.subscribe());

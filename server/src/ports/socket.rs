@@ -1,4 +1,4 @@
-//! Listening sockets, on the network or in the file system, and whether TLS is spoken on each.
+//! Listening TCP and Unix sockets, and whether each accepts TLS, plaintext or both.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -15,21 +15,21 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener};
 use super::tls::Tls;
 use crate::config::url::Url;
 
-/// Connections waiting to be accepted.
+/// The length of the listen backlog.
 const BACKLOG: u32 = 4096;
-/// A connection that says nothing is asked so often whether anybody is there: a machine that lost its power does not hang
-/// up. As etcd's.
+/// The TCP keep-alive interval, which is the same as etcd's. It detects machines that lost power without closing their
+/// connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// A connection of any kind.
 pub type Stream = Box<dyn Duplex>;
 
-/// A socket that is taken. One that is named with both schemes serves both.
+/// A bound socket. If its address is configured with both a TLS and a plaintext scheme, it serves both.
 pub struct Port {
     socket: Socket,
-    /// Who does not begin with TLS is served.
+    /// Whether plaintext connections are accepted.
     pub takes_plain: bool,
-    /// For who does.
+    /// The configuration for TLS connections, if they are accepted.
     pub tls: Option<Tls>,
 }
 
@@ -39,7 +39,7 @@ enum Socket {
 }
 
 impl Port {
-    /// Takes the sockets of `urls`, which came from `flag`: all, or none.
+    /// Binds the sockets for `urls`. If one fails, none stays bound. `flag` names the source of the URLs in errors.
     pub fn bind_all(
         urls: &[String],
         flag: &'static str,
@@ -62,14 +62,14 @@ impl Port {
                 }
             };
             match url.is_tls {
-                true => port.tls = Some(tls.expect("the flags have seen to a certificate").clone()),
+                true => port.tls = Some(tls.expect("flag validation requires a certificate for TLS URLs").clone()),
                 false => port.takes_plain = true,
             }
         }
         Ok(ports.into_values().collect())
     }
 
-    /// Where it is on the network (a port 0 is resolved here).
+    /// Returns the local TCP address, with port 0 resolved to the actual port.
     pub fn address(&self) -> Option<SocketAddr> {
         match &self.socket {
             Socket::Tcp(listener) => listener.local_addr().ok(),
@@ -77,7 +77,7 @@ impl Port {
         }
     }
 
-    /// The next connection, and from where on the network it comes.
+    /// Accepts the next connection, and returns it with its remote address if it is a TCP connection.
     pub async fn accept(&self) -> io::Result<(Stream, Option<SocketAddr>)> {
         match &self.socket {
             Socket::Tcp(listener) => {
@@ -90,8 +90,9 @@ impl Port {
     }
 }
 
-/// The socket of an earlier process makes room; one that is served, or any other file, does not.
-#[allow(clippy::disallowed_methods, reason = "a socket is none of the member's data")]
+/// Binds a Unix socket, replacing a stale socket left by an earlier process. A live socket or any other kind of file is
+/// left in place.
+#[allow(clippy::disallowed_methods, reason = "a socket file is not part of the member's data")]
 fn bind_unix(path: &str) -> io::Result<UnixListener> {
     let is_socket = std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket());
     if is_socket && UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
@@ -106,7 +107,7 @@ fn bind_tcp(place: &str, reuse_port: bool) -> io::Result<TcpListener> {
         if address.ip().is_unspecified() && address.is_ipv6() {
             socket2::SockRef::from(&socket).set_only_v6(false)?;
         }
-        // Connections that come in have it from here.
+        // Accepted connections inherit this setting.
         let alive = TcpKeepalive::new().with_time(KEEP_ALIVE).with_interval(KEEP_ALIVE);
         socket2::SockRef::from(&socket).set_tcp_keepalive(&alive)?;
         socket.set_reuseaddr(true)?;
@@ -121,14 +122,14 @@ fn bind_tcp(place: &str, reuse_port: bool) -> io::Result<TcpListener> {
     if address.ip() != Ipv4Addr::UNSPECIFIED {
         return listen_at(address);
     }
-    // "Everywhere" means that of IPv6 too, as for programs written in Go.
+    // As in Go programs, `0.0.0.0` also listens on all IPv6 addresses.
     match listen_at(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port())) {
         Err(error) if error.kind() != io::ErrorKind::AddrInUse => listen_at(address),
         listening => listening,
     }
 }
 
-/// The address of a checked `HOST:PORT`, where HOST is an address or `localhost`.
+/// Parses a validated `HOST:PORT`, where HOST is an IP address or `localhost`.
 fn address(host: &str) -> io::Result<SocketAddr> {
     if let Some(port) = host.strip_prefix("localhost:") {
         let port = port.parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "not a port"))?;
@@ -137,16 +138,16 @@ fn address(host: &str) -> io::Result<SocketAddr> {
     host.parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "not IP:PORT"))
 }
 
-/// Why a port could not be taken. Says what to do.
+/// The reason why a port could not be bound. Its message says how to fix the problem.
 #[derive(Debug)]
 pub enum BindError {
-    /// The system does not give the socket.
+    /// The operating system could not bind the socket.
     Socket {
-        /// Which.
+        /// The URL to listen on.
         url: String,
-        /// Who named it.
+        /// The flag that specified the URL.
         flag: &'static str,
-        /// Why not.
+        /// The underlying error.
         error: io::Error,
     },
     /// Certificates, keys or cipher suites cannot be used.
@@ -171,7 +172,7 @@ impl std::fmt::Display for BindError {
                 write!(f, "this machine does not have that address: choose another with --{flag}")
             }
             io::ErrorKind::PermissionDenied => {
-                write!(f, "choose a port above 1023 with --{flag}, or give the process the right to use this one")
+                write!(f, "choose a port above 1023 with --{flag}, or give the process permission to bind this one")
             }
             _ => write!(f, "check --{flag}"),
         }

@@ -1,4 +1,4 @@
-//! Request in, reply out, as one table per path.
+//! Tests of the HTTP endpoints, with one table of requests and expected responses per path.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

@@ -1,4 +1,5 @@
-//! The port for other members: their streams, and `/version` and `/members` for whoever asks.
+//! The peer port. It receives the streams of other members, and serves `/version`, `/members` and `/downgrade/enabled`
+//! over plain HTTP.
 #![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
 use std::sync::{Arc, Mutex, OnceLock};
@@ -29,15 +30,15 @@ use crate::ports::listen::{Stranger, plain};
 use crate::service::call::{Encoded, Piece, Route};
 use crate::service::inspect::Inspect;
 
-/// A batch of entries, or one record of the largest size, with room to spare.
+/// The maximum message size. It is well above a batch of entries or one record of the maximum size.
 const FRAME_BYTES_MAX: usize = 512 << 20;
-/// Streams open at once on one connection of a member; it uses one.
+/// The maximum number of concurrent streams on a peer connection. A member needs only one long-lived stream.
 const STREAMS_MAX: u32 = 64;
-/// A silent member is asked whether it lives, so that its dead connections do not stay.
+/// Silent peers are pinged at this interval, so that dead connections are closed.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
-/// What a member may send on a stream without waiting.
+/// The flow-control window of a peer stream.
 const WINDOW_BYTES: u32 = 4 << 20;
-/// One refusal is logged this often.
+/// At most one rejected stream is logged per interval.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The first fields of an envelope. Decoding them skips the rest.
@@ -51,7 +52,7 @@ struct Address {
     to: u64,
 }
 
-/// Whom the port receives for, from the start on.
+/// The identity and inbox of the local member, which are available once it has started.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
     pub(super) me: NodeId,
@@ -59,8 +60,8 @@ pub(super) struct Own {
     pub(super) inbox: Sender<Inbound>,
 }
 
-/// Takes the streams of other members. Before the start it says that it is too early: who founds a cluster asks the
-/// others, who may be about to do the same.
+/// Receives the streams of other members. It responds with `Unavailable` until the member has started. The port must
+/// respond that early because a bootstrapping member queries its peers, which may be bootstrapping too.
 pub(super) struct Receiver {
     own: Arc<OnceLock<Own>>,
     metrics: PeerMetrics,
@@ -77,7 +78,7 @@ impl Receiver {
         self.own.get().ok_or_else(|| Status::unavailable("the member has not started yet"))
     }
 
-    /// Who sent this, if it is for us.
+    /// Checks that the envelope is addressed to this cluster and member, and returns its sender.
     fn check(own: &Own, envelope: &Bytes) -> Result<NodeId, Status> {
         let Own { me, cluster, .. } = own;
         let address = Address::decode(&envelope[..]).map_err(|e| Status::invalid_argument(e.to_string()))?;
@@ -135,7 +136,7 @@ impl Receiver {
         }
     }
 
-    /// A stream without the generated service, which would copy every message twice more.
+    /// Handles a stream without the generated service, which would make two more copies of every message.
     fn stream_route(self: Arc<Self>) -> Route {
         Route::Stream(Box::new(|requests| {
             let decoded = |bytes| Frame::decode(bytes).map_err(|error| Status::internal(error.to_string()));
@@ -167,14 +168,14 @@ impl Peer for Receiver {
         Ok(tonic::Response::new(Frame { envelope }))
     }
 
-    /// The router takes [`Receiver::stream_route`] in its place.
+    /// The router uses [`Receiver::stream_route`] instead of this method.
     async fn stream(&self, request: tonic::Request<Streaming<Frame>>) -> Result<tonic::Response<StreamEnd>, Status> {
         self.receive_until_stop(request.into_inner()).await?;
         Ok(tonic::Response::new(StreamEnd {}))
     }
 }
 
-/// What the peer port serves.
+/// Builds the routes, HTTP endpoints and limits of the peer port.
 pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> Site {
     let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(PeerPages(inspect))));
     site.router = Some(Box::new(Arc::new(receiver)));
@@ -206,7 +207,7 @@ impl Router for Arc<Receiver> {
                 headers,
                 visitor,
             ),
-            // A client that was given the wrong port deserves a hint.
+            // Give a hint to a client that was configured with the wrong port.
             None => {
                 Route::Refused(Status::unimplemented("this port is for members of the cluster: use the client URL"))
             }

@@ -1,4 +1,5 @@
-//! What waits to be sent on one lane: bounded in messages and bytes, filled by anybody, drained by one stream.
+//! The send queue of one lane. It is bounded in messages and in bytes, has many producers, and is drained by one
+//! stream.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -11,7 +12,7 @@ use futures_core::Stream;
 
 use crate::env::queue::Limits;
 
-/// The messages that wait on one lane.
+/// The messages waiting to be sent on one lane.
 #[derive(Debug)]
 pub(super) struct Queue {
     limits: Limits,
@@ -22,19 +23,19 @@ pub(super) struct Queue {
 struct Waiting {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    /// A message was refused, and none has been taken since.
+    /// Whether a message has been dropped since the last one was dequeued.
     overflowed: bool,
     drain: Option<Waker>,
 }
 
-/// What became of a message.
+/// The result of queueing a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Push {
-    /// It waits.
+    /// The message was queued.
     Queued,
-    /// There was no room; the first such refusal since the queue last moved.
+    /// The queue was full. This is the first message dropped since the queue last made progress.
     FirstDropped,
-    /// There was no room, again.
+    /// The queue was full, and an earlier message has already been dropped.
     Dropped,
 }
 
@@ -47,7 +48,7 @@ impl Queue {
         self.waiting.lock().expect("not poisoned")
     }
 
-    /// Queues one message. A message larger than the whole queue still goes when it is alone.
+    /// Queues one message. A message that exceeds the byte limit is still accepted if the queue is empty.
     pub(super) fn push(&self, frame: Bytes) -> Push {
         let mut waiting = self.waiting();
         if !self.limits.has_room(waiting.frames.len(), waiting.bytes, frame.len()) {
@@ -64,7 +65,7 @@ impl Queue {
         Push::Queued
     }
 
-    /// Forgets everything that waits.
+    /// Drops all queued messages.
     pub(super) fn clear(&self) {
         let mut waiting = self.waiting();
         waiting.frames.clear();
@@ -72,13 +73,14 @@ impl Queue {
         waiting.overflowed = false;
     }
 
-    /// The stream that drains it. One at a time: an older one falls silent.
+    /// Returns a stream that drains the queue. Use one at a time, because only the stream that was polled last is
+    /// woken.
     pub(super) fn drain(self: &Arc<Self>) -> Drain {
         Drain { queue: Arc::clone(self) }
     }
 }
 
-/// Hands out what waits, in order.
+/// A stream that yields the queued messages in order.
 pub(super) struct Drain {
     queue: Arc<Queue>,
 }

@@ -1,11 +1,11 @@
-//! The way to one member: two lanes, each a queue, a connection of its own and one stream that never ends.
+//! The outgoing link to one member. It has two lanes, each with its own queue, connection and long-lived stream.
 //!
-//! Two connections, because a heartbeat behind megabytes of entries would be late whatever HTTP/2 promises: both
-//! share one TCP stream otherwise. A lane that breaks forgets what waits (Raft sends again), tells the member, and
-//! connects anew: at once the first time, then with growing pauses.
+//! The lanes use separate connections because HTTP/2 streams on one connection share a TCP stream, in which a heartbeat
+//! would be delayed behind megabytes of entries. When a lane fails, it drops its queued messages (Raft resends them),
+//! notifies the local member and reconnects: immediately the first time, and then with exponential backoff.
 //!
-//! When that first attempt is *refused*, nobody listens there any more: the peer's process is gone, and the member is
-//! told so ([`Inbound::Reset`]). An attempt that succeeds, or stays without an answer, says nothing of the kind.
+//! If that first attempt is *refused*, nothing is listening at the address, so the peer's process has exited. The lane
+//! reports this as [`Inbound::Reset`]. An attempt that succeeds or times out allows no such conclusion.
 #![allow(clippy::disallowed_methods, reason = "this is where the real clocks are read")]
 
 use std::convert::Infallible;
@@ -33,7 +33,7 @@ use crate::ports::tls::Tls;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A silent connection is asked whether it lives, and given up when it does not answer.
+/// An idle connection is pinged, and closed if the ping times out.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(2);
@@ -50,7 +50,7 @@ pub(super) struct Link {
     lanes: [JoinHandle<()>; 2],
     inbox: Sender<Inbound>,
     counters: PeerOut,
-    /// Lanes with an open stream.
+    /// The number of lanes with an open stream.
     open: Arc<AtomicUsize>,
 }
 
@@ -74,7 +74,7 @@ impl Link {
         Link { peer, urgent, bulk, lanes, inbox, counters, open }
     }
 
-    /// A stream is open.
+    /// Returns whether at least one lane has an open stream.
     pub(super) fn is_up(&self) -> bool {
         0 < self.open.load(Ordering::Relaxed)
     }
@@ -90,10 +90,10 @@ impl Link {
             Push::FirstDropped => {
                 self.counters.failures.inc();
                 if kind == MessageKind::Append {
-                    // All of it will be sent again: what waits would only take the place of that.
+                    // Raft will resend all of these entries, so the queued messages would only delay the resent ones.
                     queue.clear();
                 }
-                // When even the inbox is full, the next refusal after the queue has moved tells it.
+                // If the inbox is full too, the next drop after the queue has made progress reports the failure.
                 let _ = self.inbox.try_send(Inbound::Down { peer: self.peer.id });
             }
             Push::Dropped => self.counters.failures.inc(),
@@ -116,7 +116,7 @@ struct Lane {
     queue: Arc<Queue>,
     inbox: Sender<Inbound>,
     counters: PeerOut,
-    /// Lanes of this link that are up.
+    /// The number of this link's lanes that are up.
     open: Arc<AtomicUsize>,
 }
 
@@ -124,9 +124,9 @@ struct Lane {
 struct Broken {
     /// How long the connection was up, if it ever was.
     lived: Option<Duration>,
-    /// Nobody listens there.
+    /// The connection was refused.
     refused: bool,
-    /// Somebody else does.
+    /// The address belongs to a different member or cluster.
     mistaken: bool,
     reason: String,
 }
@@ -142,14 +142,16 @@ impl Lane {
         let mut urls = self.peer.urls.iter().cycle();
         let Some(mut url) = urls.next() else { return };
         let mut pause = PAUSE_MIN;
-        // Once for who is not there, and once for who is and cannot be talked to, as for its certificate.
+        // Log once if the peer is unreachable for another reason, such as a bad certificate, and once if it refuses the
+        // connection.
         let mut reported = [false; 2];
-        // The connection was up before this attempt.
+        // Whether the connection was up before this attempt.
         let mut was_up = false;
         loop {
             let Broken { lived, refused, mistaken, reason } = self.stream(url).await;
             let peer = self.peer.id;
-            // One that breaks at once is none: a process that boots takes connections, and ends the streams.
+            // A connection that fails immediately does not count as established, because a starting process accepts
+            // connections but ends their streams.
             let held = !mistaken && lived.is_some_and(|lived| PAUSE_MIN <= lived);
             if held {
                 pause = PAUSE_MIN;
@@ -168,14 +170,14 @@ impl Lane {
             if !held {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
-                let next = urls.next().expect("it has no end");
+                let next = urls.next().expect("the URL cycle is endless");
                 was_up &= next == url;
                 url = next;
             }
         }
     }
 
-    /// Sends until something breaks.
+    /// Connects and sends queued messages until the stream fails.
     async fn stream(&self, url: &str) -> Broken {
         let tune = |endpoint: Endpoint| {
             endpoint
@@ -201,7 +203,7 @@ impl Lane {
         };
         let (mistaken, reason) = match ended {
             Ok(_) => (false, "the peer ended the stream".to_owned()),
-            // With the first message it learns that this is not for it.
+            // The receiver detects a cluster or member ID mismatch on the first message.
             Err(status) => {
                 (status.code() == Code::FailedPrecondition, format!("{:?}: {}", status.code(), said(&status)))
             }
@@ -209,7 +211,8 @@ impl Lane {
         Broken { lived: Some(connected.elapsed()), refused: false, mistaken, reason }
     }
 
-    /// Measures round trips. The port of every build refuses a client's call at once, and troubles its member no further.
+    /// Measures round-trip times. The peer port of every release rejects a client RPC immediately, without involving
+    /// its member.
     async fn measure(&self, channel: Channel) -> Infallible {
         let mut client = HealthClient::new(channel);
         loop {
@@ -226,7 +229,7 @@ impl Lane {
     }
 }
 
-/// Asks whoever listens at `url`, on a connection of its own.
+/// Sends a peer RPC to the member that listens at `url`, on a new connection.
 pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<Bytes, String> {
     let channel =
         dial(url, tls, |endpoint| endpoint.connect_timeout(CONNECT_TIMEOUT)).await.map_err(|error| chain(&error))?;
@@ -234,7 +237,7 @@ pub(super) async fn ask(url: &str, tls: Option<&Tls>, bytes: Bytes) -> Result<By
     answered.map(|answer| answer.into_inner().envelope).map_err(|status| said(&status))
 }
 
-/// A peer is active while any lane to it is up, however that ends.
+/// A guard that marks the peer as active while any lane to it is up, regardless of how the lane ends.
 struct Open<'a>(&'a Lane);
 
 impl Open<'_> {
@@ -256,7 +259,7 @@ impl Drop for Open<'_> {
     }
 }
 
-/// Whether a connection was refused: the machine is there, and nobody listens.
+/// Returns whether the connection was refused, which means that the machine is reachable but nothing is listening.
 fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
     let mut cause = Some(error);
     while let Some(error) = cause {
@@ -268,7 +271,7 @@ fn is_refusal(error: &(dyn std::error::Error + 'static)) -> bool {
     false
 }
 
-/// An error with its causes: tonic's own text is only "transport error".
+/// Formats an error with its chain of causes, because tonic's own message is only "transport error".
 fn chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
@@ -282,7 +285,7 @@ fn chain(error: &dyn std::error::Error) -> String {
     text
 }
 
-/// What the other member has said, or why it has said nothing.
+/// Returns the peer's error message, or the transport error if the peer did not respond.
 fn said(status: &tonic::Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), chain)
 }

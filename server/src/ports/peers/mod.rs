@@ -1,4 +1,5 @@
-//! Messages between members over long-lived gRPC streams: one `Link` out per member, one port in.
+//! The peer transport. Members exchange messages over long-lived gRPC streams: one outgoing `Link` per peer, and the
+//! peer port for incoming streams.
 
 mod inbound;
 mod lane;
@@ -27,8 +28,8 @@ use crate::service::inspect::Inspect;
 use inbound::{Own, Receiver};
 use link::Link;
 
-/// The network of one process with one member. Its ports are taken when it is made, and served from
-/// [`Network::start`] on.
+/// The real peer network of a process that runs one member. Its ports are bound on creation, and served from the first
+/// call of [`Network::start`] or [`Network::query`].
 pub struct RealNetwork {
     state: Mutex<State>,
     tls: Option<Tls>,
@@ -46,7 +47,7 @@ struct State {
 }
 
 impl RealNetwork {
-    /// Takes the ports for members, or none. Must be called inside the runtime that will serve them.
+    /// Binds all peer ports. If one fails, none stays bound. Must be called inside the runtime that will serve them.
     pub fn bind(config: &Config) -> Result<RealNetwork, BindError> {
         let urls = &config.listen_peer_urls;
         let tls = config.peer_tls.as_ref().map(|tls| Tls::open(tls, urls)).transpose().map_err(BindError::Tls)?;
@@ -61,19 +62,19 @@ impl RealNetwork {
         })
     }
 
-    /// Where it listens, until it has started.
+    /// Returns the listening addresses. The list is empty once the ports are being served.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.state().listeners.iter().filter_map(Port::address).collect()
     }
 
-    /// Shows `member` on the peer port, and the network's counters among the member's.
+    /// Serves the HTTP endpoints of `member` on the peer port, and registers the network's metrics with the member's.
     pub fn show(&self, member: Arc<dyn Inspect>) {
         self.metrics.show_in(member.metrics());
         self.tls.iter().for_each(|tls| tls.show_in(member.metrics(), "peer"));
         assert!(self.inspect.set(member).is_ok(), "one network serves one member");
     }
 
-    /// Ends all streams, in and out.
+    /// Closes all incoming and outgoing streams.
     pub fn stop(&self) {
         self.stop.send_replace(true);
         let mut state = self.state();
@@ -81,7 +82,7 @@ impl RealNetwork {
         state.links.clear();
     }
 
-    /// Serves the ports, from the first question or the start on.
+    /// Starts serving the ports, unless they are already served. Called by the first query or by `start`.
     fn open(&self) {
         let listeners = std::mem::take(&mut self.state().listeners);
         if listeners.is_empty() {
@@ -143,7 +144,7 @@ impl Network for RealNetwork {
                 link::ask(&url, tls.as_ref(), bytes).await
             };
             let asked = tokio::time::timeout(QUERY_TIMEOUT, ask);
-            asked.await.unwrap_or_else(|_| Err(format!("no answer within {QUERY_TIMEOUT:?}")))
+            asked.await.unwrap_or_else(|_| Err(format!("no response within {QUERY_TIMEOUT:?}")))
         })
     }
 

@@ -1,4 +1,4 @@
-//! Real sockets on loopback.
+//! Tests of the peer transport over real loopback sockets.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a certificate says. Whether to believe it is decided in `trust`.
+//! Parses certificates and reads their fields. `trust` decides whether a certificate is accepted.
 
 use std::net::IpAddr;
 
@@ -8,15 +8,15 @@ use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use super::reload;
 
-/// The certificates of a PEM file: at least one, and all can be parsed.
+/// Reads the certificates of a PEM file. Fails unless there is at least one and all of them can be parsed.
 pub fn read_all(path: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&reload::read(path)?).collect();
-    let all = all.map_err(|_| format!("{path} is cut short, or damaged: it is no PEM"))?;
+    let all = all.map_err(|_| format!("{path} is cut short or corrupt: it is not valid PEM"))?;
     all.iter().try_for_each(|der| parse(der).map(drop)).map_err(|error| format!("{path}: {error}"))?;
     if all.is_empty() { Err(format!("{path} holds no certificate (-----BEGIN CERTIFICATE-----)")) } else { Ok(all) }
 }
 
-/// Its fields.
+/// Parses a DER-encoded certificate.
 pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     match X509Certificate::from_der(der) {
         Ok(([], certificate)) => Ok(certificate),
@@ -24,28 +24,28 @@ pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, String> {
     }
 }
 
-/// Whether its time has begun, and not ended.
+/// Returns whether `now` is within the certificate's validity period.
 pub fn is_current(certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
     let validity = certificate.validity();
     (validity.not_before.timestamp()..=validity.not_after.timestamp()).contains(&(now.as_secs() as i64))
 }
 
-/// Of several, the last counts, as in Go.
+/// Returns the subject's common name. If there are several, the last one is used, as in Go.
 pub fn common_name<'a>(certificate: &'a X509Certificate<'_>) -> Option<&'a str> {
     certificate.subject().iter_common_name().last()?.as_str().ok()
 }
 
-/// The hosts to which a certificate is made out: its subject's alternative names.
+/// The hosts that a certificate is issued for: its subject alternative names (SANs).
 #[derive(Debug, Default)]
 pub struct Hosts {
-    /// By address.
+    /// The IP addresses.
     pub addresses: Vec<IpAddr>,
-    /// By name, in lower case. The first label may be `*`.
+    /// The DNS names, in lowercase. The first label may be `*`.
     pub names: Vec<String>,
 }
 
 impl Hosts {
-    /// Those of `certificate`.
+    /// Returns the SANs of `certificate`.
     pub fn of(certificate: &X509Certificate<'_>) -> Hosts {
         let mut hosts = Hosts::default();
         for name in certificate.subject_alternative_name().ok().flatten().iter().flat_map(|it| &it.value.general_names)
@@ -63,7 +63,7 @@ impl Hosts {
         hosts
     }
 
-    /// Whether this name or address is among them. A wildcard stands for one label.
+    /// Returns whether a host name or IP address matches one of the SANs. A wildcard matches exactly one label.
     pub fn contain(&self, host: &str) -> bool {
         if let Ok(address) = host.parse::<IpAddr>() {
             return self.addresses.contains(&address.to_canonical());
@@ -74,7 +74,7 @@ impl Hosts {
     }
 }
 
-/// The one way to write a host's name.
+/// Normalizes a host name to lowercase without a trailing dot.
 pub fn plain(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }

@@ -1,13 +1,13 @@
-//! Whether a certificate leads to a trusted CA, by Go's rules.
+//! Verifies that a certificate chains to a trusted CA, following Go's rules.
 //!
-//! Building and verifying chains is webpki's business. Go takes certificates that webpki does not, and so do we:
+//! webpki builds and verifies the chains. Like Go, this module also accepts some certificates that webpki rejects:
+//! - a certificate that is itself in the CA file, as when a single self-signed certificate is used for everything;
+//! - an X.509 version 1 certificate, which `openssl x509 -req` creates unless it is given extensions. It must be signed
+//!   directly by a CA in the file;
+//! - a certificate with the extended key usage "any".
 //!
-//! - one that stands in the CA file itself, as when a single self-signed certificate serves for everything;
-//! - one of X.509 version 1, which `openssl x509 -req` makes unless it is given extensions. A CA in the file must have signed it;
-//! - one for "any" purpose.
-//!
-//! And where webpki takes a CA in the file at its word, Go holds it to what it says of itself: that it may sign, for which purpose,
-//! through how many others, and until when.
+//! webpki trusts a CA in the file unconditionally. Like Go, this module also enforces that CA's own constraints: its
+//! permission to sign certificates, extended key usage, path length and validity period.
 
 use std::cell::Cell;
 
@@ -23,29 +23,30 @@ use super::revoked::Revoked;
 
 const UNKNOWN: &str = "it is signed by an unknown authority";
 
-/// As what a certificate is shown.
+/// The role in which a certificate is presented.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     Client,
     Server,
 }
 
-/// What a certificate is held against.
+/// The inputs against which a certificate is verified.
 pub struct Rules<'a> {
-    /// The CA file.
+    /// The certificates of the CA file.
     pub trusted: &'a [CertificateDer<'a>],
     /// The revocation lists.
     pub revoked: &'a Revoked,
-    /// The signatures that count.
+    /// The accepted signature algorithms.
     pub algorithms: &'a [&'a dyn SignatureVerificationAlgorithm],
-    /// As what it is shown,
+    /// The role in which the certificate is presented.
     pub role: Role,
-    /// and when.
+    /// The time of the verification.
     pub now: UnixTime,
 }
 
 impl Rules<'_> {
-    /// Judges `der`, which came with `others`. The error is for an operator.
+    /// Verifies `der`, which was presented with the intermediate certificates `others`. The error is a message for
+    /// operators.
     pub fn verify(&self, der: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), String> {
         let shown = certificate::parse(der)?;
         self.holds(&shown).map_err(|why| format!("it {why}"))?;
@@ -53,7 +54,7 @@ impl Rules<'_> {
             return Ok(());
         }
         let cas: Vec<_> = self.trusted.iter().filter_map(|der| Some((der, certificate::parse(der).ok()?))).collect();
-        // Of a CA that was renewed, the file may hold several certificates: one that may sign is enough.
+        // The file may contain several certificates of a renewed CA. It is enough that one of them may sign.
         let any_may_sign = |is_issuer: &dyn Fn(&CertificateDer<'_>, &X509Certificate<'_>) -> bool, below| {
             cas.iter().filter(|(der, ca)| is_issuer(der, ca)).map(|(_, ca)| self.may_sign(ca, below)).reduce(Result::or)
         };
@@ -66,7 +67,9 @@ impl Rules<'_> {
                 },
                 0,
             )
-            .unwrap_or_else(|| Err(format!("{UNKNOWN}: the issuer of one of version 1 must be in the CA file")));
+            .unwrap_or_else(|| {
+                Err(format!("{UNKNOWN}: the issuer of an X.509 v1 certificate must be in the CA file"))
+            });
         }
         let anchors: Vec<_> = cas.iter().filter_map(|(der, _)| anchor_from_trusted_cert(der).ok()).collect();
         let may_all_sign = |path: &VerifiedPath<'_>| {
@@ -93,13 +96,15 @@ impl Rules<'_> {
         verified.map_err(|error| {
             objection.take().unwrap_or_else(|| match error {
                 webpki::Error::UnknownIssuer => UNKNOWN.to_owned(),
-                webpki::Error::CaUsedAsEndEntity => "it says CA:TRUE, and is not in the CA file".to_owned(),
+                webpki::Error::CaUsedAsEndEntity => {
+                    "it is a CA certificate (CA:TRUE) and is not in the CA file".to_owned()
+                }
                 error => format!("its chain is not valid: {error}"),
             })
         })
     }
 
-    /// What is asked of each certificate of a chain.
+    /// Checks what every certificate in a chain must satisfy: validity period, revocation and extended key usage.
     fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         if !is_current(certificate, self.now) {
             let validity = certificate.validity();
@@ -119,7 +124,7 @@ impl Rules<'_> {
         }
     }
 
-    /// And of a CA with so many others `below` it.
+    /// Checks that `ca` may sign certificates when there are `below` intermediate CAs under it in the chain.
     fn may_sign(&self, ca: &X509Certificate<'_>, below: u32) -> Result<(), String> {
         let is_ca = match ca.basic_constraints() {
             Ok(Some(it)) => it.value.ca && it.value.path_len_constraint.is_none_or(|most| below <= most),
@@ -130,13 +135,13 @@ impl Rules<'_> {
         let judged = if is_ca && signs {
             self.holds(ca)
         } else {
-            Err("may not sign it, by its basic constraints or key usage".into())
+            Err("may not sign it, according to its basic constraints or key usage".into())
         };
         judged.map_err(|why| format!("{} {why}", ca.subject()))
     }
 }
 
-/// Leaves purposes to [`Rules::holds`].
+/// Accepts any extended key usage, which [`Rules::holds`] checks instead.
 struct AnyPurpose;
 
 impl ExtendedKeyUsageValidator for AnyPurpose {
@@ -145,7 +150,7 @@ impl ExtendedKeyUsageValidator for AnyPurpose {
     }
 }
 
-/// Whether the key of `signer` made this signature, by one of these algorithms.
+/// Returns whether the key of `signer` produced this signature with one of these algorithms.
 pub fn has_signed(
     signer: &X509Certificate<'_>,
     algorithms: &[&dyn SignatureVerificationAlgorithm],

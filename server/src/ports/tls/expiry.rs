@@ -1,4 +1,5 @@
-//! When the certificates in use expire, as a metric. Each scrape looks at what is loaded, so it follows reloads.
+//! The metric for the expiry time of the certificates in use. Each scrape reads the loaded certificates, so the metric
+//! reflects reloads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +43,8 @@ impl File {
     }
 }
 
-/// When the first of `certificates` expires, in seconds since 1970. One that was renewed with the same subject and key is ignored.
+/// Returns the earliest expiry time of `certificates`, in seconds since the Unix epoch. A certificate that has been
+/// renewed with the same subject and key is ignored.
 fn first_expiry(certificates: &[CertificateDer<'_>]) -> Option<i64> {
     let mut newest = BTreeMap::new();
     for parsed in certificates.iter().filter_map(|der| certificate::parse(der).ok()) {

@@ -1,4 +1,4 @@
-//! The certificate that this member shows, with its key.
+//! The certificate that this member presents, and its private key.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::certificate;
 use super::reload::{self, Followed};
 use crate::config::tls::KeyFiles;
 
-/// What these files hold, now and after each change.
+/// Loads the certificate and key, and reloads them whenever the files change.
 pub fn follow(files: &KeyFiles) -> Result<Arc<Followed<CertifiedKey>>, String> {
     let files = files.clone();
     Followed::new(vec![files.cert.clone(), files.key.clone()], move || {
@@ -24,19 +24,19 @@ pub fn follow(files: &KeyFiles) -> Result<Arc<Followed<CertifiedKey>>, String> {
         match certificate::is_current(&own, UnixTime::now()) {
             true => tracing::info!(file, subject = %own.subject(), %until, "using a certificate"),
             false => {
-                tracing::error!(file, %from, %until, "the certificate does not hold at present; next: replace it, or set the clock")
+                tracing::error!(file, %from, %until, "TLS certificate is expired or not yet valid; renew it or correct the clock")
             }
         }
         Ok(identity)
     })
 }
 
-/// A certificate and a key that belong together.
+/// Loads a certificate chain and its private key, and checks that they match.
 pub fn load(KeyFiles { cert, key }: &KeyFiles) -> Result<CertifiedKey, String> {
     let chain = certificate::read_all(cert)?;
-    // Not the parser's error, which may quote the key.
+    // Do not include the parser's error, which may quote the key.
     let secret = PrivateKeyDer::from_pem_slice(&reload::read(key)?)
-        .map_err(|_| format!("{key} holds no private key in PEM, or one with a password"))?;
+        .map_err(|_| format!("{key} holds no private key in PEM format, or the key is encrypted"))?;
     let signer = any_supported_type(&secret).map_err(|_| {
         format!("{key}: the key must be RSA of 2048 to 8192 bits, ECDSA P-256, P-384 or P-521, or Ed25519")
     })?;

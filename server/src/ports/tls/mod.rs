@@ -1,8 +1,8 @@
-//! TLS, as a layer below HTTP: a stream of bytes goes in, and one comes out.
+//! TLS as a layer below HTTP: it wraps one byte stream in another.
 //!
-//! Every handshake asks the files as they are by then (`reload`): the own certificate (`identity`), the CAs and the list of revoked
-//! certificates (`trust`). Connections that stand are not touched by a change. No session is resumed, for that would let somebody
-//! in on what was trusted earlier.
+//! Each handshake uses the most recently loaded contents (`reload`) of the member's certificate (`identity`), the
+//! trusted CAs and the certificate revocation list (`trust`). A reload does not affect established connections. Session
+//! resumption is disabled, because it would admit a client on the basis of outdated trust.
 
 mod certificate;
 mod chain;
@@ -30,10 +30,10 @@ use crate::config::tls::{KeyFiles, TlsConfig};
 use crate::env::metrics::Metrics;
 use expiry::Loaded;
 
-/// Both ends of TLS for one kind of port.
+/// The server and client TLS configuration for one kind of port.
 #[derive(Clone)]
 pub struct Tls {
-    /// None for who only calls.
+    /// `None` if this configuration is only for outgoing connections.
     acceptor: Option<TlsAcceptor>,
     connector: TlsConnector,
     checks_address: bool,
@@ -41,7 +41,8 @@ pub struct Tls {
 }
 
 impl Tls {
-    /// Reads the files, and follows them from then on. `urls` are those of the port. The error names the file at fault.
+    /// Loads the TLS files and reloads them whenever they change. `urls` are the URLs of the port. An error names the
+    /// invalid file.
     pub fn open(config: &TlsConfig, urls: &[String]) -> Result<Tls, String> {
         let (provider, versions) = ciphers::choose(config)?;
         if let Some(years) = config.self_signed_years {
@@ -80,7 +81,7 @@ impl Tls {
         })
     }
 
-    /// For a client of another cluster, which needs no certificate of its own.
+    /// Creates a client-only configuration for connecting to another cluster. The client certificate is optional.
     pub fn for_calls(
         own: Option<&KeyFiles>,
         trusted_ca_file: Option<String>,
@@ -101,13 +102,13 @@ impl Tls {
         Ok(Tls { acceptor: None, connector: Arc::new(client).into(), checks_address: false, files: Arc::default() })
     }
 
-    /// Shows in `metrics` when the certificates expire. `port` is `client` or `peer`.
+    /// Exports the expiry times of the certificates in `metrics`. `port` is `client` or `peer`.
     pub fn show_in(&self, metrics: &Metrics, port: &'static str) {
         self.files.iter().for_each(|file| file.clone().show_in(metrics, port));
     }
 
-    /// Shakes hands with who has connected, `from` this address unless through a socket in the file system. Gives the
-    /// common name of its certificate too.
+    /// Performs the server side of the handshake. `from` is the remote address, or `None` for a Unix socket. Also
+    /// returns the common name of the client's certificate, if any.
     pub async fn accept(&self, stream: Stream, from: Option<IpAddr>) -> io::Result<(Stream, Option<Arc<str>>)> {
         let acceptor = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
         let stream = acceptor.accept(stream).await.map_err(trust::readable)?;
@@ -120,7 +121,7 @@ impl Tls {
         Ok((Box::new(stream), name))
     }
 
-    /// Shakes hands with who must be `host`.
+    /// Performs the client side of the handshake with a server that is expected to be `host`.
     pub async fn connect(&self, stream: Stream, host: &str) -> io::Result<Stream> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Ok(Box::new(self.connector.connect(name, stream).await.map_err(trust::readable)?))

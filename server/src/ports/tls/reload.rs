@@ -1,31 +1,33 @@
-//! What was read from files, and is read again when they change.
+//! Values that are loaded from files and reloaded when the files change.
 //!
-//! A thread looks at the files, so that no handshake waits for a disk. It follows links, which is how Kubernetes replaces a secret.
-//! A change counts once it has rested from one look to the next, and only if it can be used: until then, as between a new
-//! certificate and its key, what was there before stays.
-#![allow(clippy::disallowed_methods, reason = "the operator's files, on a thread outside the member")]
+//! A background thread polls the files, so that handshakes never wait for the disk. It follows symbolic links, which is
+//! how Kubernetes updates a Secret. A change takes effect once the files are unchanged between two polls and load
+//! successfully. Until then, for example while a new certificate is waiting for its key, the previous value stays in
+//! use.
+#![allow(clippy::disallowed_methods, reason = "reads the operator's files on a thread outside the member")]
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, RwLock, Weak};
 use std::time::Duration;
 
-/// Between two looks at the files.
+/// The interval between polls of the files.
 const LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Files that could not be used are tried again after so many looks, for it may be the process that lacked something.
+/// Files that failed to load are retried after this many polls, because the cause may have been a temporary lack of
+/// resources in this process.
 const RETRY_LOOKS: u64 = 20;
-/// A larger file is none of ours. (A list of a million revoked certificates has 50 MB.)
+/// The size limit for a TLS file. For comparison, a list of a million revoked certificates is 50 MB.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The newest value that its files have given.
+/// The value that was most recently loaded from a set of files.
 #[derive(Debug)]
 pub struct Followed<T>(RwLock<Arc<T>>);
 
-/// Inode, length and time of the last change, of each file that is there.
+/// The inode, length and change time of each file, or `None` if the file is missing.
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
 impl<T: Send + Sync + 'static> Followed<T> {
-    /// What `load` makes of the files at `paths`: now, and after each change for as long as the result lives.
+    /// Calls `load` now, and again after each change to the files at `paths` until the result is dropped.
     pub fn new(
         paths: Vec<String>,
         load: impl Fn() -> Result<T, String> + Send + 'static,
@@ -41,7 +43,7 @@ impl<T: Send + Sync + 'static> Followed<T> {
         Ok(followed)
     }
 
-    /// As it is now.
+    /// Returns the current value.
     pub fn get(&self) -> Arc<T> {
         self.0.read().expect("not poisoned").clone()
     }
@@ -65,7 +67,7 @@ fn follow<T>(followed: &Weak<Followed<T>>, paths: &[String], mut loaded: Stamps,
             Err(_) if refused.as_ref() == Some(&seen) => {}
             Err(error) => {
                 refused = Some(before);
-                tracing::error!(files, error, "changed TLS files cannot be used; what they held before still counts");
+                tracing::error!(files, error, "changed TLS files cannot be used; keeping their previous contents");
             }
         }
     }
@@ -76,7 +78,7 @@ fn stamps(paths: &[String]) -> Stamps {
     paths.iter().map(|path| std::fs::metadata(path).ok().map(stamp)).collect()
 }
 
-/// The bytes of a file, without the mark that editors on Windows put before them.
+/// Reads a file, and strips the UTF-8 byte order mark that some Windows editors add.
 pub fn read(path: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     match std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {

@@ -1,7 +1,9 @@
-//! Whether a member's certificate comes from a machine to which it is made out, so that a stolen one is of no use elsewhere.
+//! Checks that a peer connects from a host that its certificate is issued for, so that a stolen certificate cannot be
+//! used elsewhere.
 //!
-//! etcd's rule: it names no host at all, or the address, or a name that leads to the address or that the address leads to. Only
-//! who has shown a trusted certificate gets this far, and makes us ask a resolver.
+//! The rule is etcd's. The certificate must have no SANs, or contain the remote IP address, or contain a DNS name that
+//! matches the address by forward or reverse lookup. The check runs only after the certificate has been verified, so
+//! untrusted clients cannot trigger DNS lookups.
 #![allow(clippy::disallowed_methods, reason = "the system's resolver blocks")]
 
 use std::net::IpAddr;
@@ -10,10 +12,10 @@ use futures_util::stream::{self, StreamExt};
 
 use super::certificate::{self, Hosts};
 
-/// Names that are looked up at once: one that no resolver knows must not use up the time of the others.
+/// The number of concurrent lookups. A name that does not resolve must not use up the time available for the others.
 const LOOKUPS_MAX: usize = 8;
 
-/// The error says what does not fit.
+/// Checks the certificate `shown` against the remote address `from`. The error describes the mismatch.
 pub async fn check(shown: &[u8], from: IpAddr) -> Result<(), String> {
     let Hosts { addresses, names } = Hosts::of(&certificate::parse(shown)?);
     if addresses.contains(&from) || addresses.is_empty() && names.is_empty() {
@@ -25,7 +27,7 @@ pub async fn check(shown: &[u8], from: IpAddr) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the certificate is valid for {addresses:?} and {names:?}, not {from}; next: add that address to it, or, where a proxy \
+        "the certificate is valid for {addresses:?} and {names:?}, not {from}; add that address to it, or, if a proxy \
          is between members, set --peer-skip-client-san-verification"
     ))
 }

@@ -28,7 +28,7 @@ impl Revoked {
     /// Reads a file with one or more lists, in DER or PEM.
     pub fn read(path: &str) -> Result<Revoked, String> {
         let (bytes, wrong) =
-            (reload::read(path)?, || format!("{path} is no certificate revocation list, in DER or PEM"));
+            (reload::read(path)?, || format!("{path} is not a certificate revocation list in DER or PEM format"));
         let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&bytes).collect();
         let lists = lists.map_err(|_| wrong())?;
         let der = if lists.is_empty() { bytes } else { lists.iter().flat_map(|list| list.to_vec()).collect() };
@@ -37,7 +37,7 @@ impl Revoked {
             let (after, list) = CertificateRevocationList::from_der(rest).map_err(|_| wrong())?;
             let mut serials = revoked.0.entry(normalized(list.issuer())).or_default();
             for entry in list.iter_revoked_certificates() {
-                // It applies to the following entries too.
+                // The issuer also applies to the following entries.
                 if let Some(issuer) = named_issuer(entry) {
                     serials = revoked.0.entry(issuer).or_default();
                 }

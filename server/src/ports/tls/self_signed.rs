@@ -1,5 +1,5 @@
-//! `--auto-tls`: a certificate that a member makes for itself. It hides what is said, and proves nobody's identity.
-#![allow(clippy::disallowed_methods, reason = "files that are none of the member's data")]
+//! `--auto-tls`: a self-signed certificate that the member generates. It provides encryption but no authentication.
+#![allow(clippy::disallowed_methods, reason = "these files are not part of the member's data")]
 
 use std::error::Error;
 use std::fs::{DirBuilder, OpenOptions};
@@ -16,10 +16,11 @@ use crate::config::tls::KeyFiles;
 use crate::config::url::Url;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
-/// It holds from a little earlier on, for clocks that are behind.
+/// The validity period starts this much earlier, to allow for clocks that are behind.
 const EARLIER: Duration = Duration::from_secs(3600);
 
-/// Makes the files for the hosts of `urls`, unless those of an earlier start are whole and still hold.
+/// Generates a certificate and key for the hosts of `urls`, unless the files from an earlier start are intact and still
+/// valid.
 pub fn ensure(files: &KeyFiles, urls: &[String], years: u32) -> Result<(), String> {
     let is_current =
         |der: &[u8]| certificate::parse(der).is_ok_and(|own| certificate::is_current(&own, UnixTime::now()));
@@ -27,7 +28,7 @@ pub fn ensure(files: &KeyFiles, urls: &[String], years: u32) -> Result<(), Strin
         return Ok(());
     }
     tracing::warn!(file = files.cert, years, "automatically generate certificates");
-    make(files, urls, years).map_err(|error| format!("cannot make {}: {error}", files.cert))
+    make(files, urls, years).map_err(|error| format!("cannot generate {}: {error}", files.cert))
 }
 
 fn make(files: &KeyFiles, urls: &[String], years: u32) -> Result<(), Box<dyn Error>> {
@@ -45,8 +46,8 @@ fn make(files: &KeyFiles, urls: &[String], years: u32) -> Result<(), Box<dyn Err
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
     }
-    // The data directory may have been made here, and the disk takes one that it finds for durable. Those that cannot be opened
-    // or synced are none that this process has made.
+    // This function may have created the data directory, and the storage layer assumes that an existing directory is
+    // durable. Errors are ignored, because a directory that cannot be opened or synced was not created by this process.
     for directory in std::path::absolute(&files.cert)?.ancestors().skip(1) {
         let _ = std::fs::File::open(directory).and_then(|directory| directory.sync_all());
     }

@@ -1,4 +1,5 @@
-//! Whether to believe the certificate that the other end shows: it leads to a trusted CA, is not revoked, and has an allowed name.
+//! Verifies the certificate of the remote endpoint: it must chain to a trusted CA, not be revoked, and have an allowed
+//! name.
 
 use std::io;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use super::reload::Followed;
 use super::revoked::Revoked;
 use crate::config::tls::{Allowed, TlsConfig};
 
-/// Judges clients and servers by the same files.
+/// Verifies both client and server certificates against the same files.
 #[derive(Debug)]
 pub struct Trust {
     pub(super) trusted: Arc<Followed<Vec<CertificateDer<'static>>>>,
@@ -28,7 +29,7 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// By the files of `config`, now and after each change.
+    /// Loads the CA and CRL files of `config`, and reloads them whenever they change.
     pub fn follow(config: &TlsConfig, algorithms: WebPkiSupportedAlgorithms) -> Result<Trust, String> {
         let (ca, crl) = (config.trusted_ca_file.clone(), config.crl_file.clone());
         Ok(Trust {
@@ -65,7 +66,7 @@ impl Trust {
         if is_allowed { Ok(()) } else { Err(refusal(&shown, "it has none of the allowed names")) }
     }
 
-    /// rustls has this for certificates of version 3 only.
+    /// Verifies a TLS 1.2 handshake signature. The function in rustls supports only X.509 version 3 certificates.
     fn has_key_in_tls12(
         &self,
         message: &[u8],
@@ -90,7 +91,7 @@ fn refusal(shown: &X509Certificate<'_>, why: &str) -> Error {
     CertificateError::Other(OtherError(Arc::new(reason))).into()
 }
 
-/// The error of a handshake, with a refusal of ours as it was written: rustls would show it as a nest of Rust types.
+/// Unwraps our own verification message from a handshake error. rustls would print it as nested Rust types.
 pub fn readable(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(CertificateError::Other(reason))) => io::Error::other(reason.0.to_string()),
@@ -103,7 +104,7 @@ impl ClientCertVerifier for Trust {
         self.asks_clients
     }
 
-    /// None, for they change; clients then show what they have.
+    /// Sends no CA hints, because the CAs can be reloaded. Clients then present whichever certificate they have.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
