@@ -1,4 +1,5 @@
-//! libFuzzer around the target that `FUZZ_TARGET` names. Its seeds are first written into `FUZZ_CORPUS`. Run by `scripts/fuzz`.
+//! The libFuzzer entry point for the target named by `FUZZ_TARGET`. At startup it writes the target's seed inputs into
+//! the directory `FUZZ_CORPUS`. Run it with `scripts/fuzz`.
 #![no_main]
 #![allow(clippy::disallowed_methods, reason = "writes the seeds")]
 
@@ -7,21 +8,21 @@ use std::sync::LazyLock;
 
 use evenkeel_fuzz::{TARGETS, Target, parts};
 
-/// An input of a few KiB that needs more is a finding.
+/// The heap limit. If an input of a few KiB needs more, that is a bug.
 const HEAP_BYTES_MAX: usize = 64 << 20;
-/// How much one mutation may add to a field.
+/// The maximum number of bytes that one mutation may add to a field.
 const GROWTH_BYTES_MAX: usize = 16;
 
 #[global_allocator]
 static HEAP: cap::Cap<System> = cap::Cap::new(System, HEAP_BYTES_MAX);
 
 static TARGET: LazyLock<&Target> = LazyLock::new(|| {
-    let name = std::env::var("FUZZ_TARGET").expect("run this by scripts/fuzz");
-    TARGETS.iter().find(|target| target.name == name).expect("the name of a target")
+    let name = std::env::var("FUZZ_TARGET").expect("FUZZ_TARGET must be set; run this with scripts/fuzz");
+    TARGETS.iter().find(|target| target.name == name).expect("FUZZ_TARGET must name a fuzz target")
 });
 
 fn write_seeds() {
-    let corpus = std::env::var("FUZZ_CORPUS").expect("run this by scripts/fuzz");
+    let corpus = std::env::var("FUZZ_CORPUS").expect("FUZZ_CORPUS must be set; run this with scripts/fuzz");
     for (number, seed) in (TARGET.seeds)().into_iter().enumerate() {
         std::fs::write(format!("{corpus}/seed-{number}"), seed).expect(&corpus);
     }

@@ -1,6 +1,8 @@
-//! A checkpoint file, and the same records as a snapshot from another member. The state's hash is put right as well.
+//! Fuzzes checkpoint files, and the same records received as a Raft snapshot. The state hash is fixed up along with the
+//! checksums.
 //!
-//! A state that is read can be written, comes back the same, and can be worked on. Blocks mean the same in pieces of any size.
+//! Invariants: a state that was read can be written and read back unchanged, and commands can be applied to it. Blocks
+//! decode to the same result however the input is split.
 
 use evenkeel::disk::records::{self, BadRecords, Rebuild};
 use evenkeel::release::Release;
@@ -16,20 +18,20 @@ use crate::storage::{IDENTITY, TestDisk, run};
 use crate::txn::{self, Entries};
 use crate::{Verdict, parts, plant};
 
-// Parts of the kinds below `HEADER` are such records.
+// A part whose kind is below `HEADER` is a checkpoint record of that kind.
 const CLUSTER: u8 = 1;
-/// A mask for the file's header.
+/// An XOR mask for the file header.
 const HEADER: u32 = 12;
 /// Ends a block.
 const BLOCK: u32 = 13;
-/// Damage to the file, under the checksums of its blocks.
+/// Corruption of the file that is applied before the block checksums are computed.
 const FORGERY: u32 = 14;
-/// Damage over them.
+/// Corruption that is applied after the checksums are computed.
 const DAMAGE: u32 = 15;
 
 type Parts = Vec<(u32, Vec<u8>)>;
 
-/// As the receiver of a snapshot does it: values that came along get places.
+/// Rebuilds the state as the receiver of a Raft snapshot does, assigning WAL locations to the included values.
 fn received(parts: &Parts) -> Result<Rebuild, BadRecords> {
     let mut rebuild = Rebuild::default();
     for (kind, record) in parts.iter().filter(|(kind, _)| *kind < HEADER) {
@@ -61,7 +63,7 @@ fn file_of(parts: &Parts, state: &State) -> Vec<u8> {
     let mut blocks = BlockEncoder::new(index);
     blocks.push(u8::MAX, &header);
     blocks.close_block();
-    // Of a field that stands twice, the last counts.
+    // If a protobuf field occurs twice the last value wins, so appending the hash overrides the one in the input.
     let hash = CheckpointMeta { state_hash: state.hash().to_le_bytes().to_vec().into(), ..Default::default() };
     for (kind, record) in parts {
         match *kind {
@@ -97,11 +99,11 @@ fn in_pieces(file: &[u8], salt: u64, piece_bytes: usize) -> Result<(usize, bool)
     Ok((records, decoder.ended()))
 }
 
-/// Revokes, deletes and compacts all that there is.
+/// Revokes all leases, deletes all keys and compacts the store.
 fn empty(State { mut store, .. }: State) {
     let (index, term) = store.applied();
     if u64::MAX / 2 < index || Revision::MAX.0 / 2 < store.revision().0 {
-        return; // Counters that run out stop a member, on purpose.
+        return; // A member deliberately stops when a counter overflows.
     }
     let mut commands: Vec<_> = store.leases().map(|(id, _)| Command::LeaseRevoke { id, granted_at: None }).collect();
     commands.push(Command::DeleteRange(DeleteRange { interval: Interval::from_wire(&[0], &[0]), prev_kv: true }));
@@ -117,7 +119,7 @@ pub fn check(input: &[u8]) -> Verdict {
     let parts: Parts = parts::split(input).collect();
     let state = received(&parts)?.unverified()?;
     let written = parts_of(&state, None);
-    let back = received(&written).and_then(Rebuild::finish).expect("what was written is read");
+    let back = received(&written).and_then(Rebuild::finish).expect("written records can be read back");
     assert_eq!(parts_of(&back, None), written);
     empty(back);
 
@@ -126,7 +128,7 @@ pub fn check(input: &[u8]) -> Verdict {
     plant(&disk, &format!("checkpoint/{index:016x}.ckpt"), &file);
     match run(evenkeel::disk::checkpoint::newest(&disk, IDENTITY, Mutants::NONE)) {
         Ok(found) => assert_eq!(found.expect("a directory with a checkpoint is not new").state.hash(), state.hash()),
-        // Only a snapshot carries values.
+        // Only a Raft snapshot may contain values, so a checkpoint file with such a record is rightly rejected.
         Err(_) if parts.iter().any(|(kind, _)| *kind == 5) => {}
         Err(refusal) => return Err(refusal.into()),
     }

@@ -1,7 +1,7 @@
-//! The configuration file, from its bytes to checked settings.
+//! Fuzzes the configuration file, from its bytes to validated settings.
 //!
-//! A file is refused with exit code 1 and a reason, or gives settings that pass what `serve` asserts. It means the same in
-//! UTF-16.
+//! Invariants: a file is either rejected with exit code 1 and a reason, or yields settings that pass the assertions of
+//! `serve`. The same text encoded as UTF-16 yields the same settings.
 
 use crate::Verdict;
 use crate::flags::{self, Command, Refusal};
@@ -13,7 +13,7 @@ fn parse(file: &[u8]) -> Result<Command, Refusal> {
 pub fn check(input: &[u8]) -> Verdict {
     let settings = match parse(input) {
         Ok(Command::Serve(settings)) => settings,
-        Ok(other) => panic!("a file asked for {other:?}"),
+        Ok(other) => panic!("a configuration file produced the command {other:?}"),
         Err(Refusal { exit, message }) => {
             assert!(exit == 1 && !message.is_empty(), "exit code {exit}: {message}");
             return Err(message.into());
@@ -24,7 +24,10 @@ pub fn check(input: &[u8]) -> Verdict {
         && !text.contains(['\0', '\u{feff}'])
     {
         let wide: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        assert_eq!(format!("{:?}", parse(&wide).expect("it was taken")), format!("{:?}", Command::Serve(settings)));
+        assert_eq!(
+            format!("{:?}", parse(&wide).expect("the file was accepted as UTF-8")),
+            format!("{:?}", Command::Serve(settings))
+        );
     }
     Ok(())
 }
@@ -45,9 +48,11 @@ peer-transport-security:
     "auto-compaction-mode: periodic\nauto-compaction-retention: 1h30.5m\nauth-token: jwt,priv-key=k,sign-method=RS256,ttl=5m\n",
 ];
 
-/// Those, and each flag of `--help` with the first of a few values that it takes.
+/// Returns `FILES`, plus one file per flag of `--help` that sets the flag to the first of a few values that it accepts.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let Ok(Command::Print(help)) = flags::parse(&["--help".to_owned()], &[], |_| Ok("")) else { panic!("no help") };
+    let Ok(Command::Print(help)) = flags::parse(&["--help".to_owned()], &[], |_| Ok("")) else {
+        panic!("--help did not return a help text")
+    };
     let names = help.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').filter_map(|word| word.strip_prefix("--"));
     let line = |name| {
         let values = ["true", "9000000000000000000", "10m", "1000", "100", "http://127.0.0.1:1", "~"];

@@ -1,7 +1,9 @@
-//! Frames for either end of an HTTP/2 connection, between ticks and calls of an owner that echoes gRPC messages.
+//! Fuzzes the client and server endpoints of an HTTP/2 connection with frames, interleaved with timer ticks and with
+//! calls by an owner that echoes gRPC messages.
 //!
-//! Events are the same however the input is cut, and name only streams that the owner has open. The output is whole
-//! frames, the count of queued bytes adds up, and a tick leaves nothing due.
+//! Invariants: the events are the same however the input is split, and they refer only to streams that the owner has
+//! open. The output consists of complete frames, the counts of queued bytes are consistent, and no timer is still due
+//! after a tick.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +14,10 @@ use evenkeel_http2::{Connection, Error, ErrorCode, Event, Limits, PREFACE, Strea
 
 use crate::{Verdict, parts};
 
-/// A byte each for kind, flags and stream, then the payload. Parts of kinds without a name are input as they are.
+/// A frame: one byte each for type, flags and stream ID, followed by the payload. Parts of a kind that is not defined
+/// here are passed to the connection as raw input.
 const FRAME: u32 = 1;
-/// With one of these, our end is the client.
+/// Opens a stream. If an input contains such a part, the endpoint under test is the client.
 const OPEN: u32 = 2;
 const SEND: u32 = 3;
 const CANCEL: u32 = 4;
@@ -125,7 +128,7 @@ impl Owner {
 }
 
 fn play(input: &[u8], piece_bytes: usize) -> (Vec<Event>, Result<(), Error>) {
-    // Within reach of a short input.
+    // The limits are low enough for a short input to reach them.
     let limits = Limits {
         streams: 40,
         stream_window: 200,

@@ -1,7 +1,9 @@
-//! Fuzz targets for what parses. Each takes any bytes, and panics when a claim about them does not hold.
+//! Fuzz targets for the server's parsers. Each target accepts arbitrary bytes and panics if one of its invariants is
+//! violated.
 //!
-//! Checksums are put right before the parser sees its input, and seeds are made by code: both follow the formats, which
-//! `tests/seeds.rs` watches over. libFuzzer is named in `examples/fuzz.rs` alone.
+//! The targets fix up checksums before the parser sees its input, and they generate their seed inputs in code. Both
+//! depend on the formats, so `tests/seeds.rs` checks that they stay up to date. Only `examples/fuzz.rs` depends on
+//! libFuzzer.
 #![cfg(not(madsim))]
 
 mod checkpoint;
@@ -20,22 +22,22 @@ mod storage;
 
 use evenkeel_storage::{Disk, OpenMode};
 
-/// A parser, and what is claimed about it.
+/// A fuzz target: a parser and the invariants that are checked for it.
 pub struct Target {
-    /// What `scripts/fuzz` calls it.
+    /// The name by which `scripts/fuzz` selects the target.
     pub name: &'static str,
-    /// Checks the claims for one input. The error is the parser's refusal, which is no finding.
+    /// Checks the invariants for one input. An error means that the input was rejected, which is not a bug.
     pub check: fn(&[u8]) -> Verdict,
-    /// Inputs that are not refused.
+    /// Returns valid inputs for the seed corpus.
     pub seeds: fn() -> Vec<Vec<u8>>,
     /// Whether inputs consist of [`parts`].
     pub has_parts: bool,
 }
 
-/// Whether an input was taken, or why not.
+/// `Ok` if an input was accepted, or the reason why it was rejected.
 pub type Verdict = Result<(), Box<dyn std::error::Error>>;
 
-/// All of them.
+/// All fuzz targets.
 pub static TARGETS: [Target; 6] = [
     Target { name: "log", check: log::check, seeds: log::seeds, has_parts: true },
     Target { name: "checkpoint", check: checkpoint::check, seeds: checkpoint::seeds, has_parts: true },
@@ -45,10 +47,10 @@ pub static TARGETS: [Target; 6] = [
     Target { name: "http2", check: http2::check, seeds: http2::seeds, has_parts: true },
 ];
 
-/// Puts a file on a disk in memory.
+/// Writes a file to an in-memory disk.
 fn plant(disk: &storage::TestDisk, path: &str, content: &[u8]) {
     storage::run(async {
-        disk.create_dir_all(path.rsplit_once('/').expect("in a folder").0).await?;
+        disk.create_dir_all(path.rsplit_once('/').expect("the path has a directory").0).await?;
         disk.open(path, OpenMode::Create).await?.write_at_and_sync(0, content.to_vec().into()).await
     })
     .expect("the disk has no faults");

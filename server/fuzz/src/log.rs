@@ -1,7 +1,8 @@
-//! Recovery of the log, from segments that are laid out here as `storage/src/wal/format.rs` describes them.
+//! Fuzzes WAL recovery. This module builds segments in the format that `storage/src/wal/format.rs` describes.
 //!
-//! A log that is refused is left as it was. One that opens has no gaps and its payloads where it says; it takes another
-//! entry, and opens again with the same entries, that one, and nothing to repair.
+//! Invariants: a rejected WAL is not modified. A WAL that opens has no gaps, and its payloads are at the reported
+//! locations. It accepts another entry, and then reopens with the previous entries, the new entry, and nothing to
+//! repair.
 
 use bytes::BufMut;
 use crc32c::crc32c;
@@ -11,16 +12,17 @@ use evenkeel_storage::{Batch, LogStart, Wal};
 use crate::storage::{self, IDENTITY, TestDisk, run};
 use crate::{Verdict, parts, plant};
 
-// Parts of the kinds 1 to 6 are the bodies of such records.
-/// A record with its header.
+// A part of kind 1 to 6 is the body of a WAL record of that kind.
+/// A raw record, including its header.
 const RAW: u32 = 7;
-/// Ends a batch. A mask for its header, from the segment's id on, under the checksum.
+/// Ends a batch. The part is an XOR mask for the batch header from the segment ID on, applied before the checksum is
+/// computed.
 const BATCH: u32 = 8;
-/// Begins a segment. A mask for its header, under the checksum.
+/// Starts a segment. The part is an XOR mask for the segment header, applied before the checksum is computed.
 const SEGMENT: u32 = 9;
-/// Damage to the segment, over the checksums.
+/// Corruption of the segment that is applied after the checksums are computed.
 const DAMAGE: u32 = 10;
-/// What the checkpoint says: segment, index and term.
+/// The start of the WAL according to the checkpoint: segment, index and term.
 const START: u32 = 11;
 
 const SECTOR: usize = 512;
@@ -83,7 +85,7 @@ fn disk_of(input: &[u8]) -> (TestDisk, LogStart) {
             DAMAGE if let Some(file) = layout.files.last_mut() => parts::damage(file, &body),
             START if let Some(said) = body.as_chunks().0.first_chunk() => {
                 let [segment, index, term] = said.map(u64::from_le_bytes);
-                // The checkpoint is not this target's: it names an entry that a cluster can reach.
+                // This target does not fuzz the checkpoint, so the index is limited to one that a cluster can reach.
                 start = LogStart { segment: segment as u32, index: Index(index % (1 << 61)), term: Term(term) };
             }
             _ => {}
@@ -100,11 +102,15 @@ pub fn check(input: &[u8]) -> Verdict {
     let (disk, start) = disk_of(input);
     let open = || run(Wal::open(disk.shared(), storage::options(SEGMENT_BYTES as u32), start));
     let changes = disk.changes();
-    let (mut wal, mut found) = open().inspect_err(|_| assert_eq!(disk.changes(), changes, "refused, and changed"))?;
+    let (mut wal, mut found) =
+        open().inspect_err(|_| assert_eq!(disk.changes(), changes, "a rejected WAL was modified"))?;
     for ((entry, place), index) in found.entries.iter().zip(found.base.0.0 + 1..) {
         assert_eq!(entry.index.0, index);
         if let Payload::Data(data) = &entry.payload {
-            assert_eq!(storage::read(&wal.values(), *place, data).expect("it is at its place"), data[..]);
+            assert_eq!(
+                storage::read(&wal.values(), *place, data).expect("the payload is at its reported location"),
+                data[..]
+            );
         }
     }
     let last = wal.last().0;
@@ -112,13 +118,14 @@ pub fn check(input: &[u8]) -> Verdict {
     assert!((found.base.0..=last).contains(&start.index), "the log reaches its checkpoint");
 
     let next = [storage::entry(9, last.0 + 1, 8, 0)];
-    let committed = run(wal.commit(Batch { entries: &next, ..Batch::default() })).expect("it goes on");
+    let committed =
+        run(wal.commit(Batch { entries: &next, ..Batch::default() })).expect("the WAL accepts another entry");
     found.entries.extend(next.into_iter().zip(committed.places));
     drop(wal);
-    let (_, again) = open().expect("it opens again");
+    let (_, again) = open().expect("the WAL can be reopened");
     assert_eq!((again.hard_state, again.base, again.repaired), (found.hard_state, found.base, None));
     assert_eq!(again.entries, found.entries);
-    found.repaired.map_or(Ok(()), |_| Err("its end was torn".into()))
+    found.repaired.map_or(Ok(()), |_| Err("the WAL ended in a torn write".into()))
 }
 
 pub fn seeds() -> Vec<Vec<u8>> {

@@ -1,6 +1,8 @@
-//! An input is a list of parts, each a kind and bytes, written as protobuf writes fields of bytes.
+//! Structured fuzz inputs. An input is a list of parts, each with a kind and a byte string, encoded like protobuf
+//! `bytes` fields.
 //!
-//! Many parts hold messages, so one mutator serves both: it changes a field at any depth and keeps all lengths around it right.
+//! Many parts contain protobuf messages, so one mutator handles both levels: it changes a field at any depth and keeps
+//! all enclosing lengths correct.
 
 use prost::Message;
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
@@ -14,7 +16,7 @@ enum Field {
     Bytes(Vec<u8>),
 }
 
-/// The fields that `input` begins with, and whether that is all of it.
+/// Parses the fields at the start of `input`. Also returns whether the whole input was consumed.
 fn fields(mut input: &[u8]) -> (Vec<(u32, Field)>, bool) {
     let mut take = || {
         let (tag, wire) = decode_key(&mut input).ok()?;
@@ -53,7 +55,7 @@ pub(crate) fn join(parts: impl IntoIterator<Item = (u32, Vec<u8>)>) -> Vec<u8> {
     written(parts.into_iter().map(|(kind, bytes)| (kind, Field::Bytes(bytes))))
 }
 
-/// A small one, or one at the edge of a type.
+/// Returns a small number, or one near the boundary of an integer type.
 fn number(chance: &mut Chance) -> u64 {
     match chance.below(3) {
         0 => [0, 1 << 31, 1 << 32, 1 << 62, 1u64 << 63][chance.below(5) as usize].wrapping_sub(chance.below(3)),
@@ -61,7 +63,7 @@ fn number(chance: &mut Chance) -> u64 {
     }
 }
 
-/// A number in the place of eight bytes, or as a varint in the place of one.
+/// Replaces eight bytes with a little-endian number, or one byte with a varint.
 fn with_number(input: &[u8], chance: &mut Chance) -> Vec<u8> {
     let (before, after) = input.split_at(chance.below(input.len().max(1) as u64) as usize);
     let mut out = before.to_vec();
@@ -74,7 +76,7 @@ fn with_number(input: &[u8], chance: &mut Chance) -> Vec<u8> {
     out
 }
 
-/// Makes one change: to a list of fields, to a number, or, by `blindly`, to bytes.
+/// Applies one mutation to a list of fields, to a number, or to raw bytes. `blindly` mutates raw bytes.
 pub fn mutate(input: &[u8], seed: u64, blindly: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Vec<u8> {
     let chance = &mut Chance::new(seed);
     let (mut fields, is_whole) = fields(input);
@@ -97,21 +99,22 @@ pub fn mutate(input: &[u8], seed: u64, blindly: &mut dyn FnMut(&[u8]) -> Vec<u8>
     written(fields)
 }
 
-/// Flips the bits of `mask`.
+/// XORs `bytes` with `mask`.
 pub(crate) fn flip(bytes: &mut [u8], mask: &[u8]) {
     bytes.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
 }
 
-/// Damage is an offset of two bytes and a mask to flip there. Without a mask, the file ends there.
+/// Corrupts a file. `damage` is a two-byte offset followed by an XOR mask to apply there. If the mask is empty, the
+/// file is truncated at the offset.
 pub(crate) fn damage(file: &mut Vec<u8>, damage: &[u8]) {
     let Some((at, mask)) = damage.split_first_chunk() else { return };
     let at = file.len().min(u16::from_le_bytes(*at).into());
     if mask.is_empty() { file.truncate(at) } else { flip(&mut file[at..], mask) }
 }
 
-/// What encodes messages of this name from protobuf's text format.
+/// Returns a function that encodes a message of the named type from protobuf text format.
 pub(crate) fn encoder(name: &str) -> impl Fn(&str) -> Vec<u8> {
-    let pool = DescriptorPool::decode(evenkeel_proto::DESCRIPTORS).expect("made by the build");
+    let pool = DescriptorPool::decode(evenkeel_proto::DESCRIPTORS).expect("the build generates valid descriptors");
     let message = pool.get_message_by_name(name).expect(name);
     move |text| DynamicMessage::parse_text_format(message.clone(), text).expect(text).encode_to_vec()
 }

@@ -1,8 +1,8 @@
-//! Envelopes from other members, and what a Raft core makes of them between ticks and requests of its own.
+//! Fuzzes the decoding of peer messages and their handling by the Raft core, interleaved with ticks and local requests.
 //!
-//! What is read, and what the core says, survives the wire. Whatever peers say, the core does not panic, comes to rest, hands out
-//! committed entries in order, and never takes back a term, a vote or a commit. That the *cluster* stays right is not claimed:
-//! Raft does not survive members that lie.
+//! Invariants: every decoded or emitted Raft message round-trips through the wire format. Whatever its peers send, the
+//! core does not panic, eventually stops producing output, delivers committed entries in order, and never reverts a
+//! term, a vote or a commit. Safety of the *cluster* is not checked, because Raft does not tolerate Byzantine members.
 
 use evenkeel::env::Ids;
 use evenkeel::peers::message::{self, Content};
@@ -13,14 +13,14 @@ use evenkeel_raft::{
 use crate::{Verdict, parts};
 
 const OWN: Ids = Ids { cluster: 7, member: 1 };
-// Parts of the kinds up to this one are envelopes from the member with that id.
+// A part whose kind is at most this value is an envelope from the member with that ID.
 const STRANGER: u32 = 5;
 const TICKS: u32 = 6;
 const CAMPAIGN: u32 = 7;
 const READ: u32 = 8;
 const COMPACT: u32 = 9;
 const TRANSFER: u32 = 10;
-/// The core's effects wait from here on, or no longer.
+/// Toggles whether the core's output is held back instead of being processed after each part.
 const BURST: u32 = 11;
 
 const READIES_MAX: usize = 1_000;
@@ -34,7 +34,7 @@ fn assert_survives(message: &Message) {
 }
 
 fn receive(raft: &mut Raft, from: NodeId, rest: &[u8]) -> Verdict {
-    // Of a field that stands twice, the last counts: the addresses are right unless the input names others.
+    // If a protobuf field occurs twice the last value wins, so the addresses are valid unless the input overrides them.
     let addresses =
         evenkeel_proto::peer::Envelope { cluster_id: OWN.cluster, from: from.0, to: OWN.member, ..Default::default() };
     let envelope = [&prost::Message::encode_to_vec(&addresses), rest].concat();
@@ -43,7 +43,7 @@ fn receive(raft: &mut Raft, from: NodeId, rest: &[u8]) -> Verdict {
             assert_survives(&message);
             message
         }
-        // As if all of the snapshot had arrived.
+        // Treat the Raft snapshot as completely received.
         Content::SnapshotChunk(chunk) => {
             let meta = message::meta_from_proto(&chunk.meta.unwrap_or_default());
             Message { term: Term(chunk.term), body: Body::Snapshot { meta } }
@@ -70,7 +70,7 @@ fn settle(raft: &mut Raft) {
             raft.step(Input::Applied { index: entry.index });
         }
     }
-    panic!("the core does not come to rest");
+    panic!("the Raft core does not stop producing output");
 }
 
 pub fn check(input: &[u8]) -> Verdict {

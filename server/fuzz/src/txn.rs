@@ -1,7 +1,9 @@
-//! Entries with transactions, and the other requests about keys and leases: decoded, checked, applied to one store.
+//! Fuzzes log entries that contain transactions and other key and lease requests. Each entry is decoded, validated and
+//! applied to one store.
 //!
-//! A refusal changes nothing. Anything else makes at most one revision, whose events tell all that changed, and leaves the past
-//! alone. A transaction that only reads has the same answer outside the log. The store can be restored from its records.
+//! Invariants: a rejected request changes nothing. Any other request creates at most one revision, whose events
+//! describe every change, and does not alter the previous revision. A read-only transaction returns the same result
+//! when it bypasses the Raft log. The store can be restored from its records.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -18,7 +20,7 @@ use crate::{Verdict, parts};
 /// Low enough for a small input to exceed it.
 const OPERATIONS_MAX: usize = 16;
 
-/// A log with each entry in a segment of its own.
+/// A stand-in for the WAL, with each entry in its own segment.
 #[derive(Default)]
 pub struct Entries(Vec<Bytes>);
 
@@ -27,7 +29,7 @@ impl Values for Entries {
 
     fn load(&self, at: &ValueRef) -> Result<Vec<u8>, Infallible> {
         let value = &self.0[at.segment as usize][at.offset as usize..][..at.len as usize];
-        assert!(at.is_empty() || value_crc(value) == at.crc, "the value is at its place");
+        assert!(at.is_empty() || value_crc(value) == at.crc, "the value must be at its recorded location");
         Ok(value.to_vec())
     }
 }
@@ -39,8 +41,8 @@ fn rows(store: &Store, revision: i64) -> BTreeMap<Key, Row> {
 }
 
 pub fn assert_restorable(store: &Store) {
-    let back =
-        evenkeel_mvcc::restore(store.header(), store.lease_records(), store.versions()).expect("its own records");
+    let back = evenkeel_mvcc::restore(store.header(), store.lease_records(), store.versions())
+        .expect("a store can be restored from its own records");
     let counted = |store: &Store| {
         let attached: Vec<_> = store.leases().map(|(_, lease)| lease.key_count()).collect();
         (store.state_hash(), store.usage(), store.key_count(), attached)
@@ -64,11 +66,11 @@ fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
     {
         assert_eq!(before.read_only_txn(txn, entries).as_ref(), Ok(&outcome.result));
     }
-    // One version at a time, so that entries meet a store that is half swept.
+    // Sweep only one version, so that entries are applied to a partially swept store.
     store.sweep(1);
     assert_eq!(store.revision().0, before.revision().0 + i64::from(outcome.events.is_some()));
     let mut told = rows(&before, 0);
-    assert_eq!(rows(store, before.revision().0), told, "the past is as it was");
+    assert_eq!(rows(store, before.revision().0), told, "the previous revision must not change");
     for event in outcome.events.iter().flat_map(|revision| &revision.events) {
         let Ok(_) = entries.load(&event.row.value);
         match event.kind {
@@ -76,10 +78,12 @@ fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
             EventKind::Delete => told.remove(&event.row.key),
         };
     }
-    assert_eq!(rows(store, 0), told, "events tell what changed");
+    assert_eq!(rows(store, 0), told, "the events must describe every change");
     assert_restorable(store);
     before.note_applied(index, 1);
-    outcome.result.inspect_err(|_| assert_eq!(store.state_hash(), before.state_hash(), "refused, and changed"))?;
+    outcome
+        .result
+        .inspect_err(|_| assert_eq!(store.state_hash(), before.state_hash(), "a rejected request changed the store"))?;
     Ok(())
 }
 

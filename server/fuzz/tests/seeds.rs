@@ -1,4 +1,5 @@
-//! The targets without libFuzzer: they still get behind checksums, and their claims hold near the seeds.
+//! Runs the fuzz targets without libFuzzer. Checks that their inputs still get past the checksums, and that their
+//! invariants hold for small mutations of the seeds.
 #![cfg(not(madsim))]
 
 use evenkeel_fuzz::{TARGETS, parts};
