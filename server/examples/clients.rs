@@ -1,8 +1,9 @@
-//! Clients of a cluster that runs already: they put and get for a while, and say what they lived through.
+//! A load generator for a running cluster. Its clients issue puts and gets, and report what they observed.
 //!
-//! What a cluster does to its clients while a disk hangs or a log is not read shows here: calls that failed, by reason;
-//! the slowest answers; how often the leader changed. With `--worst` and `--leaders` it is a verdict: exit code 1 when a
-//! call failed, when one took longer, or when there were more leaders. Run by `scripts/cluster load`.
+//! The report shows how a fault, such as a stalled disk or an unread log output, affects clients: failed requests by
+//! reason, the highest latencies, and the number of leaders. With `--worst` or `--leaders` the run becomes a check. It
+//! exits with code 1 if a request failed, a request took longer than `--worst`, or more than `--leaders` leaders were
+//! seen. Run it with `scripts/cluster load`.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures real processes in real time")]
 
@@ -32,9 +33,9 @@ mod real {
 usage: clients --endpoints URL,URL (--calls N | --seconds N)
                [--clients 64] [--connections 16] [--keys 10000] [--value-bytes 256] [--reads 0..100] [--rate CALLS/S]
                [--worst MILLISECONDS] [--leaders N]";
-    /// Between two looks at who leads.
+    /// The interval between polls for the current leader.
     const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-    /// A client gives up after this, as most clients are set.
+    /// The request timeout, which is a typical client setting.
     const TIMEOUT: Duration = Duration::from_secs(10);
 
     type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -83,14 +84,16 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
                     "--rate" => options.rate = Some(value.parse()?),
                     "--worst" => options.worst = Some(Duration::from_millis(value.parse()?)),
                     "--leaders" => options.leaders = Some(value.parse()?),
-                    _ => return Err(format!("{name} is unknown").into()),
+                    _ => return Err(format!("unknown option {name}").into()),
                 }
             }
             if options.endpoints.is_empty() || options.keys == 0 || options.clients == 0 || options.connections == 0 {
-                return Err("--endpoints is missing, or a number is 0".into());
+                return Err(
+                    "--endpoints is required, and --keys, --clients and --connections must be at least 1".into()
+                );
             }
             if options.calls.is_none() && options.duration.is_none() {
-                return Err("say how long: --calls or --seconds".into());
+                return Err("set the length of the run with --calls or --seconds".into());
             }
             Ok(options)
         }
@@ -100,14 +103,14 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
         if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") }
     }
 
-    /// What the calls of one client came to.
+    /// The latencies and failures of one client's requests.
     #[derive(Default)]
     struct Lived {
         micros: Vec<u32>,
         failed: BTreeMap<String, u64>,
     }
 
-    /// What all clients share.
+    /// The state shared by all clients.
     struct Task {
         options: Options,
         begun: Instant,
@@ -115,7 +118,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
     }
 
     impl Task {
-        /// When the next call is due; none when there is nothing more to do.
+        /// Returns when the next request is due, or `None` if the run is finished.
         fn next(&self) -> Option<Instant> {
             let number = self.taken.fetch_add(1, Ordering::Relaxed);
             let over = self.options.duration.is_some_and(|duration| self.begun + duration <= Instant::now());
@@ -150,7 +153,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
         lived
     }
 
-    /// The leaders seen, by term, until `over`.
+    /// Polls the endpoints until `over` is set, and returns the (term, leader) pairs that were seen.
     async fn look(endpoints: Vec<String>, over: Arc<AtomicBool>) -> BTreeSet<(u64, u64)> {
         let mut leaders = BTreeSet::new();
         while !over.load(Ordering::Relaxed) {
@@ -192,7 +195,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
         Ok(report(&task.options, all, seconds, &looking.await?))
     }
 
-    /// Prints the figures; true when they are as asked for.
+    /// Prints the results, and returns whether they are within the requested limits.
     fn report(options: &Options, mut lived: Lived, seconds: f64, leaders: &BTreeSet<(u64, u64)>) -> bool {
         lived.micros.sort_unstable();
         let count = lived.micros.len();

@@ -1,7 +1,8 @@
-//! A backup of a large store, by each system: time and memory, without writes and with them. Then each restores each backup.
+//! Measures the time and memory that each server needs to save a snapshot file of a large store, with and without
+//! concurrent writes. Each server then restores each snapshot file.
 //!
-//! Memory is the process's own (`RssAnon`), without files that it has mapped. The server is restarted first, so that nothing
-//! hides in what its allocator has kept from the filling.
+//! Memory is the anonymous resident memory of the process (`RssAnon`), which excludes mapped files. The server is
+//! restarted first, so that memory retained by its allocator from filling the store cannot hide new allocations.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -21,10 +22,10 @@ static VALUE: [u8; 512] = [b'v'; 512];
 const PUTS_AT_ONCE: u64 = 100;
 const WRITERS: u64 = 8;
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
-/// For an allocator to give back what a start has freed.
+/// The time that an allocator gets to release the memory that was freed after startup.
 const SETTLING: Duration = Duration::from_secs(5);
 
-/// By a prime: the order of writes says nothing about that of keys.
+/// Multiplies by a prime, so that the write order is unrelated to the key order.
 fn put(number: u64, keys: u64) -> pb::PutRequest {
     pb::PutRequest { key: key(number * 2_654_435_761 % keys), value: VALUE[..].into(), ..Default::default() }
 }
@@ -52,7 +53,9 @@ pub async fn bench(options: &Options, versions: u64) -> Result<(), Failure> {
             let cluster = Cluster::start(program, &data, 1, options).await?;
             let serves = began.elapsed();
             if hash(&cluster, expected.0).await? != expected {
-                return Err(format!("{} has another HashKV than {name} had", NAMES[which]).into());
+                return Err(
+                    format!("the HashKV of {} after the restore differs from that of {name}", NAMES[which]).into()
+                );
             }
             println!(
                 "  {} restores it in {restored:.1?}, serves after {serves:.1?}, with an equal HashKV",

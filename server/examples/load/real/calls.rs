@@ -1,4 +1,4 @@
-//! What clients ask.
+//! The requests that the benchmark's clients send.
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
@@ -8,13 +8,13 @@ use pb::response_op::Response;
 use super::Failure;
 use super::link::{Link, PUT, RANGE, TXN};
 
-/// Bytes of a value; keys have 8.
+/// The size of a value. Keys are 8 bytes long.
 pub const VALUE_BYTES: usize = 256;
-/// Keys in a page of a list.
+/// The number of keys in one page of a paginated range request.
 pub const PAGE_KEYS: u64 = 500;
-/// Keys of one kind of Kubernetes' objects.
+/// The number of keys of one Kubernetes resource type.
 const KIND_KEYS: u64 = 5_000;
-/// Keys in a long range.
+/// The number of keys in a large range request.
 pub const RANGE_KEYS: u64 = 10_000;
 
 static VALUE: [u8; VALUE_BYTES] = [b'v'; VALUE_BYTES];
@@ -23,11 +23,11 @@ static VALUE: [u8; VALUE_BYTES] = [b'v'; VALUE_BYTES];
 pub enum Operation {
     Put,
     Get,
-    /// [`PAGE_KEYS`] neighbours.
+    /// A range of [`PAGE_KEYS`] consecutive keys.
     List,
-    /// The first [`PAGE_KEYS`] of [`KIND_KEYS`], and their count.
+    /// The first [`PAGE_KEYS`] keys of a range of [`KIND_KEYS`] keys, with the total count.
     Page,
-    /// [`RANGE_KEYS`] neighbours.
+    /// A range of [`RANGE_KEYS`] consecutive keys.
     Range,
     /// 45 % updates by a transaction, 35 % linearizable gets, 5 % serializable ones, 5 % pages, 10 % puts.
     Kubernetes,
@@ -49,7 +49,7 @@ fn get(number: u64) -> pb::RangeRequest {
     pb::RangeRequest { key: key(number), ..Default::default() }
 }
 
-/// The answer to a range, without the work of decoding its rows.
+/// A range response that is decoded without the contents of its key-value pairs, to save CPU time.
 #[derive(prost::Message)]
 struct Counted {
     #[prost(message, repeated, tag = "2")]
@@ -72,14 +72,14 @@ async fn read(link: &Link, request: pb::RangeRequest, rows: u64, count: u64) -> 
     }
 }
 
-/// One of `clients`.
+/// One of the `clients` concurrent clients.
 pub struct Client {
     link: Link,
     number: u64,
     clients: u64,
     keys: u64,
     random: u64,
-    /// Of the objects that it alone updates, as far as it knows them.
+    /// The last known mod revisions of the objects that only this client updates.
     revisions: Vec<i64>,
 }
 
@@ -120,7 +120,7 @@ impl Client {
         list(&self.link, first, keys, limit).await
     }
 
-    /// As Kubernetes: if the object is as it was, put it; else get it.
+    /// Updates an object as Kubernetes does: puts it if its mod revision is unchanged, and otherwise reads it.
     async fn update(&mut self) -> Result<(), Failure> {
         let own = self.below(self.revisions.len() as u64);
         let (number, revision) = ((own * self.clients + self.number) % self.keys, &mut self.revisions[own as usize]);
@@ -137,7 +137,9 @@ impl Client {
         };
         let answer: pb::TxnResponse = self.link.call(TXN, request).await?;
         *revision = match answer.responses.first().and_then(|op| op.response.as_ref()) {
-            Some(Response::ResponseRange(found)) => found.kvs.first().ok_or("an object is gone")?.mod_revision,
+            Some(Response::ResponseRange(found)) => {
+                found.kvs.first().ok_or("the key to update does not exist")?.mod_revision
+            }
             _ => answer.header.unwrap_or_default().revision,
         };
         Ok(())

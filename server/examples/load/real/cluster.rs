@@ -1,4 +1,4 @@
-//! The servers that are measured.
+//! Starts and monitors the server processes under test.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use super::link::{Link, RANGE};
 use super::{Failure, Options};
 
-/// For a cluster to serve.
+/// The timeout for a cluster to start serving.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The kernel's unit of process times, in microseconds.
 pub const TICK_MICROS: f64 = 10_000.0;
@@ -25,7 +25,7 @@ pub const TICK_MICROS: f64 = 10_000.0;
 /// Running servers; killed when dropped.
 pub struct Cluster {
     pub children: Vec<Child>,
-    /// What started them.
+    /// The commands that started the servers.
     commands: Vec<Command>,
     pub endpoints: Vec<String>,
     pub tls: Option<Tls>,
@@ -72,7 +72,8 @@ impl Cluster {
                 kind => format!("--auth-token={kind}"),
             }));
             if !siege.is_empty() {
-                // What a member derives from a cgroup with this limit. As variables, because etcd ignores those it does not know.
+                // The limits that a member derives from a cgroup with this memory limit. They are set as environment
+                // variables, because etcd ignores unknown variables.
                 command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((memory << 20) / 4).to_string());
                 command.env("ETCD_MAX_WATCH_STREAMS", (memory * 32).to_string());
                 command.env("ETCD_MAX_WATCHERS", (memory * 128).to_string());
@@ -86,7 +87,7 @@ impl Cluster {
             while let Err(error) = ask_once(endpoint, cluster.tls.as_ref()).await {
                 if deadline < Instant::now() {
                     return Err(format!(
-                        "{} does not serve: {error}; logs are in {}",
+                        "{} did not start serving: {error}; logs are in {}",
                         program.display(),
                         data.display()
                     )
@@ -101,7 +102,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Kills the first member and starts it again. Says how long it is until it answers a linearizable read.
+    /// Kills and restarts the first member, and returns the time until it serves a linearizable read.
     pub async fn restart(&mut self) -> Result<Duration, Failure> {
         self.children[0].kill()?;
         self.children[0].wait()?;
@@ -109,13 +110,13 @@ impl Cluster {
         self.children[0] = self.commands[0].spawn()?;
         let read = async || {
             let request = RangeRequest { key: "0".into(), ..RangeRequest::default() };
-            // The client library would pause between its attempts.
+            // Probe the port directly, because the client library would back off between attempts.
             tokio::net::TcpStream::connect(self.endpoints[0].rsplit('/').next().unwrap_or_default()).await?;
             self.link(0).await?.call::<()>(RANGE, request).await
         };
         while let Err(error) = read().await {
             if PATIENCE < began.elapsed() {
-                return Err(format!("it does not come back: {error}").into());
+                return Err(format!("the member did not serve after its restart: {error}").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -135,13 +136,13 @@ impl Cluster {
         Link::to(&self.endpoints[member], self.tls.as_ref(), token).await
     }
 
-    /// So many connections, to the members in turn, and at least one to each.
+    /// Opens `connections` connections, assigned to the members round-robin, with at least one per member.
     pub async fn links(&self, connections: usize) -> Result<Vec<Link>, Failure> {
         let members = self.endpoints.len();
         futures_util::future::try_join_all((0..connections.max(members)).map(|at| self.link(at % members))).await
     }
 
-    /// The first member's memory, by its name in /proc.
+    /// Returns a memory statistic of the first member in MiB. `name` is a field of `/proc/PID/status`.
     pub fn mebibytes(&self, name: &str) -> Result<u64, Failure> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.children[0].id()))?;
         let kibibytes = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1));
@@ -167,7 +168,7 @@ impl Drop for Cluster {
     }
 }
 
-/// A linearizable read: answered once there is a leader.
+/// Sends a linearizable read, which succeeds once there is a leader.
 async fn ask_once(endpoint: &str, tls: Option<&Tls>) -> Result<(), Failure> {
     let channel = dial(endpoint, tls, |it| it.timeout(Duration::from_secs(1))).await?;
     KvClient::new(channel).range(RangeRequest { key: "health".into(), ..RangeRequest::default() }).await?;
@@ -196,7 +197,7 @@ impl Interceptor for Token {
     }
 }
 
-/// Turns authentication on. The token is of a user that is not root, and has the keys that begin with a digit.
+/// Enables authentication. Returns the token of a non-root user with access to the keys that start with a digit.
 async fn log_in(channel: Channel) -> Result<Token, Failure> {
     let (mut auth, password) = (AuthClient::new(channel), "for measuring");
     for name in ["root", "app"] {

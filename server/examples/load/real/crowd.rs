@@ -1,5 +1,6 @@
-//! Keys, watchers, streams and leases in great numbers on the leader of three, and what a bystander sees meanwhile: it renews a
-//! lease and writes, on a connection and a thread of its own.
+//! Loads the leader of a three-member cluster with very many keys, watchers, streams and leases, and measures the
+//! latency for a bystander. The bystander is a client with its own connection and thread that renews a lease and writes
+//! a key.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -37,7 +38,7 @@ pub enum Phase {
 pub const PHASES: [(&str, Phase); 4] =
     [("keys", Phase::Keys), ("watchers", Phase::Watchers), ("streams", Phase::Streams), ("leases", Phase::Leases)];
 
-/// The bystander since the last look.
+/// The bystander's observations since they were last collected.
 #[derive(Default)]
 struct Seen {
     renewal: Duration,
@@ -91,7 +92,7 @@ async fn phase<A>(
     let (began, look) = (Instant::now(), || seen.lock().expect("not poisoned"));
     let done = work.await?;
     let (took, rounds) = (began.elapsed(), look().rounds);
-    // The call that waits longest may still be under way.
+    // The slowest request may still be in flight.
     while {
         let seen = look();
         seen.rounds < rounds + 2 && seen.failure.is_none()
@@ -143,7 +144,7 @@ async fn lead(cluster: &Cluster, member: usize) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    Err("nobody hands leadership over".into())
+    Err("no member accepted the leadership transfer".into())
 }
 
 async fn fill(cluster: &Cluster, count: u64) -> Result<(), Failure> {
@@ -160,7 +161,7 @@ async fn fill(cluster: &Cluster, count: u64) -> Result<(), Failure> {
 async fn list(cluster: &Cluster, count: u64) -> Result<(), Failure> {
     let request = pb::RangeRequest { key: "0".into(), range_end: ":".into(), ..Default::default() };
     let all: pb::RangeResponse = cluster.link(0).await?.call(RANGE, request).await?;
-    if all.kvs.len() as u64 == count { Ok(()) } else { Err("a list lacks keys".into()) }
+    if all.kvs.len() as u64 == count { Ok(()) } else { Err("a range response has the wrong number of keys".into()) }
 }
 
 async fn watch(cluster: &Cluster, streams: u64, each: u64) -> Result<Vec<Watch>, Failure> {

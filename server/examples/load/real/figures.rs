@@ -1,32 +1,33 @@
-//! Figures of several programs over several rounds, as a Markdown table, and the page that shows it.
+//! Collects the results of several programs over several rounds, formats them as a Markdown table, and finds that
+//! table's position in a documentation page.
 
 use std::path::Path;
 
 use super::Failure;
 
-/// What stands between these lines of a page is ours to replace.
+/// The markers around the generated part of a page.
 const MARKS: [&str; 2] = ["<!-- scripts/bench --table -->\n", "<!-- end of the table -->\n"];
 
-/// Of all figures, less is better.
+/// The target for a result. Lower is better for all results that have a target.
 #[derive(Clone, Copy)]
 pub enum Goal {
     None,
     AtMost(f64),
-    /// etcd needs so many times as much.
+    /// etcd's result must be at least this many times Evenkeel's.
     Times(f64),
 }
 
 struct Row {
     label: String,
     goal: Goal,
-    /// Of each program.
+    /// The sorted samples of each program.
     samples: Vec<Vec<f64>>,
 }
 
 pub struct Figures {
     names: Vec<&'static str>,
     rows: Vec<Row>,
-    /// Whose figures are noted now.
+    /// The index of the program whose results are being recorded.
     pub program: usize,
 }
 
@@ -35,7 +36,7 @@ impl Figures {
         Figures { names: names.to_vec(), rows: Vec::new(), program: 0 }
     }
 
-    /// Rows stand in the order in which they were first noted.
+    /// Records a sample. Rows appear in the order in which they were first recorded.
     pub fn note(&mut self, label: &str, goal: Goal, figure: f64) {
         eprintln!("  {label}: {}", rounded(figure));
         let at = self.rows.iter().position(|row| row.label == label).unwrap_or(self.rows.len());
@@ -78,7 +79,7 @@ fn spread(sorted: &[f64]) -> String {
     }
 }
 
-/// To three digits at most, unless more stand before the point.
+/// Formats a number with at most three digits, unless its integer part is longer.
 fn rounded(figure: f64) -> String {
     let decimals = [99.95, 9.995].into_iter().filter(|step| figure < *step).count();
     format!("{figure:.decimals$}")

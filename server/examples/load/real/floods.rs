@@ -1,5 +1,6 @@
-//! Ten connections that flood a member or read nothing, and what a reader, a writer and a watcher beside them see. Each kind gets
-//! a new member. Who loses a connection comes back, so a flood lasts as long as the measurement.
+//! Measures the latency for a reader, a writer and a watcher (the bystanders) while ten other connections flood the
+//! member or never read their responses. Each kind of connection is tested against a new member. A closed connection
+//! reconnects, so the flood lasts for the whole measurement.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,20 +21,21 @@ use super::watchers::{age, create, stamped};
 use super::{Failure, Options};
 
 const CONNECTIONS: usize = 10;
-/// Calls on a connection that reads nothing. Each asks for all keys.
+/// The number of requests on a connection that never reads. Each requests all keys.
 const UNREAD_CALLS: u32 = 100;
-/// A little more than 1 MiB of them.
+/// The number of keys, which add up to a little more than 1 MiB.
 const KEYS: u64 = 4_000;
 pub const COMES_BACK_AFTER: Duration = Duration::from_millis(100);
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(5);
-/// For the bystanders' last answers.
+/// The timeout for the bystanders' last responses.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
 pub enum Kind {
     Quiet,
     Flood(Flood),
-    /// With streams of this window: the answers stay in the server, or fill the socket first.
+    /// Unread range requests with this stream window. With a zero window the responses stay in the server, and with a
+    /// large one they fill the socket first.
     UnreadLists(u32),
     UnreadWatches,
 }
@@ -67,9 +69,10 @@ pub async fn bench(options: &Options) -> Result<(), Failure> {
 }
 
 async fn row(cluster: &Cluster, kind: Kind, duration: Duration) -> Result<String, Failure> {
-    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("floods go without TLS")?;
+    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("--floods does not support TLS")?;
     let (memory, cpu, began) = (cluster.mebibytes("VmRSS")?, cluster.cpu_micros()?, Instant::now());
-    // A thread of their own: the bystanders are to wait for the server, not for this program.
+    // Run these connections on their own thread, so that the bystanders' latency reflects the server and not this
+    // program.
     let apart = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let ended = Arc::new(AtomicU64::new(0));
     for _ in 0..CONNECTIONS {
@@ -119,7 +122,7 @@ async fn misbehave(mut socket: TcpStream, kind: Kind) -> std::io::Result<()> {
     Ok(())
 }
 
-/// What the server answers is read, so that nothing but its limits slows the flood.
+/// Sends a flood. The server's output is read and discarded, so that only the server's limits slow the flood down.
 pub async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
     let ((mut from, mut to), mut nowhere) = (socket.split(), tokio::io::sink());
     let write = async {
@@ -136,7 +139,8 @@ pub async fn flood(mut socket: TcpStream, flood: Flood) -> std::io::Result<()> {
     }
 }
 
-/// The waits of the three, each on a connection of its own. Fails if a call does, or an event is missing.
+/// Returns the latencies of the reader, the writer and the watcher, which each have their own connection. Fails if a
+/// request fails or an event is missing.
 pub async fn stand_by(cluster: &Cluster, end: Instant) -> Result<[Vec<Duration>; 3], Failure> {
     let (mut reader, mut writer) = (KvClient::new(cluster.channel().await?), KvClient::new(cluster.channel().await?));
     let request = futures_util::stream::iter([create(pb::WatchCreateRequest { key: key(0), ..Default::default() })]);

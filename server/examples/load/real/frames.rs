@@ -1,5 +1,5 @@
-//! HTTP/2 frames as a client writes them, and the floods that are made of them. Shares no code with the server, and checks
-//! nothing. `server/tests/wire` uses it too.
+//! Builds raw HTTP/2 client frames, and floods of them. This module shares no code with the server and validates
+//! nothing. `server/tests/wire` also uses it.
 
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
@@ -13,9 +13,9 @@ pub const END_STREAM: u8 = 1;
 pub const ACK: u8 = 1;
 pub const END_HEADERS: u8 = 4;
 
-/// What every server takes in one frame.
+/// The payload size that every server must accept.
 pub const FRAME_BYTES: usize = 16_384;
-/// A window that holds nothing back.
+/// A flow-control window that is large enough never to block.
 pub const WIDE: u32 = 1 << 30;
 const CANCEL: u32 = 8;
 
@@ -23,19 +23,19 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// How a connection begins whose streams have this window.
+/// Returns the client's connection preface, with `window` as the initial window of each stream.
 pub fn greeting(window: u32) -> Vec<u8> {
     let settings = frame(SETTINGS, 0, 0, &[&[0, 4][..], &window.to_be_bytes()].concat());
     [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &settings, &frame(WINDOW_UPDATE, 0, 0, &WIDE.to_be_bytes())].concat()
 }
 
-/// The fields of a gRPC call.
+/// Returns the request headers of a gRPC call.
 pub fn call(path: &str) -> Vec<(&str, &str)> {
     let pseudo = [(":method", "POST"), (":scheme", "http"), (":path", path), (":authority", "localhost")];
     [&pseudo[..], &[("content-type", "application/grpc"), ("te", "trailers")]].concat()
 }
 
-/// HPACK without tables or Huffman's code.
+/// Encodes a header block as HPACK literals, without indexing or Huffman coding.
 fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     let mut block = Vec::new();
     for (name, value) in fields {
@@ -51,7 +51,7 @@ fn block(fields: &[(&str, &str)]) -> Vec<u8> {
     block
 }
 
-/// HEADERS with these flags, and as many CONTINUATION frames as it takes.
+/// Returns a HEADERS frame with these flags, followed by as many CONTINUATION frames as needed.
 pub fn headers(stream: u32, flags: u8, fields: &[(&str, &str)]) -> Vec<u8> {
     let (block, mut frames) = (block(fields), Vec::new());
     for (at, piece) in block.chunks(FRAME_BYTES).enumerate() {
@@ -62,7 +62,7 @@ pub fn headers(stream: u32, flags: u8, fields: &[(&str, &str)]) -> Vec<u8> {
     frames
 }
 
-/// Bytes behind gRPC's prefix.
+/// Adds the gRPC message prefix to `bytes`.
 pub fn prefixed(compressed: u8, bytes: &[u8]) -> Vec<u8> {
     [&[compressed][..], &(bytes.len() as u32).to_be_bytes(), bytes].concat()
 }
@@ -71,7 +71,7 @@ pub fn message(message: &impl prost::Message) -> Vec<u8> {
     prefixed(0, &message.encode_to_vec())
 }
 
-/// Frames without end that ask for nothing.
+/// An endless sequence of frames that request no useful work.
 #[derive(Clone, Copy, Debug)]
 pub enum Flood {
     Resets,
@@ -82,7 +82,7 @@ pub enum Flood {
 }
 
 impl Flood {
-    /// Its next thousand steps; turns count from 0 on each connection.
+    /// Returns the next 1,000 steps of the flood. `turn` counts from 0 on each connection.
     pub fn burst(self, turn: u32) -> Vec<u8> {
         const STEPS: u32 = 1_000;
         let fields = block(&call("/etcdserverpb.KV/Range"));

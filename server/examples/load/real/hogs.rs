@@ -1,4 +1,5 @@
-//! Connections that try to make a member hold memory, and the store that they ask for. `server/tests/wire` uses them too.
+//! Connections that try to make a member hold memory, and the data set that they request. `server/tests/wire` also uses
+//! this module.
 
 use std::io::Write;
 
@@ -10,10 +11,10 @@ use prost::Message;
 use super::frames::{self, ACK, CONTINUATION, DATA, END_STREAM, FRAME_BYTES, HEADERS, SETTINGS, WIDE, frame};
 
 const VALUE_BYTES: usize = 100_000;
-/// Calls of one connection.
+/// The number of requests per connection.
 const CALLS: u32 = 128;
 
-/// The puts that fill a store with so many megabytes. The values cannot be compressed.
+/// Returns the puts that fill a store with `megabytes` of incompressible values.
 pub fn store(megabytes: usize) -> impl Iterator<Item = pb::PutRequest> {
     (0..megabytes * 1_000_000 / VALUE_BYTES).map(|number| {
         let mut state = number as u64 + 1;
@@ -30,7 +31,7 @@ fn key(number: usize) -> String {
     format!("big/{number:05}")
 }
 
-/// A range over the whole of that store.
+/// Returns a range request for all keys that `store` writes.
 pub fn all() -> pb::RangeRequest {
     pb::RangeRequest { key: "big/".into(), range_end: "big0".into(), ..Default::default() }
 }
@@ -46,16 +47,16 @@ pub fn txn(requests: impl IntoIterator<Item = Request>) -> pb::TxnRequest {
 
 pub fn gzipped(message: &impl Message) -> Vec<u8> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    encoder.write_all(&message.encode_to_vec()).expect("a vector takes all");
-    frames::prefixed(1, &encoder.finish().expect("a vector takes all"))
+    encoder.write_all(&message.encode_to_vec()).expect("writing to a Vec cannot fail");
+    frames::prefixed(1, &encoder.finish().expect("writing to a Vec cannot fail"))
 }
 
-/// What a connection does. None of them reads a response.
+/// The behavior of a connection. None of these connections reads a response.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Hog {
-    /// Lists of the whole store. Unlike the others it opens its windows, so that its socket fills.
+    /// Range requests for the whole store. Unlike the other kinds, it opens its windows wide, so its socket fills up.
     Lists,
-    /// Lists of 3 MB, which are built in one buffer.
+    /// Range requests for 3 MB, whose responses are built in one buffer.
     Pages,
     /// Many gets of one key.
     Gets,
@@ -66,11 +67,11 @@ pub enum Hog {
     Expiring,
     /// Transactions of 128 ranges.
     Transactions,
-    /// The same with a put among them.
+    /// Transactions of 127 ranges and one put.
     WritingTransactions,
     /// Transactions of very many tiny operations.
     NestedTransactions,
-    /// Lists that ask for a compressed response.
+    /// Range requests that ask for a compressed response.
     Gzip,
     /// Small compressed requests that are large when they are decompressed.
     GzipBombs,
@@ -103,7 +104,7 @@ pub const HOGS: [(&str, Hog); 16] = [
 ];
 
 impl Hog {
-    /// All that it sends, from the preface on.
+    /// Returns all bytes that the connection sends, starting with the preface.
     pub fn bytes(self) -> Vec<u8> {
         let greeting = frames::greeting(if self == Hog::Lists { WIDE } else { 0 });
         [greeting, frame(SETTINGS, ACK, 0, &[]), self.calls()].concat()
@@ -162,7 +163,8 @@ impl Hog {
     }
 }
 
-/// So many calls with the same request, whose last frame has these `flags`, and with so many more bytes of `window` each.
+/// Returns the frames of `count` identical requests. The last frame of each has `flags`, and each stream's window is
+/// increased by `window` bytes.
 pub fn calls(name: &str, field: Option<(&str, &str)>, count: u32, request: &[u8], flags: u8, window: u32) -> Vec<u8> {
     let (path, mut bytes) = (format!("/etcdserverpb.{name}"), Vec::new());
     let fields = Vec::from_iter(frames::call(&path).into_iter().chain(field));

@@ -1,5 +1,6 @@
-//! The connections that carry the load, on our client library: tonic takes more of the machine than the servers that it asks.
-//! One attempt for each call, without deadlines or pings, and the same for both servers.
+//! The connections that carry the load. They use Evenkeel's client library, because tonic would use more CPU than the
+//! servers under test. Each request is attempted once, without a deadline or keep-alive pings, in the same way for both
+//! servers.
 
 use std::io;
 use std::sync::Arc;
@@ -38,12 +39,12 @@ impl Link {
         Ok(Link(channel))
     }
 
-    /// `()` is the answer that nobody looks at.
+    /// Sends a unary request. Use `()` as the response type to ignore the response.
     pub async fn call<A: Message + Default>(&self, path: &str, request: impl Message) -> Result<A, Failure> {
         Ok(self.0.unary(&Call::write(path), &request).await?)
     }
 
-    /// A stream on which so many equal watchers have been created.
+    /// Opens a watch stream and creates `watchers` identical watchers on it.
     pub async fn watch(&self, request: &pb::WatchRequest, watchers: usize) -> Result<Watch, Failure> {
         let (requests, responses) = self.0.stream(&Call::write("/etcdserverpb.Watch/Watch")).await?;
         (0..watchers).try_for_each(|_| requests.send(request))?;
@@ -72,7 +73,7 @@ impl Watch {
     }
 }
 
-/// Takes the certificates that members make for themselves.
+/// A connector that accepts the members' self-signed certificates.
 struct SelfSigned(Tls);
 
 impl Connector for SelfSigned {

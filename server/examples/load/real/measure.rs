@@ -1,4 +1,4 @@
-//! Clients in a closed loop, and what they cost.
+//! Runs clients in a closed loop, and measures throughput, latency and the servers' CPU time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,9 +11,9 @@ use super::calls::{Client, Operation, put};
 use super::cluster::{Cluster, TICK_MICROS, process_ticks};
 use super::link::{Link, PUT};
 
-/// Before a measurement begins.
+/// The warm-up time before each measurement.
 pub const WARM_UP: Duration = Duration::from_secs(1);
-/// Clients that share a connection, as far as [`CONNECTIONS_MAX`] allows.
+/// The number of clients per connection, until [`CONNECTIONS_MAX`] is reached.
 const CLIENTS_PER_CONNECTION: usize = 16;
 pub const CONNECTIONS_MAX: usize = 16;
 
@@ -25,11 +25,11 @@ pub struct Sample {
     pub p99_millis: f64,
     pub cpu_micros: f64,
     pub others_percent: f64,
-    /// Operations that one response told of.
+    /// The average number of operations per response.
     pub per_response: f64,
 }
 
-/// The clocks of the servers, this program and the machine at one moment.
+/// The CPU time counters of the servers, this program and the machine at one instant.
 pub struct Meters {
     servers_micros: f64,
     own_ticks: u64,
@@ -45,10 +45,10 @@ impl Meters {
         Ok(Meters { servers_micros, own_ticks, busy_ticks, all_ticks, at: Instant::now() })
     }
 
-    /// The sample of `count` operations; latencies are in microseconds.
+    /// Computes the sample for `count` operations since `before`. Latencies are in microseconds.
     pub fn since(&self, before: &Meters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Failure> {
         latencies.sort_unstable();
-        let last = latencies.len().checked_sub(1).ok_or("nothing was answered")?;
+        let last = latencies.len().checked_sub(1).ok_or("no response arrived during the measurement")?;
         let quantile = |q: f64| f64::from(latencies[(last as f64 * q) as usize]) / 1e3;
         let cpu = self.servers_micros - before.servers_micros;
         let (busy, all) = (self.busy_ticks - before.busy_ticks, self.all_ticks - before.all_ticks);
@@ -64,7 +64,7 @@ impl Meters {
     }
 }
 
-/// Busy and all ticks of the machine.
+/// Returns the machine's busy and total CPU ticks.
 fn machine_ticks() -> Result<(u64, u64), Failure> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let fields = stat.lines().next().unwrap_or_default().split_whitespace().skip(1).take(8);
@@ -73,7 +73,7 @@ fn machine_ticks() -> Result<(u64, u64), Failure> {
     Ok((all - idle, all))
 }
 
-/// One client: asks until `end`; returns (when answered, microseconds) of each answer.
+/// Sends requests until `end`. Returns the arrival time and the latency in microseconds of each response.
 async fn client(mut client: Client, operation: Operation, end: Instant) -> Result<Vec<(Instant, u32)>, Failure> {
     let mut answers = Vec::new();
     loop {
@@ -92,7 +92,7 @@ pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Failure> {
     put_in_turn(cluster, keys, keys, 256).await
 }
 
-/// So many puts by so many clients, round and round the keys.
+/// Sends `puts` puts from `clients` concurrent clients, cycling through the keys.
 pub async fn put_in_turn(cluster: &Cluster, puts: u64, keys: u64, clients: usize) -> Result<(), Failure> {
     let (links, mut running) = (connect(cluster, clients).await?, JoinSet::new());
     let next = Arc::new(AtomicU64::new(0));
@@ -112,7 +112,7 @@ async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Link>, Failure
     cluster.links(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await
 }
 
-/// The longest that one of 64 clients waits for a put, while `work` goes on and for a second after it.
+/// Returns the highest put latency of 64 clients while `work` runs and for one second afterwards.
 pub async fn worst_put(
     cluster: &Cluster,
     keys: u64,

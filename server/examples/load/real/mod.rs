@@ -1,4 +1,4 @@
-//! The options, and the rounds.
+//! The benchmark's command-line options, and the loop over rounds and servers.
 
 mod backup;
 mod calls;
@@ -36,9 +36,9 @@ usage: load --ours PROGRAM [--reference PROGRAM|none] [--before PROGRAM] --data 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 struct Options {
-    /// Ours; the reference, unless ours runs alone; an earlier build of ours, if one is given.
+    /// The server binaries: Evenkeel, then the reference etcd and an earlier Evenkeel build if they are given.
     programs: Vec<PathBuf>,
-    /// What tables call them.
+    /// The names of the programs in result tables.
     names: Vec<&'static str>,
     data: PathBuf,
     rounds: usize,
@@ -48,27 +48,27 @@ struct Options {
     port: u16,
     keys: u64,
     operations: Vec<(&'static str, Load)>,
-    /// Puts that may not have reached all watchers yet.
+    /// The maximum number of puts whose events have not reached all watchers yet.
     ahead: usize,
     tls: bool,
-    /// The kind of token, if clients are a user with a role.
+    /// The auth token type, if the clients authenticate as a user with a role.
     users: Option<String>,
-    /// In the place of operations, these parts of the standard table.
+    /// The parts of the standard table to measure instead of `operations`.
     table: Vec<(&'static str, standard::Part)>,
-    /// Keys of its large store.
+    /// The number of keys in the large store of the standard table.
     large: u64,
-    /// The page whose table is replaced.
+    /// The Markdown file whose table is replaced with the results.
     write: Option<PathBuf>,
-    /// Or the memory during so many puts.
+    /// If set, measures memory during this many puts instead.
     steady: Option<u64>,
-    /// Or a backup of so many versions is measured.
+    /// If set, measures the backup and restore of a store with this many key versions instead.
     backup: Option<u64>,
-    /// Or what so many keys, watchers and leases do to a bystander.
+    /// If set, measures how this many keys, watchers and leases affect an unrelated client instead.
     crowd: Option<u64>,
     phases: Vec<(&'static str, crowd::Phase)>,
-    /// Or what connections that misbehave do to one.
+    /// If not empty, measures how these kinds of misbehaving connections affect other clients instead.
     floods: Vec<(&'static str, floods::Kind)>,
-    /// Or what so many connections of each kind do to a member with so many MiB of memory.
+    /// If not empty, measures how `connections` connections of each kind affect a member with `memory` MiB instead.
     siege: Vec<(&'static str, &'static [siege::Kind])>,
     connections: usize,
     memory: u64,
@@ -146,14 +146,14 @@ impl Options {
                 "--keys" => options.keys = value.parse::<u64>()?.max(PAGE_KEYS),
                 "--operations" => options.operations = chosen(&LOADS, &value)?,
                 "--ahead" => options.ahead = value.parse::<usize>()?.max(1),
-                _ => return Err(format!("{name} is unknown").into()),
+                _ => return Err(format!("unknown option {name}").into()),
             }
         }
         if options.backup.is_some() && (reference.is_none() || before.is_some()) {
-            return Err("--backup needs --reference, and takes no --before".into());
+            return Err("--backup requires --reference and cannot be combined with --before".into());
         }
         if options.write.is_some() && options.table.len() != standard::PARTS.len() {
-            return Err("--write needs the whole --table".into());
+            return Err("--write requires --table with all of its parts".into());
         }
         let programs = [("evenkeel", Some(ours.ok_or("--ours is missing")?)), ("etcd", reference), ("before", before)];
         (options.names, options.programs) =
@@ -163,10 +163,11 @@ impl Options {
     }
 }
 
-/// Those of `all` that a list with commas names.
+/// Returns the entries of `all` that are named in a comma-separated list.
 fn chosen<T: Copy>(all: &[(&'static str, T)], names: &str) -> Result<Vec<(&'static str, T)>, String> {
     let known = all.iter().map(|it| it.0).collect::<Vec<_>>().join(", ");
-    let named = |name| all.iter().find(|it| it.0 == name).copied().ok_or_else(|| format!("{name} is none of {known}"));
+    let named =
+        |name| all.iter().find(|it| it.0 == name).copied().ok_or_else(|| format!("{name} is not one of {known}"));
     names.split(',').map(named).collect()
 }
 

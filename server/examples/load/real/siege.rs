@@ -1,8 +1,10 @@
-//! Many misbehaving connections against a member with little memory, and what a reader, a writer and a watcher beside them see.
+//! Measures the latency for a reader, a writer and a watcher while many misbehaving connections load a member that has
+//! little memory.
 //!
-//! Each kind gets a new member with a store of 40 MB; the last row has all kinds at once. A connection that is closed comes back,
-//! and so does one that has had its time. The member gets the limits that it would derive from a cgroup. Its peak resident memory
-//! is watched from here, and it is killed when that passes the limit, as the kernel would do.
+//! Each kind of connection is tested against a new member with a 40 MB store, and the last row combines all kinds. A
+//! connection reconnects when it is closed or reaches the end of its lifetime. The member runs with the limits that it
+//! would derive from a cgroup. The benchmark polls the member's peak resident memory. If that exceeds the limit, the
+//! measurement fails and the member is killed, as it would be by the kernel.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +22,7 @@ use super::{Failure, Options};
 
 const STORE_MEGABYTES: usize = 40;
 const P99_MAX: Duration = Duration::from_millis(100);
-/// A connection starts over after this, so that the member gets new calls throughout.
+/// A connection reconnects after this time, so that the member keeps receiving new requests.
 const LIFETIME: Duration = Duration::from_secs(5);
 const MEMORY_LOOK: Duration = Duration::from_millis(20);
 
@@ -38,7 +40,7 @@ const FLOODS: [(&str, Flood); 5] = [
     ("empty-frames", Flood::EmptyFrames),
 ];
 
-/// The name of each row, and the kinds that its connections are of.
+/// Returns the name of each row and the kinds of connections that it uses.
 pub fn rows() -> Vec<(&'static str, &'static [Kind])> {
     let hogs = HOGS.map(|(name, hog)| (name, Kind::Hog(hog)));
     let (names, kinds): (Vec<_>, Vec<_>) =
@@ -80,12 +82,13 @@ pub async fn bench(options: &Options) -> Result<(), Failure> {
 }
 
 async fn besiege(cluster: &Cluster, kinds: &[Kind], options: &Options) -> Result<[Vec<Duration>; 3], Failure> {
-    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("a siege goes without TLS")?;
+    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("--siege does not support TLS")?;
     let openings = kinds.iter().map(|kind| match kind {
         Kind::Hog(hog) => (*kind, Arc::new(hog.bytes())),
         Kind::Flood(_) => (*kind, Arc::new(frames::greeting(WIDE))),
     });
-    // A thread of their own: the bystanders are to wait for the server, not for this program.
+    // Run these connections on their own thread, so that the bystanders' latency reflects the server and not this
+    // program.
     let apart = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     for (kind, opening) in Vec::from_iter(openings).into_iter().cycle().take(options.connections) {
         let address = address.to_owned();

@@ -1,6 +1,8 @@
-//! The table of `docs/figures.md`: CPU per call, memory, restart and compaction, each beside its goal.
+//! The standard table of `docs/figures.md`: CPU time per request, memory, restart time and compaction latency, each
+//! with its target.
 //!
-//! In every round each program plays each part on new data, and the programs take turns in beginning.
+//! In every round, each program runs each part on a new data directory. The program that goes first changes from round
+//! to round.
 
 use std::time::Duration;
 
@@ -13,10 +15,10 @@ use super::link::{COMPACT, TXN};
 use super::measure::{fill, measure, put_in_turn, worst_put};
 use super::{Failure, Options, watchers};
 
-/// Of the small store.
+/// The number of keys in the small store.
 const KEYS: u64 = 10_000;
 const CLIENTS: usize = 1_000;
-/// Those that read lists.
+/// The number of clients that send range requests.
 const LISTERS: usize = 8;
 
 #[derive(Clone, Copy)]
@@ -29,7 +31,7 @@ pub enum Part {
 pub const PARTS: [(&str, Part); 3] = [("small", Part::Small), ("three", Part::Three), ("large", Part::Large)];
 
 pub async fn bench(options: &Options) -> Result<(), Failure> {
-    // Before the work, not after it.
+    // Check the page's markers now, instead of failing after the whole benchmark has run.
     options.write.as_deref().map(around_table).transpose()?;
     let (mut figures, data) = (Figures::new(&options.names), options.data.join("data"));
     for round in 0..options.rounds {
@@ -58,7 +60,7 @@ pub async fn bench(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One program's turn.
+/// One program's run of one part.
 struct Play<'a> {
     cluster: Cluster,
     options: &'a Options,
@@ -120,7 +122,7 @@ impl Play<'_> {
         Ok(())
     }
 
-    /// Writes every key once more, neighbours far apart. Gives the revision after that.
+    /// Overwrites every key in an order that scatters adjacent keys. Returns the resulting revision.
     async fn overwrite(&self, keys: u64) -> Result<i64, Failure> {
         const PRIME: u64 = 2_654_435_761;
         const TOGETHER: u64 = 100;

@@ -1,4 +1,5 @@
-//! Whether memory stays level under millions of puts on the same keys, where it goes, and what is given back afterwards.
+//! Measures whether memory stays constant during millions of puts to the same keys, which components use it, and how
+//! much is released afterwards.
 
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use super::link::{COMPACT, PUT};
 use super::measure::put_in_turn;
 use super::{Failure, Options, calls};
 
-/// After so many puts, all but the last so many are compacted.
+/// The store is compacted after every `HISTORY` puts, keeping that many revisions.
 const HISTORY: u64 = 100_000;
 const LINES: u64 = 5;
-/// A cache is emptied within two minutes.
+/// The final idle time. Caches are emptied within two minutes.
 const IDLE: Duration = Duration::from_secs(130);
 const PARTS: [&str; 7] = ["index", "events", "values", "entries", "buffers", "watchers", "calls"];
 
@@ -42,15 +43,17 @@ pub async fn bench(options: &Options, puts: u64) -> Result<(), Failure> {
 
 async fn account(cluster: &Cluster, when: &str) -> Result<(), Failure> {
     let [allocated, resident] = [cluster.mebibytes("RssAnon")?, cluster.mebibytes("VmRSS")?].map(|it| it as f64);
-    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("--steady reads metrics without TLS")?;
+    let address = cluster.endpoints[0].strip_prefix("http://").ok_or("--steady does not support TLS")?;
     let (mut socket, mut page) = (tokio::net::TcpStream::connect(address).await?, String::new());
     socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
     socket.read_to_string(&mut page).await?;
     let mut figures = Vec::new();
     for part in PARTS {
         let name = format!("evenkeel_memory_bytes{{part=\"{part}\"}} ");
-        let bytes =
-            page.lines().find_map(|line| line.strip_prefix(&name)).ok_or("it keeps no account of its memory")?;
+        let bytes = page
+            .lines()
+            .find_map(|line| line.strip_prefix(&name))
+            .ok_or("the server does not export evenkeel_memory_bytes")?;
         figures.push(bytes.parse::<f64>()? / f64::from(1 << 20));
     }
     figures.extend([allocated - figures.iter().sum::<f64>(), resident - allocated, resident]);

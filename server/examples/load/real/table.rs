@@ -1,4 +1,4 @@
-//! The samples of all rounds as a table.
+//! Formats the samples of all rounds as a text table.
 
 use std::fmt::Write;
 
@@ -43,7 +43,7 @@ pub fn table(rows: &[Row], servers: &[&str]) -> String {
                 median(samples, |sample| sample.cpu_micros),
                 1e6 / median(samples, |sample| sample.cpu_micros),
             )
-            .expect("a string takes everything");
+            .expect("writing to a String cannot fail");
         }
         let ([ours, reference, ..], [_, "etcd", ..]) = (&samples[..], servers) else { continue };
         let ratio = |figure: fn(&Sample) -> f64| median(reference, figure) / median(ours, figure);
@@ -55,7 +55,7 @@ pub fn table(rows: &[Row], servers: &[&str]) -> String {
             ratio(|sample| sample.p99_millis),
             1.0 / ratio(|sample| sample.operations_per_second),
         )
-        .expect("a string takes everything");
+        .expect("writing to a String cannot fail");
     }
     text
 }

@@ -1,7 +1,9 @@
-//! Many watchers of one key, one writer in a closed loop, and what an event costs, its share of the put included.
+//! Measures the cost of a watch event, including its share of the put, with many watchers on one key and one writer in
+//! a closed loop.
 //!
-//! Every watcher must get every version in order, and a measurement ends when the last one has. The writer stays within
-//! `--ahead` puts of the slowest watcher: who lags gets many events in one response, which is cheaper. With 1 nobody lags.
+//! Every watcher must receive every version in order, and a measurement ends when the last watcher has. The writer
+//! stays within `--ahead` puts of the slowest watcher, because a lagging watcher receives many events per response,
+//! which is cheaper. With `--ahead 1`, no watcher lags.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,14 +23,14 @@ use super::link::{Link, PUT, Watch};
 use super::measure::{CONNECTIONS_MAX, Meters, Sample, WARM_UP};
 
 const KEY: &str = "9watched";
-/// For an event to reach everybody.
+/// The timeout for an event to reach all watchers.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The latency of one event in so many is kept.
+/// The latency is sampled for one in this many events.
 const TIMED_SHARE: usize = 16;
 
 static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A value that says when it was made.
+/// Returns a value that contains its creation time.
 pub fn stamped() -> Bytes {
     let mut value = (EPOCH.elapsed().as_micros() as u64).to_be_bytes().to_vec();
     value.resize(VALUE_BYTES, b'v');
@@ -43,12 +45,12 @@ pub fn create(request: pb::WatchCreateRequest) -> pb::WatchRequest {
     pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(request)) }
 }
 
-/// What the watchers have heard.
+/// The progress of the watchers.
 struct Heard {
     watchers: usize,
-    /// Arrivals, in a ring with a place for each put that may be under way.
+    /// The counts of delivered events, in a ring with one slot for each put that may be in flight.
     arrivals: Vec<AtomicUsize>,
-    /// A put takes a permit, and its last arrival gives it back.
+    /// Each put takes a permit, which is returned when its event has reached the last watcher.
     room: Semaphore,
     responses: AtomicUsize,
     latencies: Mutex<Vec<u32>>,
@@ -61,7 +63,7 @@ pub async fn measure(
     duration: Duration,
 ) -> Result<Sample, Failure> {
     let writer = cluster.link(0).await?;
-    // Versions count from 1 again.
+    // Delete the key, so that its version starts at 1 again.
     let deleted =
         cluster.kv().await?.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
     let start_revision = deleted.into_inner().header.unwrap_or_default().revision + 1;
@@ -96,7 +98,7 @@ pub async fn measure(
     }
 }
 
-/// Puts for so long, and waits until everybody has heard of all. Returns how many puts that were.
+/// Sends puts for `duration`, and waits until all watchers have received all events. Returns the number of puts.
 async fn write(link: &Link, heard: &Heard, duration: Duration) -> Result<usize, Failure> {
     let room = async |puts| timeout(PATIENCE, heard.room.acquire_many(puts)).await.map_err(|_| "events are missing");
     let (began, mut puts) = (Instant::now(), 0);
@@ -114,11 +116,11 @@ async fn listen(mut watch: Watch, each: usize, heard: Arc<Heard>) -> Result<Infa
     loop {
         let response = watch.next().await?;
         heard.responses.fetch_add(1, Ordering::Relaxed);
-        let due = versions.get_mut(response.watch_id as usize).ok_or("a response for nobody")?;
+        let due = versions.get_mut(response.watch_id as usize).ok_or("a response has an unknown watch ID")?;
         for kv in response.events.into_iter().filter_map(|event| event.kv) {
             *due += 1;
             if (kv.version, kv.value.len()) != (*due, VALUE_BYTES) {
-                return Err(format!("version {due} was due, and this came: {kv:?}").into());
+                return Err(format!("expected version {due}, but received {kv:?}").into());
             }
             let arrivals = heard.arrivals[*due as usize % heard.arrivals.len()].fetch_add(1, Ordering::AcqRel) + 1;
             if arrivals.is_multiple_of(TIMED_SHARE) {
