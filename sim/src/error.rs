@@ -5,9 +5,9 @@ use std::{fmt, io};
 /// Why a command could not do its work.
 #[derive(Debug)]
 pub enum Error {
-    /// Wrong usage or an invalid file; the text says what to do.
+    /// A usage error or an invalid file. The message says what to do.
     Usage(String),
-    /// The testbed cannot do its work on this machine, or in this build; the text says what it met.
+    /// The simulator cannot run on this machine or in this build. The message gives the cause.
     GaveUp(String),
     /// The results could not be written.
     Output(io::Error),

@@ -14,8 +14,9 @@
 //! 9. [`env`](mod@env) simulates networks, disks and clocks, and [`catalog`] lists the mutants and the limits.
 //! 10. [`record`] defines the data that a run produces. At the bottom are [`os`], for the real process, and [`error`].
 //!
-//! The parts that decide are free of any runtime and take the time as an argument, so they are tested in both
-//! flavours; what simulates tasks and timers exists under `--cfg madsim` only, what starts processes without it.
+//! Decision logic does not depend on a runtime and takes the time as an argument, so it is tested in both build
+//! configurations. The code that simulates tasks and timers exists only with `--cfg madsim`, and the code that starts
+//! real servers exists only without it.
 
 pub mod catalog;
 pub mod cli;

@@ -1,13 +1,14 @@
-//! The program `sim`: `cargo sim …` builds it in the simulator's flavour. In the other it plays with real servers.
+//! The `sim` program. `cargo sim …` builds it with `--cfg madsim`, as the simulator. Without that flag, it runs
+//! scenarios against real servers.
 
 use std::process::ExitCode;
 
 use include_dir::{Dir, include_dir};
 
-/// Here and not in the library: an edited scenario costs a link, not a build of minutes.
+/// The scenarios are embedded here and not in the library, so that editing one does not recompile the library.
 static SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../scenarios");
 
-/// A run allocates more than it computes.
+/// Memory allocation dominates the cost of a run.
 #[cfg(madsim)]
 #[global_allocator]
 static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;

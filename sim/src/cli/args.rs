@@ -1,4 +1,5 @@
-//! The command line, read. Each command's arguments are declared beside the command itself; what several share is here.
+//! Parses the command line. This module has the arguments that several commands share; each command declares its other
+//! arguments in its own module.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,13 +20,14 @@ use crate::os::program::SIM;
 use crate::runner::plan::CellChoice;
 
 const EXIT_CODES: &str =
-    "Exit code: 0 all held, 1 an expectation failed, 2 wrong usage, an invalid file, or no run could be made.";
+    "Exit codes: 0 success; 1 a check failed; 2 usage error, invalid file, or the simulator could not run.";
 
-/// The simulator: whole clusters under one seed.
+/// Evenkeel's deterministic simulator. It runs whole clusters with injected network, disk and clock faults, and a seed
+/// determines each run.
 #[derive(Debug, Parser)]
 #[command(bin_name = SIM.as_str(), after_help = EXIT_CODES, disable_version_flag = true)]
 pub struct Cli {
-    /// What to do.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: Command,
 }
@@ -33,147 +35,147 @@ pub struct Cli {
 /// A command with its options.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Runs scenarios; without a PATH all that `list` names
+    /// Run scenarios; without a PATH, run every scenario that `list` prints
     Run(RunArgs),
-    /// Runs every seed twice, in processes that share nothing, and compares what happened
+    /// Run every seed twice, in separate processes, and check that both runs are identical
     CheckDeterminism(CheckArgs),
-    /// Generates random scenarios and runs them
+    /// Generate random scenarios and run them
     Fuzz(FuzzArgs),
-    /// Puts the results of parts of a campaign together
+    /// Merge the result files of a fuzzing run's shards
     Merge(MergeArgs),
-    /// Writes a run for Perfetto or ShiViz, or as lines of JSON
+    /// Export a run for Perfetto or ShiViz, or as JSON lines
     Export(ExportArgs),
-    /// Shows a campaign's results as a page for a browser
+    /// Write the results of a fuzzing run as an HTML report
     Campaign(CampaignArgs),
-    /// Prints the scenario of a seed, as fuzz would run it
+    /// Print the scenario that `fuzz` generates for a seed
     Generate(GenerateArgs),
-    /// Plays a repro file and compares it with what was recorded; 0 when it ends as the file says
+    /// Replay a repro file and compare the run with the recording; exits with 0 if the outcome is the expected one
     Replay(ReplayArgs),
-    /// Makes a failing run as small as it gets, and a repro file of it
+    /// Minimize a failing run and write it as a repro file
     Shrink(ShrinkArgs),
-    /// Tells the story of a run in a few sentences
+    /// Print a short timeline of a run and its failure
     Explain(OneRun),
-    /// Switches on known bugs in random runs; reports which are found, how soon, and by which check
+    /// Run mutation tests: inject bugs into random runs, and report which check detects each one and how quickly
     Mutants(MutantsArgs),
-    /// Measures how fast the simulator is here, and says how fast it should be
+    /// Measure the simulator's speed and memory use on this machine, and compare them with their targets
     Bench(BenchArgs),
-    /// Checks scenario files without running them
+    /// Validate scenario files without running them
     Lint(LintArgs),
-    /// Prints the JSON Schema of scenario files, or of repro files, for editors
+    /// Print the JSON Schema of scenario files or repro files, for use in editors
     Schema(SchemaArgs),
-    /// Names the scenarios in scenarios/, or, where there is no such folder, those inside the program
+    /// List the scenarios in scenarios/, or the bundled scenarios if that directory does not exist
     List {
-        /// Those inside the program in any case
+        /// List the bundled scenarios even if scenarios/ exists
         #[arg(long)]
         bundled: bool,
     },
-    /// Prints a scenario that is inside the program, to read it or to begin one's own with
+    /// Print a bundled scenario, for example as a starting point for your own
     Show {
-        /// Its name, such as steady-load
+        /// Name of the scenario, such as steady-load
         name: String,
     },
-    /// Names the points in the code that fp(POINT) may mean
+    /// List the failpoints that a scenario can refer to as fp(POINT)
     Points,
-    /// Names what `limits` in a scenario may set, with their usual and their least values
+    /// List the limits that a scenario can set in `limits`, with their default and minimum values
     Limits,
-    /// Internal: runs the jobs given on standard input
+    /// Internal: run the jobs given on standard input
     #[command(hide = true)]
     Worker,
-    /// Internal: plays the scenario given on standard input with real servers
+    /// Internal: run the scenario given on standard input against real servers
     #[command(hide = true)]
     Play,
 }
 
-/// How results are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// A table for people
+    /// Human-readable tables
     #[default]
     Text,
-    /// One JSON object per line: every run, then a summary
+    /// One JSON object per line
     Json,
 }
 
-/// Which runs.
+/// The scenarios and seeds to run.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    /// A scenario file or a repro file, a directory of them, or the name of a scenario
+    /// A scenario file, a repro file, a directory of such files, or the name of a scenario
     #[arg(value_name = "PATH")]
     pub paths: Vec<String>,
-    /// The seeds from A up to, not including, B; by default as many as each file says
+    /// Run the seeds from A up to, but not including, B (default: the seeds that each file specifies)
     #[arg(long, value_name = "A..B", value_parser = seed_range)]
     pub seeds: Option<Range<u64>>,
-    /// Only this seed
+    /// Run only this seed
     #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
     pub seed: Option<u64>,
 }
 
 impl Selection {
-    /// Exactly these files, and as many seeds as they say.
+    /// Selects these files, with the seeds that each one specifies.
     pub fn of(paths: Vec<String>) -> Selection {
         Selection { paths, ..Selection::default() }
     }
 
-    /// The seeds that were asked for.
+    /// The seeds given on the command line, if any.
     pub fn seeds(&self) -> Option<Range<u64>> {
         self.seed.map(|seed| seed..seed + 1).or_else(|| self.seeds.clone())
     }
 }
 
-/// How many runs at once.
+/// The `--jobs` option.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub struct Parallel {
-    /// Runs at once; by default one per core
+    /// Number of runs to execute in parallel (default: one per CPU core)
     #[arg(long, value_name = "N")]
     jobs: Option<std::num::NonZeroUsize>,
 }
 
 impl Parallel {
-    /// The number of children at once.
+    /// The number of child processes to run in parallel.
     pub fn jobs(self) -> usize {
         self.jobs.map_or_else(crate::runner::pool::default_parallel, usize::from)
     }
 }
 
-/// Reads `A..B`.
+/// Parses `A..B`.
 pub fn seed_range(value: &str) -> Result<Range<u64>, String> {
-    let bad = || "a range such as 0..100 is needed".to_owned();
+    let bad = || "expected a range such as 0..100".to_owned();
     let (start, end) = value.split_once("..").ok_or_else(bad)?;
     let (start, end) = (start.parse().map_err(|_| bad())?, end.parse().map_err(|_| bad())?);
     if end <= start {
-        return Err("it is empty: the end does not belong to the range".to_owned());
+        return Err("the range is empty, because its end is exclusive".to_owned());
     }
     Ok(start..end)
 }
 
-/// So many seconds are long enough for anything, and can be added to any moment.
+/// The largest accepted number of seconds. It can be added to any instant without overflow.
 pub const SECONDS_MAX: u64 = 365 * 24 * 3600;
 
-/// Reads a number of seconds.
+/// Parses a number of seconds.
 pub fn seconds(text: &str) -> Result<u64, String> {
-    let seconds: u64 = text.parse().map_err(|_| "a whole number of seconds is needed".to_owned())?;
-    if seconds <= SECONDS_MAX { Ok(seconds) } else { Err(format!("at most {SECONDS_MAX} seconds (a year)")) }
+    let seconds: u64 = text.parse().map_err(|_| "expected a whole number of seconds".to_owned())?;
+    if seconds <= SECONDS_MAX { Ok(seconds) } else { Err(format!("expected at most {SECONDS_MAX} seconds (a year)")) }
 }
 
-/// Reads a number of minutes, as a time.
+/// Parses a number of minutes.
 pub fn minutes(text: &str) -> Result<Duration, String> {
     let most = SECONDS_MAX as f64 / 60.0;
     match text.parse::<f64>() {
         Ok(minutes) if 0.0 < minutes && minutes <= most => Ok(Duration::from_secs_f64(minutes * 60.0)),
-        _ => Err(format!("a number of minutes above 0 and up to {most} is needed")),
+        _ => Err(format!("expected a number of minutes above 0 and at most {most}")),
     }
 }
 
-/// Reads `a=1,b=two`, the way a failure prints a cell.
+/// Parses a matrix cell such as `a=1,b=two`, which is how a failure prints it.
 pub fn cell(text: &str) -> Result<CellChoice, String> {
     let pairs = text.split(',').map(|pair| match pair.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err("NAME=VALUE,… is needed".to_owned()),
+        _ => Err("expected NAME=VALUE,…".to_owned()),
     });
     pairs.collect::<Result<_, _>>().map(CellChoice)
 }
 
-/// Reads the arguments after the program's name.
+/// Parses the arguments that follow the program name.
 pub fn parse(args: &[String]) -> Result<Command, clap::Error> {
     let words = std::iter::once(SIM.as_str()).chain(args.iter().map(String::as_str));
     Cli::try_parse_from(words).map(|cli| cli.command)
@@ -214,12 +216,12 @@ mod tests {
             ("lint --jobs 1", "unexpected argument '--jobs'"),
             ("run --seed", "a value is required for '--seed <N>'"),
             ("run --seed x", "invalid digit"),
-            ("run --seeds 5", "a range such as 0..100 is needed"),
-            ("run --seeds 5..5", "the end does not belong to the range"),
+            ("run --seeds 5", "expected a range such as 0..100"),
+            ("run --seeds 5..5", "its end is exclusive"),
             ("run --seed 1 --seeds 1..2", "cannot be used with"),
             ("run --jobs 0", "non-zero"),
             ("run --format jsn", "a similar value exists: 'json'"),
-            ("run --cell a", "NAME=VALUE,… is needed"),
+            ("run --cell a", "expected NAME=VALUE,…"),
             ("list x", "unexpected argument 'x'"),
             ("fuzz --minutes nan", "a number of minutes above 0"),
             ("fuzz --minutes inf", "a number of minutes above 0"),
@@ -232,7 +234,7 @@ mod tests {
             ("run --report a.html --report-seconds 18446744073709551615", "at most 31536000 seconds"),
             ("mutants --shrink-seconds 18446744073709551615", "at most 31536000 seconds"),
             ("fuzz --first 18446744073709551615", "is not in 0..=281474976710656"),
-            ("fuzz --shard 0/18446744073709551615", "I/N is needed"),
+            ("fuzz --shard 0/18446744073709551615", "expected I/N"),
         ] {
             let answer = read(line).expect_err(line);
             assert!(answer.contains(message), "{line}: {answer}");

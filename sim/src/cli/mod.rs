@@ -1,6 +1,7 @@
-//! The command line: plans runs, has each done in a process of its own, and says what came of them.
+//! The command line. It plans runs, executes each in a child process, and prints the results.
 //!
-//! [`execute`] is the whole program apart from the world it runs and the process it runs in; `main` hands it both.
+//! [`execute`] is the whole program, except for the [`World`] that executes a run and the process's arguments and
+//! output. `main` supplies those.
 
 #![allow(clippy::disallowed_methods, reason = "the parent's side: real files and real time, outside every run")]
 
@@ -17,21 +18,22 @@ use crate::record::World;
 use args::{Command, parse};
 use commands::{bench, determinism, export, fuzz, lint, merge, mutants, play, replay, run, shrink, worker};
 
-/// Everything held.
+/// Exit code: all checks passed.
 pub const EXIT_HELD: u8 = 0;
-/// An expectation failed.
+/// Exit code: a check or an expectation failed.
 pub const EXIT_FAILED: u8 = 1;
-/// Wrong usage, an invalid file, or a testbed that cannot do its work.
+/// Exit code: a usage error, an invalid file, or the simulator could not run.
 pub const EXIT_USAGE: u8 = 2;
 
-/// The program: the arguments of this process, its standard streams, and a world.
+/// Runs the program with this process's arguments and standard streams.
 pub fn main(world: &World) -> ExitCode {
     crate::os::fork::displace_heap();
     let args: Vec<String> = std::env::args().skip(1).collect();
     ExitCode::from(execute(&args, world, &mut io::stdout().lock()))
 }
 
-/// Does what `args` say and returns the exit code. Results go to `out`, progress and complaints to standard error.
+/// Executes the command in `args` and returns the exit code. Results go to `out`; progress and errors go to standard
+/// error.
 pub fn execute(args: &[String], world: &World, out: &mut dyn Write) -> u8 {
     let salted = || crate::os::fork::check_salt().map_err(Error::Usage);
     let result = match parse(args) {
@@ -46,7 +48,7 @@ pub fn execute(args: &[String], world: &World, out: &mut dyn Write) -> u8 {
             note(format_args!("{message}"));
             EXIT_USAGE
         }
-        // Whoever read us has stopped: not our failure, but nobody can rely on it as success either.
+        // For example, the reader closed the pipe. No check failed, but the output is incomplete.
         Err(Error::Output(error)) => {
             note(format_args!("cannot write the results: {error}"));
             EXIT_USAGE

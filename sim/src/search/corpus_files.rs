@@ -1,4 +1,4 @@
-//! A corpus as files: what a guided search has seen, for the next one to begin with.
+//! Saves and loads the corpus of a coverage-guided search, so that a later search can start from it.
 #![allow(clippy::disallowed_methods, reason = "uses real files, outside every simulated run")]
 
 use std::collections::BTreeMap;
@@ -11,12 +11,12 @@ use crate::generate::Corpus;
 use crate::generate::corpus::Entry;
 use crate::os::output::beside;
 
-/// Scenarios, one as JSON on each line, the oldest first.
+/// The file of scenarios: one JSON object per line, oldest first.
 const ENTRIES: &str = "entries.ndjson";
-/// In how many runs each place was hit, as one JSON object.
+/// The file with the number of runs that hit each coverage feature, as one JSON object.
 const PLACES: &str = "places.json";
 
-/// Writes a corpus; a reader finds the whole old one or the whole new one in each file.
+/// Saves a corpus. Each file is replaced atomically.
 pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), Error> {
     fs::create_dir_all(dir)?;
     let replace = |name: &str, write: &dyn Fn(&mut dyn Write) -> std::io::Result<()>| {
@@ -35,7 +35,7 @@ pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads corpora, the later ones for what the earlier ones lack.
+/// Loads several corpora and merges them in order.
 pub fn load(dirs: &[PathBuf]) -> Result<Corpus, Error> {
     let mut corpus = Corpus::default();
     for dir in dirs {

@@ -1,30 +1,31 @@
-//! How often a run finds a bug, from trials that each go on until one does.
+//! Estimates the probability that a run detects a mutant, from trials that each stop at the first detection.
 
 use evenkeel_scenario::stats::Proportion;
 
-/// Finds, and the runs until each of them.
+/// The number of detections, and the number of runs that they took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UntilFound {
-    /// Trials that ended with a find.
+    /// Trials that detected the mutant.
     pub finds: u64,
     /// Runs of all trials.
     pub runs: u64,
-    /// There were trials that ended without one.
+    /// Whether any trial ended without a detection.
     pub given_up: bool,
 }
 
 impl UntilFound {
-    /// Finds per run: the most likely share. Who stops at a find sees it somewhat too high, on average by one part in the
-    /// number of finds; nothing is always right (the unbiased estimate calls every single find impossible).
+    /// The maximum-likelihood estimate of detections per run. Stopping at a detection biases it upward, by a fraction
+    /// of about 1/`finds`. The unbiased estimator is not used, because it gives 0 for a single detection.
     pub fn share(self) -> f64 {
         Proportion { hits: self.finds, runs: self.runs }.share()
     }
 
-    /// The interval that holds the true share with 95 % confidence.
+    /// The 95% confidence interval of the detection rate.
     ///
-    /// Exact for a number of runs that was waited for: so many runs or fewer are as likely as so many finds or more in that
-    /// number, and so many or more as fewer than so many finds in one run less. Where trials were given up, the
-    /// upper end is that of a fixed number of runs, which is never below.
+    /// The interval is exact for inverse binomial sampling. Needing at most n runs for k detections is as likely as at
+    /// least k detections in n runs, and needing at least n runs is as likely as fewer than k detections in n - 1 runs.
+    /// If a trial ended without a detection, the upper bound is the one for a fixed number of runs, which is never
+    /// lower.
     pub fn interval(self) -> (f64, f64) {
         let (low, high) = Proportion { hits: self.finds, runs: self.runs }.interval();
         if self.given_up || self.finds == 0 {
@@ -57,7 +58,7 @@ mod tests {
 
     #[test]
     fn it_holds_the_true_share_nearly_always_and_never_much_more_rarely() {
-        // Five trials until a find each, as a share of 1 in 20 has them: every sum of runs, by its probability.
+        // Five trials at a detection rate of 1 in 20: weight each possible total of runs by its probability.
         let (p, finds) = (0.05_f64, 5);
         let mut probability = p.powi(finds as i32);
         let mut held = 0.0;

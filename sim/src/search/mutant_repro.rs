@@ -1,4 +1,4 @@
-//! How small the first run becomes that found a planted bug, and the first in which a client could see it.
+//! Shrinks the first run that detected a mutant, and reports its size before and after.
 
 use std::time::Duration;
 
@@ -11,25 +11,26 @@ use crate::generate;
 use crate::record::World;
 use crate::triage::shrink::{Limits, shrink_resolved};
 
-/// What shrinking came to.
+/// The result of shrinking.
 #[derive(Clone, Copy, Debug)]
 pub struct Shrunk {
     /// Faults and operations in the run that found the bug.
     pub from: u64,
-    /// And in the shrunk one.
+    /// Faults and operations in the shrunk run.
     pub to: u64,
     /// How long it took.
     pub took: Duration,
 }
 
 impl Shrunk {
-    /// For programs.
+    /// The result as JSON.
     pub fn json(&self) -> Value {
         json!({ "from": self.from, "to": self.to, "seconds": self.took.as_secs_f64() })
     }
 }
 
-/// Shrinks the run of `find` for at most `time`, judged as it was. None when it does not fail in the same way on its own.
+/// Shrinks the run of `find` for at most `time`, with the same checkers. Returns `None` if it cannot be shrunk, for
+/// example because the failure does not recur.
 pub fn shrunk(
     (plant, judged): (&Plant, Box),
     find: &Find,

@@ -1,7 +1,7 @@
-//! One planted bug against run after run of the generic swarm, until it is found or the time is spent.
+//! Runs generated scenarios with one mutant until a run detects it or the time limit is reached.
 //!
-//! Runs count in the order of their seeds, and a trial ends with the first that finds the bug: what others found that were
-//! under way by then counts as little as what was never run.
+//! Runs are counted in seed order, and a trial ends at the first run that detects the mutant. Later runs that were
+//! already in progress are ignored.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,19 +21,19 @@ use crate::record::{INCONCLUSIVE, RunReport, Verdict, World};
 use crate::runner::order::InOrder;
 use crate::runner::pool::{Extras, MADE_WALL_LIMIT, complete, run_with};
 
-/// Seeds of different trials are so far apart: the most runs of one.
+/// The distance between the first seeds of consecutive trials, and thus the maximum number of runs in a trial.
 pub const TRIAL_SEEDS: u64 = 1_000_000;
-/// Every so many seeds one plants the bug in a single member: mixed clusters fail differently.
+/// One in this many seeds enables the mutant in a single member, because mixed clusters fail differently.
 const MIXED_EVERY: u64 = 4;
-/// Trials without a find after which the others are not begun.
+/// If this many initial trials detect nothing, the remaining trials are skipped.
 const HOPELESS_TRIALS: usize = 2;
 
-/// Who judges.
+/// The checkers that are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Box {
-    /// Everything, also what looks inside members.
+    /// All checkers, including those that inspect the members' internal state.
     White,
-    /// Only what a client could see.
+    /// Only the checkers that use what clients observe.
     Black,
 }
 
@@ -42,11 +42,11 @@ pub enum Box {
 pub enum Source<'a> {
     /// The scenario of a seed.
     Seeds(&'a dyn Fn(u64) -> Scenario),
-    /// For each trial a guided search of its own, which begins with this corpus.
+    /// A separate guided search for each trial, starting from this corpus.
     Guided(&'a Profile, &'a Corpus),
 }
 
-/// A run to be made.
+/// A run to execute.
 #[derive(Clone, Debug)]
 pub struct Job {
     number: u64,
@@ -70,52 +70,52 @@ impl Job {
     }
 }
 
-/// How much is spent on a bug.
+/// The budget for one mutant.
 #[derive(Clone, Copy, Debug)]
 pub struct Effort {
     /// Trials.
     pub trials: u64,
-    /// Core time after which a trial is given up.
+    /// The CPU time after which a trial ends.
     pub budget: Duration,
-    /// Runs after which it is given up, at most [`TRIAL_SEEDS`].
+    /// The number of runs after which a trial ends, at most [`TRIAL_SEEDS`].
     pub runs: u64,
     /// The first seed of the first trial.
     pub first: u64,
-    /// Runs at once.
+    /// The number of parallel runs.
     pub parallel: usize,
 }
 
-/// A run that found the bug.
+/// A run that detected the mutant.
 #[derive(Clone, Debug)]
 pub struct Find {
     /// Its seed.
     pub seed: u64,
     /// The run.
     pub job: Job,
-    /// The oracle or expectation, or what else ended it.
+    /// The checker or expectation that failed, or `panic`.
     pub by: String,
-    /// One sentence.
+    /// The failure message.
     pub message: String,
 }
 
-/// What came of all trials.
+/// The results of all trials.
 #[derive(Clone, Debug, Default)]
 pub struct Score {
     /// Runs.
     pub runs: u64,
-    /// Runs that came to the place where the bug acts.
+    /// Runs that reached the mutant's code.
     pub reached: u64,
-    /// Runs in which it made a difference.
+    /// Runs in which the mutant changed the behavior.
     pub diverged: u64,
-    /// Per trial, the core time until the bug was found, or none, and the first find.
+    /// For each trial, the CPU time spent and the run that detected the mutant, if any.
     pub trials: Vec<(Duration, Option<Find>)>,
-    /// Runs that found it.
+    /// Runs that detected the mutant.
     pub hits: u64,
-    /// By whom, and how often.
+    /// The number of detections by each check.
     pub by: BTreeMap<String, u64>,
-    /// Runs that the testbed could not finish.
+    /// Runs that the simulator could not finish.
     pub errors: Vec<String>,
-    /// Runs that fail without the bug as well: what fails there is the store, or the testbed.
+    /// Runs that also fail without the mutant, which shows a bug in the server or the simulator.
     pub own: Vec<String>,
 }
 
@@ -125,17 +125,17 @@ impl Score {
         self.trials.iter().filter(|(_, find)| find.is_some()).count()
     }
 
-    /// The share of runs that find it.
+    /// The detection rate.
     pub fn share(&self) -> UntilFound {
         UntilFound { finds: self.hits, runs: self.runs, given_up: self.found() < self.trials.len() }
     }
 
-    /// The first find.
+    /// The first detection.
     pub fn first(&self) -> Option<&Find> {
         self.trials.iter().find_map(|(_, find)| find.as_ref())
     }
 
-    /// Core time to the find in the middle trial; none when that one did not find it.
+    /// The CPU time of the median trial, or `None` if that trial did not detect the mutant.
     pub fn median(&self) -> Option<Duration> {
         let mut effort: Vec<(bool, Duration)> =
             self.trials.iter().map(|(spent, find)| (find.is_none(), *spent)).collect();
@@ -143,7 +143,7 @@ impl Score {
         effort.get(effort.len().checked_sub(1)? / 2).filter(|(missed, _)| !missed).map(|(_, spent)| *spent)
     }
 
-    /// Who found it most often.
+    /// The check that detected the mutant most often.
     pub fn mostly_by(&self) -> Option<&str> {
         self.by.iter().max_by_key(|(_, count)| **count).map(|(by, _)| by.as_str())
     }
@@ -159,7 +159,7 @@ impl Score {
                 self.errors.push(format!("seed {}: {message}", job.seed));
                 return None;
             }
-            // An oracle that gave up has found nothing.
+            // An inconclusive check is not a detection.
             Verdict::Violation { what, message, .. } if what == INCONCLUSIVE => {
                 self.errors.push(format!("seed {}: {message}", job.seed));
                 return None;
@@ -170,10 +170,10 @@ impl Score {
         Some(Find { seed: job.seed, job, by, message })
     }
 
-    /// Counts a find, unless the run fails without the bug as well.
+    /// Counts a detection, unless the run also fails without the mutant.
     fn confirm(&mut self, find: &Find, without: Option<String>) -> bool {
         if let Some(what) = without {
-            self.own.push(format!("seed {}: fails without the bug, too: {what}", find.seed));
+            self.own.push(format!("seed {}: also fails without the mutant: {what}", find.seed));
             return false;
         }
         self.hits += 1;
@@ -182,7 +182,7 @@ impl Score {
     }
 }
 
-/// The oracle or expectation that ended the run, or what else did.
+/// The checker or expectation that failed, or else `panic` or `error`.
 pub fn broken_by(verdict: &Verdict) -> Option<String> {
     match verdict {
         Verdict::Pass => None,
@@ -192,7 +192,7 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
     }
 }
 
-/// Plants the bug in a run: in all members, or in one.
+/// Enables the mutant in a run, in all members or in one.
 pub fn plant_in(resolved: &mut Resolved, plant: Option<&Plant>, judged: Box) {
     let (seed, nodes) = (resolved.seed, resolved.cluster.nodes);
     let mixed = seed % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
@@ -204,7 +204,7 @@ pub fn plant_in(resolved: &mut Resolved, plant: Option<&Plant>, judged: Box) {
     }
 }
 
-/// Runs these, each in a process of its own, with the bug or without.
+/// Runs each job in its own process, with or without a mutant.
 fn run_jobs(
     (plant, judged): (Option<&Plant>, Box),
     jobs: impl Iterator<Item = Job>,
@@ -240,7 +240,7 @@ pub fn run_seeds(
     run_jobs(what, seeds.into_iter().map(Job::of), parallel, source, world, |_, report| done(report));
 }
 
-/// What the same run breaks without the bug.
+/// The check that fails when the same run is repeated without the mutant, if any.
 fn control(judged: Box, job: &Job, source: Source<'_>, world: &World) -> Option<String> {
     let mut broken = None;
     let jobs = std::iter::once(job.clone());
@@ -248,16 +248,16 @@ fn control(judged: Box, job: &Job, source: Source<'_>, world: &World) -> Option<
     broken
 }
 
-/// A trial under way.
+/// A trial in progress.
 struct Trial<'a> {
     seeds: std::ops::Range<u64>,
     budget: Duration,
     guide: Option<Guide<'a>>,
     order: InOrder<(Job, RunReport)>,
-    /// Core time of all runs, and of those that count.
+    /// The CPU time of all runs, and of the runs that are counted.
     used: Duration,
     spent: Duration,
-    /// A run has found something: nothing more begins until that is looked at.
+    /// Whether a run has failed. No new run starts until that failure has been examined.
     stopped: bool,
     unfinished: Unfinished,
 }
@@ -290,7 +290,7 @@ impl Trial<'_> {
         self.order.put(job.number, (job, report));
     }
 
-    /// The next find among the runs that have ended.
+    /// The next detection among the finished runs.
     fn find(&mut self, plant: &Plant, score: &mut Score) -> Option<Find> {
         while let Some((job, report)) = self.order.pop() {
             self.spent += Duration::from_nanos(report.cpu_ns);
@@ -304,7 +304,7 @@ impl Trial<'_> {
     }
 }
 
-/// One trial: the core time until the bug was found, or none, and the find.
+/// Runs one trial. Returns the CPU time spent and the detection, if any.
 fn trial(
     (plant, judged): (&Plant, Box),
     mut trial: Trial<'_>,
@@ -319,7 +319,7 @@ fn trial(
                 return Ok((trial.spent, Some(find)));
             }
         }
-        trial.unfinished.give_up(&format!("planted bug {}", plant.name))?;
+        trial.unfinished.give_up(&format!("mutant {}", plant.name))?;
         if trial.is_over() {
             return Ok((trial.spent, None));
         }
@@ -330,7 +330,7 @@ fn trial(
     }
 }
 
-/// All trials of one bug.
+/// Runs all trials of one mutant.
 pub fn try_out(plant: &Plant, judged: Box, effort: Effort, source: Source<'_>, world: &World) -> Result<Score, Error> {
     let unplanted = Planted::default();
     let mut score = Score::default();

@@ -1,10 +1,10 @@
-//! Runs that were made more than once, and whether they were the same run each time.
+//! Checks that a seed which was run more than once produced the same run each time.
 //!
-//! A seed is one run: whoever makes it again, in another process, on another machine, with more runs at once, with another
-//! salt, sees the same events, up to the same end. Comparable are runs by the same program ([`Origin::program`]). A run of a
-//! guided campaign depends on the ones before it, and is compared with nothing.
+//! A seed must produce the same events and outcome regardless of the process, the machine, the number of parallel runs
+//! and the hash map salt. Only runs of the same binary ([`Origin::program`]) are compared. A run of a guided campaign
+//! depends on earlier runs, and is never compared.
 //!
-//! Of a run a fingerprint is kept, and the number of the file that it came from: less than 60 bytes.
+//! For each run, only a fingerprint and the number of its file are stored, in less than 60 bytes.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -17,10 +17,10 @@ use super::result::{Campaign, Line, UNFINISHED};
 use crate::os::fork::program_file;
 use crate::record::trace::Chain;
 
-/// So many bytes of the program are read at once.
+/// The size of each read when hashing the binary.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What made a run.
+/// Identifies the binary that executed a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Origin {
     /// A hash of the simulator's program; empty when it is not known.
@@ -29,14 +29,14 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// This process. Its program is read at the first call.
+    /// The origin of this process. The first call reads and hashes the binary.
     pub fn here() -> Origin {
         static PROGRAM: OnceLock<String> = OnceLock::new();
         Origin { program: PROGRAM.get_or_init(|| program().unwrap_or_default()).clone() }
     }
 }
 
-/// A hash of the program that runs, and not of what its file may have become since.
+/// A hash of the running binary, even if its file has since been replaced.
 fn program() -> std::io::Result<String> {
     let (mut program, mut chain, mut chunk) = (BufReader::new(program_file()?), Chain::default(), Vec::new());
     loop {
@@ -48,36 +48,36 @@ fn program() -> std::io::Result<String> {
     }
 }
 
-/// What a run was, short.
+/// The fingerprint of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Print {
     /// The hash of its events.
     events: [u64; 2],
-    /// Of its length and of how it ended.
+    /// A checksum of its simulated length and its failure signature.
     end: u32,
-    /// Where it was read.
+    /// The number of the file that it was read from.
     file: u32,
 }
 
-/// What became of a run that was there before.
+/// The result of comparing a run with an earlier run of its seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// Nothing like it was there: another program made it, or it has no hash.
+    /// There is no comparable earlier run, for example because the binary differs or the hash is missing.
     Incomparable,
-    /// It is the same run.
+    /// The runs are identical.
     Same,
-    /// It is another one.
+    /// The runs differ.
     Different(Box<Difference>),
 }
 
-/// A seed that was two runs.
+/// A seed that produced two different runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// What both are of.
+    /// The campaign of both runs.
     pub campaign: Campaign,
     /// The seed of both.
     pub seed: u64,
-    /// Of each: the number of its file, and the hash of its events.
+    /// For each run, the number of its file and the hash of its events.
     pub runs: [(usize, String); 2],
 }
 
@@ -88,13 +88,13 @@ pub struct Repeats {
 }
 
 impl Repeats {
-    /// Looks at a run of a file with this number.
+    /// Records a run from the file with this number, and compares it with the first run of its seed.
     pub fn look(&mut self, line: &Line, file: usize) -> Repeat {
         let hash = u128::from_str_radix(&line.hash, 16).ok().filter(|_| line.hash.len() == 32);
         let (Some(hash), false, false) = (hash, line.campaign.guided, line.origin.program.is_empty()) else {
             return Repeat::Incomparable;
         };
-        // What the machine ended, for time or memory, says nothing of the seed.
+        // A run that was killed for exceeding a time or memory limit says nothing about its seed.
         if line.failure.as_ref().is_some_and(|failure| failure.signature == UNFINISHED) {
             return Repeat::Incomparable;
         }

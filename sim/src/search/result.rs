@@ -1,11 +1,11 @@
-//! What a campaign keeps of a run: one line of JSON, the same whichever machine and shard ran it.
+//! The results of a campaign: one JSON line for each run, independent of the machine and the shard.
 //!
-//! Lines of several files merge into one campaign ([`Summary`]): their order does not matter, and a seed that was run
-//! twice counts once. Only the time that a run took on its machine differs between two runs of a seed; it is summed
-//! and otherwise left out of every comparison. Whether it was the same run both times: [`super::repeats`].
+//! Lines from several files merge into one [`Summary`]. Their order does not matter, and a seed that was run twice
+//! counts once. Only the CPU time may differ between two runs of a seed; it is summed but never compared.
+//! [`super::repeats`] checks that such runs were identical.
 //!
-//! A summary holds no lines: a campaign may be a million of them, of some kilobytes each. What depends on the order of the
-//! seeds, such as how the number of places grew, is kept as the first run that came to each.
+//! A summary does not store the lines, because a campaign may have a million of them, each several kilobytes long. To
+//! plot coverage growth in seed order, it stores the first run that reached each coverage feature.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -20,18 +20,18 @@ use crate::record::{RunReport, Verdict};
 /// One run of a campaign.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Line {
-    /// What the run is one of.
+    /// The campaign that the run belongs to.
     #[serde(flatten)]
     pub campaign: Campaign,
-    /// What made it.
+    /// The binary that executed the run.
     #[serde(flatten)]
     pub origin: Origin,
     /// The seed.
     pub seed: u64,
-    /// What is wrong, in a form that is equal for equal failures; none when nothing is.
+    /// The failure, or `None` if the run passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The file that holds its scenario, seen from the file that holds this line.
+    /// The path of its scenario file, relative to the result file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scenario: Option<String>,
     /// Simulated time.
@@ -40,27 +40,27 @@ pub struct Line {
     pub cpu_ns: u64,
     /// Events in its log.
     pub events: u64,
-    /// The hash of all of them: what makes two runs the same.
+    /// The hash of all events. Two runs are identical if their hashes are equal.
     #[serde(default)]
     pub hash: String,
     /// Acknowledged operations.
     pub operations: u64,
-    /// Kinds of events and points of the code that it came to.
+    /// The event kinds and failpoints that the run reached.
     pub seen: BTreeSet<String>,
-    /// Places that it came to; see `observe::coverage`.
+    /// The coverage features that the run reached; see `observe::coverage`.
     #[serde(default)]
     pub places: Vec<u32>,
 }
 
-/// What makes runs of equal seeds equal.
+/// The settings that, together with the seed, determine a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Campaign {
     /// The profile.
     pub profile: String,
-    /// Every second run was made of earlier ones: a seed alone does not make it again.
+    /// Whether every second scenario was derived from earlier ones, so that a seed alone does not reproduce a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guided: bool,
-    /// The planted bugs, separated by commas; empty without any.
+    /// The enabled mutants, separated by commas.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub mutants: String,
 }
@@ -70,12 +70,12 @@ pub struct Campaign {
 pub struct Failure {
     /// Equal for failures of one kind.
     pub signature: String,
-    /// What was told.
+    /// The failure message.
     pub message: String,
 }
 
 impl Line {
-    /// What to keep of the report of a seed.
+    /// Builds the result line from a run's report.
     pub fn of(report: &RunReport, campaign: &Campaign, seed: u64) -> Line {
         Line {
             campaign: campaign.clone(),
@@ -99,10 +99,10 @@ impl Line {
     }
 }
 
-/// The signature of runs that the testbed could not finish.
+/// The signature of runs that the simulator could not finish.
 pub const UNFINISHED: &str = "error";
 
-/// What is wrong, if anything.
+/// The failure of a verdict, if any.
 pub fn failure(verdict: &Verdict) -> Option<Failure> {
     let message = match verdict {
         Verdict::Pass => return None,
@@ -115,10 +115,10 @@ pub fn failure(verdict: &Verdict) -> Option<Failure> {
     Some(Failure { signature, message: message.clone() })
 }
 
-/// A run, by what makes it one of its own. They are in the order of their campaigns and seeds.
+/// Identifies a run. Keys are ordered by campaign and then by seed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    /// What it is one of.
+    /// The campaign that the run belongs to.
     pub campaign: Rc<Campaign>,
     /// Its seed.
     pub seed: u64,
@@ -135,7 +135,7 @@ pub struct Group {
     pub first: Key,
     /// The file of its scenario.
     pub scenario: Option<String>,
-    /// What that one told.
+    /// The failure message of the first run.
     pub message: String,
 }
 
@@ -145,7 +145,7 @@ impl Group {
         let Key { campaign, seed } = &self.first;
         match (campaign.guided, &self.scenario) {
             (true, Some(path)) => format!("{SIM} run {path}"),
-            (true, None) => "(no file was kept of this run: repeat its guided campaign)".to_owned(),
+            (true, None) => "(this run's scenario was not saved: repeat the guided search)".to_owned(),
             (false, _) => {
                 let names = campaign.mutants.split(',').filter(|name| !name.is_empty());
                 let mutants: String = names.map(|name| format!(" --mutant {name}")).collect();
@@ -172,12 +172,12 @@ pub struct Sums {
     pub operations: u64,
 }
 
-/// How much the first runs of a campaign came to.
+/// The cumulative results of the first runs of a campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Grown {
-    /// So many runs.
+    /// The number of runs.
     pub runs: usize,
-    /// Places.
+    /// The number of coverage features reached.
     pub places: usize,
     /// Kinds of failures.
     pub failures: usize,
@@ -190,12 +190,12 @@ pub struct Summary {
     sums: Sums,
     seen: BTreeMap<String, u64>,
     groups: BTreeMap<String, Group>,
-    /// The first run that came to each place.
+    /// The first run that reached each coverage feature.
     places: BTreeMap<u32, Key>,
 }
 
 impl Summary {
-    /// Adds a run; its key, or the run itself when its seed was there already.
+    /// Adds a run and returns its key. If its seed was already added, returns the run as the error.
     pub fn add(&mut self, line: Line) -> Result<Key, Box<Line>> {
         let known = self.runs.get_key_value(&line.campaign).map(|(campaign, _)| campaign.clone());
         let campaign = known.unwrap_or_else(|| Rc::new(line.campaign.clone()));
@@ -221,7 +221,7 @@ impl Summary {
         Ok(key)
     }
 
-    /// Another run of a seed that counts already, which may be another run: its failure counts as well.
+    /// Counts the failure of a second run of a seed that was already added.
     pub fn add_failure(&mut self, line: Line) {
         let key = Key { campaign: Rc::new(line.campaign), seed: line.seed };
         self.failed(&key, line.failure, line.scenario);
@@ -242,8 +242,8 @@ impl Summary {
         }
     }
 
-    /// Seeds that are missing between the first and the last of what seeds alone say: a part ended before its time, or
-    /// there are several ranges.
+    /// The number of seeds missing between the first and last seed of each unguided campaign. Gaps mean that a shard
+    /// ended early, or that several seed ranges were merged.
     pub fn missing(&self) -> u64 {
         let gaps = |(campaign, seeds): (&Rc<Campaign>, &BTreeSet<u64>)| match (seeds.first(), seeds.last()) {
             (Some(first), Some(last)) if !campaign.guided => last - first + 1 - seeds.len() as u64,
@@ -264,7 +264,7 @@ impl Summary {
         groups
     }
 
-    /// What the first runs had come to, in the order of their seeds, at so many moments or somewhat fewer.
+    /// The cumulative results in seed order, sampled at up to `moments` points.
     pub fn growth(&self, moments: usize) -> Vec<Grown> {
         fn sorted<'s>(firsts: impl Iterator<Item = &'s Key>) -> Vec<(&'s Campaign, u64)> {
             let mut firsts: Vec<_> = firsts.map(|key| (&*key.campaign, key.seed)).collect();
@@ -285,7 +285,7 @@ impl Summary {
         (1..).zip(keys).filter(|(number, _)| number % every == 0 || *number == runs).map(grown).collect()
     }
 
-    /// In how many runs each kind of event and each point was seen.
+    /// The number of runs that reached each event kind and each failpoint.
     pub fn seen(&self) -> &BTreeMap<String, u64> {
         &self.seen
     }
@@ -345,7 +345,7 @@ mod tests {
         for (campaign, scenario, again) in [
             (&seeds, path, "cargo sim fuzz --profile p --first 7 --seeds 1 --mutant a --mutant b"),
             (&guided, path, "cargo sim run failures/x.toml"),
-            (&guided, None, "(no file was kept of this run: repeat its guided campaign)"),
+            (&guided, None, "(this run's scenario was not saved: repeat the guided search)"),
         ] {
             let mut summary = Summary::default();
             let line = Line { campaign: campaign.clone(), scenario: scenario.map(str::to_owned), ..line(7, Some("a")) };

@@ -1,6 +1,8 @@
-//! The last line of a file of results: that the part of a campaign came to its end, which one, and with how many runs.
+//! The closing line of a result file. It records why the campaign or shard ended, which shards the file covers, and the
+//! number of runs.
 //!
-//! A file without it is of a part that was killed, or is still under way: what it holds is true, and not all.
+//! A file without a closing line comes from a process that was killed or is still running. Its results are valid but
+//! incomplete.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::result::Campaign;
 
-/// How each such line begins, and no line of a run.
+/// The prefix that distinguishes a closing line from the line of a run.
 const BEGINNING: &str = "{\"ended\":";
 
 /// Why a part came to its end.
@@ -18,91 +20,91 @@ const BEGINNING: &str = "{\"ended\":";
 pub enum Why {
     /// All its seeds were run.
     Whole,
-    /// Its time was over.
+    /// Its time limit was reached.
     Time,
-    /// It was to stop at the first failure.
+    /// It stopped at the first failure, because of `--stop`.
     Failure,
-    /// No run could be made any more.
+    /// Too many consecutive runs could not be finished.
     GaveUp,
-    /// It was put together from parts that all came to their ends.
+    /// It was merged from parts that were all complete.
     Merged,
 }
 
-/// One of the parts that a campaign's seeds were dealt to.
+/// Identifies one shard of a campaign.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Shard {
-    /// Of what.
+    /// The campaign.
     pub campaign: Campaign,
-    /// Its first seed, of all shards together.
+    /// The first seed of the whole campaign.
     pub first: u64,
-    /// Of how many.
+    /// The number of shards.
     pub of: u64,
-    /// Which one, from 0.
+    /// The index of this shard, starting at 0.
     pub index: u64,
 }
 
-/// The line.
+/// The closing line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Closing {
-    /// Why.
+    /// Why the part ended.
     pub ended: Why,
-    /// Runs before it.
+    /// The number of runs before this line.
     pub runs: u64,
-    /// The shards that these are of, when there are several.
+    /// The shards that the runs belong to, if the campaign is sharded.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub shards: Vec<Shard>,
 }
 
 impl Closing {
-    /// The closing line that this is, if it is one.
+    /// Parses `line` if it is a closing line.
     pub fn read(line: &str) -> Option<Result<Closing, serde_json::Error>> {
         line.starts_with(BEGINNING).then(|| serde_json::from_str(line))
     }
 }
 
-/// Lines of runs in a file, and what closes them.
+/// A sequence of runs in a file, and its closing line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// Lines of runs.
+    /// The number of runs.
     pub runs: u64,
     /// The line that follows them.
     pub closing: Option<Closing>,
 }
 
 impl Part {
-    /// What is to be known about it, when it is not what its command asked for.
+    /// A warning if the part is incomplete.
     pub fn told(&self) -> Option<String> {
         let Part { runs, closing } = self;
         match closing {
-            None => Some(format!("ended early, after {runs} runs (no closing line): run this part again")),
+            None => Some(format!("ended early, after {runs} runs (no closing line): rerun it")),
             Some(closing) if closing.runs != *runs => {
-                Some(format!("holds {runs} of the {} runs that its closing line counts", closing.runs))
+                Some(format!("contains {runs} runs, but its closing line counts {}", closing.runs))
             }
             Some(Closing { ended: Why::Failure, .. }) => {
                 Some(format!("stopped at a failure, after {runs} runs (--stop)"))
             }
             Some(Closing { ended: Why::GaveUp, .. }) => {
-                Some(format!("was given up after {runs} runs, for no run could be made any more: run this part again"))
+                Some(format!("was aborted after {runs} runs, because runs could not be finished: rerun it"))
             }
             Some(Closing { ended: Why::Whole | Why::Time | Why::Merged, .. }) => None,
         }
     }
 }
 
-/// What a campaign lacks that is put together from files.
+/// Tracks what is missing from a campaign that is merged from files.
 #[derive(Debug, Default)]
 pub struct Lack {
-    /// Parts that are not what their commands asked for.
+    /// Warnings about incomplete parts.
     told: Vec<String>,
-    /// The shards that are there.
+    /// The shards that are present.
     shards: BTreeSet<Shard>,
-    /// A part ended when its time was over: the others may have come farther, or less far.
+    /// Whether a part ended at its time limit, so that the shards may have stopped at different seeds.
     is_by_time: bool,
 }
 
 impl Lack {
-    /// Looks at what a file holds.
+    /// Records the parts of one file.
     pub fn note(&mut self, path: &Path, parts: &[Part]) {
         self.told.extend(parts.iter().filter_map(Part::told).map(|what| format!("{} {what}", path.display())));
         let closings = parts.iter().filter_map(|part| part.closing.as_ref());
@@ -111,8 +113,8 @@ impl Lack {
         self.is_by_time |= parts.iter().any(is_by_time);
     }
 
-    /// How a file ends into which all of them are put, with so many seeds missing between the first and the last; not at
-    /// all when something is missing that no other shard has.
+    /// The closing line of the merged file, given the number of seeds that are `missing` within its range. Returns
+    /// `None` if a part is incomplete, or if neither a time limit nor an absent shard explains the missing seeds.
     pub fn closing(&self, runs: u64, missing: u64) -> Option<Closing> {
         let ended = if self.is_by_time { Why::Time } else { Why::Merged };
         let shards = self.shards.iter().cloned().collect();
@@ -120,27 +122,27 @@ impl Lack {
         (self.told.is_empty() && explained).then_some(Closing { ended, runs, shards })
     }
 
-    /// It is what was asked for.
+    /// Whether the campaign is complete.
     pub fn is_nothing(&self, missing: u64) -> bool {
         self.told.is_empty() && self.absent().is_empty() && (missing == 0 || self.is_by_time)
     }
 
-    /// Shards that are not there, while others of the same campaign are.
+    /// A warning for each absent shard of a campaign that has other shards present.
     fn absent(&self) -> Vec<String> {
         let there = |shard: &Shard| self.shards.contains(shard);
         let all = |shard: &Shard| (0..shard.of).map(|index| Shard { index, ..shard.clone() }).collect::<Vec<_>>();
         let absent: BTreeSet<Shard> = self.shards.iter().flat_map(all).filter(|shard| !there(shard)).collect();
         let name = |Shard { campaign, first, of, index }: &Shard| {
-            format!("shard {index}/{of} is missing: profile {}, seeds from {first} on", campaign.profile)
+            format!("shard {index}/{of} is missing: profile {}, seeds starting at {first}", campaign.profile)
         };
         absent.iter().map(name).collect()
     }
 
-    /// What is to be said about it.
+    /// All warnings about missing results.
     pub fn told(&self, missing: u64) -> Vec<String> {
         let why = match self.is_by_time {
-            true => "parts that run by the clock do not come equally far",
-            false => "a part is not whole, or not there",
+            true => "shards with a time limit stop at different seeds",
+            false => "a result file is incomplete or missing",
         };
         let gaps = format!("{missing} seeds between the first and the last are missing: {why}");
         self.told.iter().cloned().chain(self.absent()).chain((0 < missing).then_some(gaps)).collect()
@@ -167,9 +169,9 @@ mod tests {
         let closed = |ended, runs| Some(Closing { ended, runs, shards: Vec::new() });
         for (part, told) in [
             (part(3, None), Some("ended early, after 3 runs")),
-            (part(3, closed(Why::Whole, 4)), Some("holds 3 of the 4 runs")),
+            (part(3, closed(Why::Whole, 4)), Some("contains 3 runs, but its closing line counts 4")),
             (part(3, closed(Why::Failure, 3)), Some("stopped at a failure, after 3 runs")),
-            (part(3, closed(Why::GaveUp, 3)), Some("was given up after 3 runs")),
+            (part(3, closed(Why::GaveUp, 3)), Some("was aborted after 3 runs")),
             (part(3, closed(Why::Whole, 3)), None),
             (part(0, closed(Why::Time, 0)), None),
         ] {

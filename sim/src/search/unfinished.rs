@@ -1,15 +1,15 @@
-//! When a search is given up: run after run that the testbed cannot finish says nothing about their seeds.
+//! Aborts a search when the simulator cannot finish many consecutive runs.
 //!
-//! A search goes on over failures, which is what it is for. But where no process can be started, or each ends without an
-//! answer, it would go on for ever and come to nothing: something is wrong with this machine, or with this build.
+//! A search normally continues after a failure. If no process can be started, or every process exits without a result,
+//! the machine or the build is at fault and not the seeds, and the search would continue without ever making progress.
 
 use crate::error::Error;
 use crate::record::{RunReport, Verdict};
 
-/// So many unfinished runs in a row end a search.
+/// The number of consecutive unfinished runs that aborts a search.
 const IN_A_ROW_MAX: u32 = 20;
 
-/// Unfinished runs since the last one that was finished, however it ended.
+/// Counts the unfinished runs since the last run that finished, whether it passed or failed.
 #[derive(Debug, Default)]
 pub struct Unfinished {
     in_a_row: u32,
@@ -18,10 +18,10 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// A run has ended.
+    /// Records a run that has ended.
     pub fn note(&mut self, seed: u64, report: &RunReport) {
         match &report.verdict {
-            // What was under way when the search was given up does not take that back.
+            // A run that was still in progress when the search was aborted does not reset the count.
             _ if self.is_hopeless() => {}
             Verdict::Error { message } => {
                 self.in_a_row += 1;
@@ -31,18 +31,18 @@ impl Unfinished {
         }
     }
 
-    /// No more should begin.
+    /// Whether the search should start no more runs.
     pub fn is_hopeless(&self) -> bool {
         IN_A_ROW_MAX <= self.in_a_row
     }
 
-    /// An error when it is; `what` was run.
+    /// Returns an error if the search must be aborted. `what` describes the runs, for the message.
     pub fn give_up(&self, what: &str) -> Result<(), Error> {
         match &self.last {
             Some((seed, message)) if self.is_hopeless() => Err(Error::GaveUp(format!(
-                "GIVEN UP: {} runs of {what} in a row could not be finished, which is not the fault of their seeds. The \
-                 last one, seed {seed}: {message}\n\
-                 Look at memory (free -m), processes and files (ulimit -u, ulimit -n) and temporary files \
+                "ABORTED: {} runs of {what} in a row could not be finished, so the machine or build is at fault. The \
+                 last one was seed {seed}: {message}\n\
+                 Check free memory (free -m), process and file limits (ulimit -u, ulimit -n) and temporary space \
                  (df ${{TMPDIR:-/tmp}}), then repeat the command",
                 self.in_a_row,
             ))),

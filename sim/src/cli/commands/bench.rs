@@ -1,7 +1,8 @@
-//! `sim bench`: how fast the simulator is on this machine, each figure beside its target.
+//! `sim bench`: measures the simulator on this machine, and prints each result beside its target.
 //!
-//! Speed is counted in simulated seconds per second of CPU time, so that a busy machine disturbs it less. Everything is
-//! played one after the other, each run in a process of its own, as campaigns do; what starting a process costs is in.
+//! Speed is measured in simulated seconds per second of CPU time, so that other load on the machine affects it less.
+//! Runs execute one at a time, each in its own process as in `sim fuzz`. The results include the cost of starting that
+//! process.
 
 use std::io::Write;
 use std::path::Path;
@@ -26,50 +27,50 @@ const LOADED: (&str, &str) = ("sim/bench/load.toml", include_str!("../../../benc
 const LONG: (&str, &str) = ("sim/bench/long.toml", include_str!("../../../bench/long.toml"));
 const IDLE: (&str, &str) = ("sim/bench/idle.toml", include_str!("../../../bench/idle.toml"));
 
-/// One run that takes longer than this hangs.
+/// A run that takes longer than this is considered hung.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Simulated seconds per core-second, loaded; what comes next; and without a client.
+/// Simulated seconds per CPU second under load: the current target and the next one.
 const LOADED_TARGET: (f64, f64) = (500.0, 1000.0);
 const IDLE_TARGET: f64 = 5000.0;
-/// Seeds of the loaded scenario per hour and core.
+/// The target for seeds of the loaded scenario per hour and CPU core.
 const SEEDS_TARGET: f64 = 30_000.0;
-/// How much more memory a longer run may need.
+/// A limit on how much more memory a longer run may use.
 struct Growth {
     scenario: (&'static str, &'static str),
-    /// So much longer is it.
+    /// The length of the long run, as a multiple of the short one.
     times: u64,
-    /// So much more may it need.
+    /// The memory that the long run may use, as a multiple of the short one's.
     target: f64,
-    /// Its load, in words.
+    /// A description of the load.
     load: &'static str,
 }
 const IDLE_GROWTH: Growth = Growth { scenario: IDLE, times: 100, target: 1.1, load: "without a client" };
-/// Four times as long: once what is remembered of the past has its full length.
+/// The factor is only four, so that the retained history reaches its full size in the short run too.
 const LOADED_GROWTH: Growth = Growth { scenario: LONG, times: 4, target: 1.2, load: "under load" };
 const REPLAY_SECONDS_TARGET: f64 = 1.0;
 
-/// How much is played.
+/// Arguments of `sim bench`.
 #[derive(clap::Args, Clone, Debug)]
 pub struct BenchArgs {
-    /// Runs of the loaded scenario
+    /// Number of runs of the scenario with client load
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
-    /// Simulated seconds of the long run whose memory is looked at
+    /// Simulated length of the long run that measures memory use without clients
     #[arg(long, value_name = "SECONDS", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(100..=100_000_000))]
     long: u64,
-    /// The same, of a long run under load
+    /// Simulated length of the long run that measures memory use under load
     #[arg(long, value_name = "SECONDS", default_value_t = 12_000, value_parser = clap::value_parser!(u64).range(100..=100_000_000))]
     long_load: u64,
-    /// Repro files, or a directory of them, that are replayed
+    /// Repro files, or a directory of them, with which to measure replay time
     #[arg(long, value_name = "PATH", default_value = "scenarios/regressions")]
     repros: Vec<String>,
-    /// How results are written
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
 
-/// What a figure should be.
+/// The target for a measurement.
 #[derive(Clone, Copy, Debug)]
 enum Target {
     AtLeast(f64),
@@ -99,12 +100,12 @@ struct Figure {
     unit: &'static str,
     target: Target,
     next: Option<f64>,
-    /// What was measured, more exactly.
+    /// A description of what was measured.
     how: String,
 }
 
-/// Measures and prints; true when every run ended as it should. A target that is missed is told, and no failure: it
-/// says as much about the machine.
+/// Runs the benchmarks and prints the results. Returns true if every run had the expected outcome. A missed target is
+/// reported but is not a failure, because the results depend on the machine.
 pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let repros = read_repros(&args.repros)?;
     let mut bench = Bench { world, figures: Vec::new(), wrong: Vec::new() };
@@ -120,17 +121,17 @@ pub fn bench(args: &BenchArgs, world: &World, out: &mut dyn Write) -> Result<boo
     Ok(bench.wrong.is_empty())
 }
 
-/// Reads them before anything is measured: that takes minutes.
+/// Loads the repro files first, so that a bad path is reported before the measurements, which take minutes.
 fn read_repros(paths: &[String]) -> Result<Vec<(String, Repro)>, Error> {
     if let Some(path) = paths.iter().find(|path| !Path::new(path).exists() && !crate::runner::input::is_dir(path)) {
-        let message = "run from the repository's root, or give repro files with --repros PATH";
-        return Err(Error::Usage(format!("there is no {path} here: {message}")));
+        let message = "run from the repository root, or pass repro files with --repros PATH";
+        return Err(Error::Usage(format!("{path} does not exist: {message}")));
     }
     find(paths)?.into_iter().map(|file| load(&file).map(|repro| (file, repro))).collect()
 }
 
 fn table(figures: &[Figure]) -> String {
-    let mut table = Table::new(&["figure", ">measured", ">target", ">next", "unit", "met", "of"]);
+    let mut table = Table::new(&["benchmark", ">measured", ">target", ">next", "unit", "met", "details"]);
     for figure in figures {
         table.row([
             figure.name.to_owned(),
@@ -161,7 +162,7 @@ fn line(figure: &Figure) -> serde_json::Value {
 struct Bench<'a> {
     world: &'a World,
     figures: Vec<Figure>,
-    /// Runs that did not end as they should.
+    /// Descriptions of the runs that had an unexpected outcome.
     wrong: Vec<String>,
 }
 
@@ -199,13 +200,13 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// The most memory that one run of so many seconds needs, in MiB.
+    /// The peak memory use, in MiB, of a run of the given simulated length.
     fn peak(&mut self, scenario: (&str, &str), seconds: u64) -> Result<f64, Error> {
         let reports = self.passing(self.attempts(scenario, 1, Some(seconds))?);
         Ok(reports.iter().map(|report| report.memory_bytes).max().unwrap_or(0) as f64 / f64::from(1 << 20))
     }
 
-    /// One process that plays for so much longer needs hardly more memory than one that does not.
+    /// Measures how much more memory a long run uses than a short one.
     fn memory(&mut self, name: &'static str, grows: &Growth, long: u64) -> Result<(), Error> {
         let short = long / grows.times;
         let (before, after) = (self.peak(grows.scenario, short)?, self.peak(grows.scenario, long)?);
@@ -220,7 +221,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// From the order to play a repro file to its last event: a run ends with its failure.
+    /// Measures the time from starting a replay to its last event, which is the failure.
     fn replay(&mut self, repros: &[(String, Repro)]) -> Result<(), Error> {
         let mut slowest = (Duration::ZERO, "");
         for (file, repro) in repros {
@@ -229,7 +230,7 @@ impl Bench<'_> {
             let report = attempt.run(&Extras { trace: None, window: Some(0..LOG_EVENTS_MAX) }, self.world);
             slowest = slowest.max((began.elapsed(), file.as_str()));
             if !as_expected(repro, &report) {
-                self.wrong.push(format!("{file} does not end as it says: {}", what_and_when(&report)));
+                self.wrong.push(format!("{file} does not have the expected outcome: {}", what_and_when(&report)));
             }
         }
         self.figures.push(Figure {
@@ -255,7 +256,7 @@ impl Bench<'_> {
         Ok((0..seeds).map(attempt).collect())
     }
 
-    /// Plays runs that should pass.
+    /// Executes runs that are expected to pass.
     fn passing(&mut self, attempts: Vec<Attempt>) -> Vec<RunReport> {
         let mut reports = Vec::new();
         let attempts = attempts.into_iter().map(|attempt| ((), attempt));

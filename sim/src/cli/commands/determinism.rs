@@ -1,7 +1,8 @@
-//! `sim check-determinism`: every run twice, in processes that share nothing, and the first difference located.
+//! `sim check-determinism`: executes every run twice, in separate processes, and locates the first difference.
 //!
-//! The twins are made to differ in all that a run may not depend on: how many runs there are at once, the salt of the
-//! standard library's maps, and the layout of the address space. What really differed is part of the answer.
+//! The two processes are made to differ in everything that a run must not depend on: the number of parallel runs, the
+//! salt of the standard library's hash maps, and the address space layout. The output shows which of these actually
+//! differed.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,28 +22,28 @@ use crate::record::trace::{CHECKPOINT_EVENTS, ChainSummary, Window};
 use crate::record::{RunReport, Verdict, World};
 use crate::runner::plan::Plan;
 
-/// So many differences are located and told in full.
+/// The maximum number of differences that are located and printed in full.
 const DIFFERENCES_TOLD: usize = 3;
 
-/// So many equal events are shown before the first difference, and so many events of either run after it.
+/// The number of events shown before the first difference, and from each run after it.
 const EVENTS_BEFORE: usize = 8;
 const EVENTS_AFTER: usize = 5;
 
-/// A difference may hide when it is looked for; it is looked for so often.
+/// A difference may not recur, so the runs are repeated up to this many times to locate it.
 const LOOKS_MAX: usize = 5;
 
-/// What to run twice.
+/// Arguments of `sim check-determinism`.
 #[derive(clap::Args, Debug)]
 pub struct CheckArgs {
-    /// Which runs.
+    /// The scenarios and seeds to run.
     #[command(flatten)]
     pub selection: Selection,
-    /// How many at once.
+    /// The number of parallel runs.
     #[command(flatten)]
     pub parallel: Parallel,
 }
 
-/// Runs a selection twice; true when every run was the same both times.
+/// Runs the selection twice. Returns true if every run was identical both times.
 pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
     let orders = Orders {
@@ -101,13 +102,13 @@ struct Sums {
     different: u64,
 }
 
-/// A run that crashed tells nothing about determinism, so it does not count as the same.
+/// A run that crashed proves nothing about determinism, so it does not count as identical.
 fn same(a: &RunReport, b: &RunReport) -> bool {
     let crashed = matches!(a.verdict, Verdict::Error { .. });
     !crashed && a.chain == b.chain && a.verdict == b.verdict && a.simulated_ns == b.simulated_ns
 }
 
-/// What the twins differed in, and what they had in common against our will.
+/// Describes the environments of both processes, with a warning for each property that did not differ.
 fn surroundings(twins: &[Greeting; 2]) -> Vec<String> {
     let mut lines: Vec<String> = twins
         .iter()
@@ -115,25 +116,25 @@ fn surroundings(twins: &[Greeting; 2]) -> Vec<String> {
         .map(|(Greeting { place, parallel }, number)| {
             let Place { code, stack, heap, salt } = place;
             format!(
-                "process {number}: {parallel} at once; code at {code:#x}, stack at {stack:#x}, heap at {heap:#x}; maps \
-                 salted with {salt}"
+                "process {number}: {parallel} in parallel; code at {code:#x}, stack at {stack:#x}, heap at {heap:#x}; \
+                 maps salted with {salt}"
             )
         })
         .collect();
     let [a, b] = twins;
     let shared = [
-        ("number of runs at once", a.parallel == b.parallel),
-        ("place of the code", a.place.code == b.place.code),
-        ("place of the stack", a.place.stack == b.place.stack),
-        ("place of the heap", a.place.heap == b.place.heap),
+        ("number of parallel runs", a.parallel == b.parallel),
+        ("code address", a.place.code == b.place.code),
+        ("stack address", a.place.stack == b.place.stack),
+        ("heap address", a.place.heap == b.place.heap),
         ("salt", a.place.salt == b.place.salt),
     ];
     let shared = shared.into_iter().filter(|(_, same)| *same);
-    lines.extend(shared.map(|(what, _)| format!("NOT PUT TO THE TEST: both processes had the same {what}")));
+    lines.extend(shared.map(|(what, _)| format!("NOT TESTED: both processes had the same {what}")));
     lines
 }
 
-/// Hands the same orders to two fresh processes in different surroundings, and each pair of answers to `pair`.
+/// Sends the same jobs to two new processes with different environments, and passes each pair of results to `pair`.
 fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[Greeting; 2], Error> {
     let mut workers = [Worker::start(orders, Twin::Plain)?, Worker::start(orders, Twin::Moved)?];
     let mut waiting: [BTreeMap<(usize, usize, u64), Answer>; 2] = Default::default();
@@ -157,25 +158,28 @@ fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[G
         dead |= !worker.process.wait()?.success();
     }
     if dead || waiting.iter().any(|waiting| !waiting.is_empty()) {
-        return Err(Error::Usage("a worker process ended before its work was done".to_owned()));
+        return Err(Error::Usage("a worker process exited before finishing its runs".to_owned()));
     }
     let [first, second] = workers.map(|worker| worker.greeting);
-    first.zip(second).map(Into::into).ok_or_else(|| Error::Usage("a worker process did not say a word".to_owned()))
+    first
+        .zip(second)
+        .map(Into::into)
+        .ok_or_else(|| Error::Usage("a worker process exited without any output".to_owned()))
 }
 
-/// Which of the two.
+/// Identifies one of the two processes.
 #[derive(Clone, Copy)]
 enum Twin {
-    /// As every process is.
+    /// An ordinary process.
     Plain,
-    /// One run more at once, another salt, and an address space that was not drawn.
+    /// A process with one more parallel run, a different salt, and no address space randomization.
     Moved,
 }
 
 struct Worker {
     process: Child,
     greeting: Option<Greeting>,
-    /// Until it has answered everything.
+    /// The pipe for results, or `None` once the worker has closed it.
     answers: Option<File>,
     received: Vec<u8>,
 }
@@ -201,7 +205,7 @@ impl Worker {
         Ok(Worker { process, greeting: None, answers: Some(answers), received: Vec::new() })
     }
 
-    /// The answers that have come since the last call.
+    /// Returns the results that have arrived since the last call.
     fn read(&mut self) -> io::Result<Vec<Answer>> {
         let Some(pipe) = &mut self.answers else { return Ok(Vec::new()) };
         let mut ended = false;
@@ -233,7 +237,7 @@ impl Worker {
     }
 }
 
-/// Says where two runs of one seed parted.
+/// Prints where two runs of one seed diverged.
 fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
     if matches!(first.report.verdict, Verdict::Error { .. }) {
         out.write_all(failure(&first.report).as_bytes())?;
@@ -252,7 +256,7 @@ fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -
         )?;
     }
     let mut window = window_of(&first.report.chain, &second.report.chain);
-    writeln!(out, "  the first difference is in the events {} to {}", window.start, window.end - 1)?;
+    writeln!(out, "  the first difference is within events {} to {}", window.start, window.end - 1)?;
     for _ in 0..LOOKS_MAX {
         let look = Orders { jobs: vec![first.job], parallel: 1, window: Some(window.clone()), ..orders.clone() };
         let mut twins = None;
@@ -263,14 +267,14 @@ fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -
             writeln!(out, "  replay: {}\n", replay_command(report))?;
             return Ok(());
         }
-        // It may have moved.
+        // The difference may be at another event this time.
         if a.chain != b.chain {
             window = window_of(&a.chain, &b.chain);
         }
     }
     writeln!(
         out,
-        "  it did not show again in {LOOKS_MAX} further pairs of runs\n  replay: {}\n",
+        "  the difference did not recur in {LOOKS_MAX} further pairs of runs\n  replay: {}\n",
         replay_command(report)
     )?;
     Ok(())
@@ -285,13 +289,13 @@ fn verdict_name(verdict: &Verdict) -> &str {
     }
 }
 
-/// The events between the last checkpoint that agrees and the first that does not.
+/// The events between the last hash checkpoint that matches and the first one that does not.
 fn window_of(a: &ChainSummary, b: &ChainSummary) -> Window {
     let agree = a.checkpoints.iter().zip(&b.checkpoints).take_while(|(a, b)| a == b).count() as u64;
     agree * CHECKPOINT_EVENTS..(agree + 1) * CHECKPOINT_EVENTS + EVENTS_AFTER as u64
 }
 
-/// The two logs around the first line in which they differ; `start` is the number of the first line.
+/// Formats both event logs around their first difference. `start` is the number of the first event in the logs.
 fn first_difference(a: &[String], b: &[String], start: u64) -> Option<Vec<String>> {
     let at = (0..a.len().max(b.len())).find(|at| a.get(*at) != b.get(*at))?;
     let mut lines = vec![format!("event {}:", start + at as u64)];

@@ -1,4 +1,4 @@
-//! `sim export` and `sim campaign`: runs for other tools, and campaigns as a page.
+//! `sim export` converts a run for other tools, and `sim campaign` renders the results of a fuzzing run as HTML.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -21,22 +21,22 @@ use crate::runner::pool::{Extras, run_jobs};
 use crate::search::result::{Group, Summary};
 use crate::search::result_footer::Lack;
 
-/// What to export.
+/// Arguments of `sim export`.
 #[derive(clap::Args, Debug)]
 pub struct ExportArgs {
-    /// A trace, as `run --trace` writes it, or a scenario or repro file (*.toml)
+    /// A trace written by `run --trace`, or a scenario or repro file (*.toml)
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The tool it is for
+    /// Output format
     #[arg(long, value_enum)]
     format: Format,
-    /// The seed; by default that of a repro file, and the first one of a scenario
+    /// Seed to run (default: the seed of the repro file, or the first seed of the scenario)
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// The cell, of a scenario with a matrix
+    /// Matrix cell to run, if the scenario has a matrix
     #[arg(long, value_name = "NAME=VALUE,…", value_parser = crate::cli::args::cell)]
     cell: Option<CellChoice>,
-    /// Write it here instead of to standard output
+    /// Write to this file instead of standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -70,7 +70,7 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     selection.seed = args.seed;
     let plan = Plan::of_cells(&selection.paths, selection.seeds(), &args.cell.clone().unwrap_or_default(), world)?;
     let (file, jobs) = (&plan.files[0], plan.jobs());
-    // A repro file has one seed; of a scenario it is the first.
+    // A repro file has one seed. For a scenario, the default is its first seed.
     let jobs: Vec<_> = jobs.into_iter().filter(|job| args.seed.is_some() || job.seed == file.seeds.start).collect();
     let [job] = jobs[..] else {
         let cells: Vec<_> = file.chosen.iter().map(|cell| file.cells[*cell].clone()).collect();
@@ -83,24 +83,24 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
             cut = Some(message.clone());
         }
     });
-    cut.map_or(Ok(()), |message| Err(Error::Usage(format!("the run did not come to its end: {message}"))))
+    cut.map_or(Ok(()), |message| Err(Error::Usage(format!("the run did not finish: {message}"))))
 }
 
-/// What to show.
+/// Arguments of `sim campaign`.
 #[derive(clap::Args, Debug)]
 pub struct CampaignArgs {
-    /// Results, as `fuzz --out` writes them
+    /// Result files written by `fuzz --out`
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// The page
+    /// HTML file to write
     #[arg(long, value_name = "FILE")]
     report: PathBuf,
-    /// The gallery, as `mutants --format json` writes it
+    /// Include the mutation test results in this file, written by `mutants --format json`
     #[arg(long, value_name = "FILE")]
     gallery: Option<PathBuf>,
 }
 
-/// Writes a campaign as a page.
+/// Writes the HTML report of a fuzzing run.
 pub fn campaign(args: &CampaignArgs, world: &World) -> Result<bool, Error> {
     writable(&args.report)?;
     let gallery = args.gallery.as_deref().map(gallery).transpose()?.unwrap_or_default();
@@ -126,7 +126,7 @@ pub fn campaign(args: &CampaignArgs, world: &World) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// The files of a failure that are there, with words for them; as they are reached from the page.
+/// Returns a link and a label for each existing file of a failure. Paths below the page's directory are relative.
 fn links(scenario: &Path, page: &Path) -> Vec<(String, &'static str)> {
     let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let folder = whole(page).parent().map(Path::to_owned).unwrap_or_default();
@@ -134,14 +134,14 @@ fn links(scenario: &Path, page: &Path) -> Vec<(String, &'static str)> {
         ("toml", "scenario"),
         ("repro.toml", "repro file"),
         ("shrunk.repro.toml", "shrunk repro file"),
-        ("shrunk.html", "shrunk run as a page"),
+        ("shrunk.html", "report of the shrunk run"),
     ];
     let path = |ending: &str| whole(&scenario.with_extension(ending));
     let there = files.into_iter().map(|(ending, words)| (path(ending), words)).filter(|(path, _)| path.exists());
     there.map(|(path, words)| (path.strip_prefix(&folder).unwrap_or(&path).display().to_string(), words)).collect()
 }
 
-/// The lines of `mutants --format json`. A file without any is another one.
+/// Reads the output of `mutants --format json`. A file without any mutant is rejected as the wrong file.
 fn gallery(path: &Path) -> Result<Vec<Value>, Error> {
     let refused = |error: String| Error::Usage(format!("{}: {error}", path.display()));
     let file = File::open(path).map_err(|error| refused(error.to_string()))?;
@@ -152,7 +152,7 @@ fn gallery(path: &Path) -> Result<Vec<Value>, Error> {
     lines.retain(|line| line["type"] == "mutant");
     if lines.is_empty() {
         let path = path.display();
-        return Err(refused(format!("holds no planted bug; make it with {SIM} mutants --format json > {path}")));
+        return Err(refused(format!("has no mutant results; create it with {SIM} mutants --format json > {path}")));
     }
     Ok(lines)
 }

@@ -1,8 +1,8 @@
-//! `sim fuzz` and `sim generate`: campaigns of generated scenarios.
+//! `sim fuzz` runs generated scenarios, and `sim generate` prints one.
 //!
-//! A campaign is a list of seeds, and a shard of it those with one remainder: shards are disjoint, together they are
-//! the campaign, and their result files merge to what one run of it would have written. Results are written in the
-//! order of the seeds, so that a campaign writes the same however many runs are under way at once.
+//! A fuzzing run, which the code calls a campaign, covers a range of seeds. Shard I of N takes the seeds whose
+//! remainder modulo N is I. The shards are therefore disjoint and complete, and their merged result files equal that of
+//! an unsharded campaign. Results are written in seed order, so they do not depend on the number of parallel runs.
 
 mod first;
 mod keep;
@@ -39,20 +39,20 @@ use crate::search::unfinished::Unfinished;
 use keep::{First, Keep};
 use place::CORPUS;
 
-/// Seeds of a campaign that says neither how many nor how long.
+/// The number of seeds if neither `--seeds` nor `--minutes` is given.
 const SEEDS: u64 = 1_000;
-/// So many seeds fit into any number of minutes, and so large may the first one be.
+/// The number of seeds with `--minutes`, which no time limit can exhaust. It is also the maximum of `--first`.
 const SEEDS_MAX: u64 = 1 << 48;
-/// So many parts at most.
+/// The maximum number of shards.
 const SHARDS_MAX: u64 = 1 << 20;
-/// A corpus is written so often, in runs, and at the end.
+/// The corpus is saved each time this many runs have finished, and at the end.
 const SAVED_EVERY: u64 = 1_000;
-/// So many kinds of failures are shrunk in one campaign.
+/// The maximum number of failure signatures that one campaign shrinks.
 const SHRUNK_MAX: u64 = 16;
-/// So many runs at most wait for one before them.
+/// The maximum number of runs that have started but whose results are not yet processed in seed order.
 const OPEN_MAX: u64 = 1_024;
 
-/// One part of a campaign of several.
+/// One shard of a campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shard {
     index: u64,
@@ -60,38 +60,38 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// The first seed from there on that belongs to it.
+    /// The first seed of this shard that is at least `seed`.
     fn first_from(self, seed: u64) -> u64 {
         seed + (self.index + self.of - seed % self.of) % self.of
     }
 
-    /// How many of these seeds belong to it.
+    /// The number of `seeds` that belong to this shard.
     fn count(self, seeds: &Range<u64>) -> u64 {
         seeds.end.saturating_sub(self.first_from(seeds.start)).div_ceil(self.of)
     }
 }
 
-/// Reads `I/N`, I from 0.
+/// Parses `I/N`, where I starts at 0.
 fn shard(text: &str) -> Result<Shard, String> {
-    let bad = || "I/N is needed, with I from 0 to N-1".to_owned();
+    let bad = || "expected I/N, with I from 0 to N-1".to_owned();
     let (index, of) = text.split_once('/').ok_or_else(bad)?;
     let shard = Shard { index: index.parse().map_err(|_| bad())?, of: of.parse().map_err(|_| bad())? };
     if shard.index < shard.of && shard.of <= SHARDS_MAX { Ok(shard) } else { Err(bad()) }
 }
 
-/// What is generated.
+/// Arguments that control the scenario generator.
 #[derive(clap::Args, Debug)]
 pub struct Source {
-    /// What the scenarios are to be like
+    /// Generator profile, which determines the kind of scenarios
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
     profile: &'static Profile,
-    /// Plants this bug in every member; may be given several times
+    /// Enable this mutant (injected bug) in every member; can be repeated
     #[arg(long, value_name = "NAME")]
     mutant: Vec<String>,
 }
 
 impl Source {
-    /// The bugs, if they exist.
+    /// Resolves the mutant names, and rejects unknown ones.
     fn planted(&self, world: &World) -> Result<Planted, Error> {
         let known = (world.mutants)();
         let plant = |name: &String| {
@@ -100,57 +100,57 @@ impl Source {
             }
             let hint = nearest(name, known.iter().copied())
                 .map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
-            Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; all of them: {SIM} mutants --list")))
+            Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; list the mutants with: {SIM} mutants --list")))
         };
         self.mutant.iter().map(plant).collect::<Result<_, _>>().map(Planted)
     }
 }
 
-/// How to search.
+/// Arguments of `sim fuzz`.
 #[derive(clap::Args, Debug)]
 pub struct FuzzArgs {
     #[command(flatten)]
     source: Source,
-    /// So many seeds; 1000 when neither seeds nor minutes are given
+    /// Number of seeds to run (default: 1000, unless --minutes is given)
     #[arg(long, value_name = "N", conflicts_with = "minutes", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// The first of them
+    /// First seed to run
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..=SEEDS_MAX))]
     first: u64,
-    /// As many seeds as fit into so many minutes
+    /// Keep running seeds for this many minutes
     #[arg(long, value_name = "M", value_parser = args::minutes)]
     minutes: Option<Duration>,
     #[command(flatten)]
     parallel: Parallel,
-    /// Only the I-th of N parts of the campaign, from 0
+    /// Run only shard I of N, where I starts at 0
     #[arg(long, value_name = "I/N", value_parser = shard, default_value = "0/1")]
     shard: Shard,
-    /// Writes results.ndjson, the scenarios that failed and, when guided, the corpus to this directory
+    /// Directory for results.ndjson, the failing scenarios and, with --guided, the corpus
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Shrinks the first failure of each kind for at most so long, on top of --minutes; 0 does not
+    /// Time limit for shrinking the first failure of each kind, in addition to --minutes; 0 disables shrinking
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = args::seconds)]
     shrink_seconds: u64,
-    /// Stops at the first failure
+    /// Stop at the first failure
     #[arg(long)]
     stop: bool,
-    /// Build every second scenario from an earlier one that reached something new
+    /// Use coverage guidance: derive every second scenario from an earlier one that reached new coverage
     #[arg(long)]
     guided: bool,
-    /// Begins with what an earlier guided campaign saw: its DIR/corpus; may be given several times
+    /// Start from the corpus of an earlier --guided run (corpus/ in its --out directory); can be repeated
     #[arg(long, value_name = "DIR", requires = "guided")]
     corpus: Vec<PathBuf>,
 }
 
-/// Runs a campaign; true when nothing failed.
+/// Runs a campaign. Returns true if no run failed and the campaign was not interrupted.
 pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let planted = args.source.planted(world)?;
     let profile = args.source.profile;
     let begin = || Ok::<_, Error>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
     let guide = args.guided.then(begin).transpose()?;
     let keep = Keep::begin(args.out.as_deref())?;
-    Build::current(); // What runs here, and not what the sources will be when something fails.
-    Origin::here(); // What is read now need not be read while runs wait.
+    Build::current(); // Capture the build information now; the sources may change before a failure occurs.
+    Origin::here(); // Hash the binary now, so that it does not delay runs later.
     interrupt::heed()?;
 
     let search = RefCell::new(Search::new(args, guide, keep));
@@ -164,7 +164,7 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
         let jobs = std::iter::from_fn(|| search.borrow_mut().next());
         let ended = |job, report| search.borrow_mut().ended(job, report, fresh);
         run_made(jobs, args.parallel.jobs(), make, name, world, ended);
-        // What is to be shrunk has made the search pause; without that it is over.
+        // The search pauses when a failure needs shrinking. If none does, the search is finished.
         if !search.borrow_mut().shrink(world) {
             break;
         }
@@ -173,7 +173,7 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     search.progress.clear();
     let is_cut = search.is_cut;
     if is_cut {
-        note(format_args!("interrupted: this is what {} runs have shown", search.summary.sums().runs));
+        note(format_args!("interrupted: showing the results of {} runs", search.summary.sums().runs));
     }
     search.save()?;
     campaign::tell(&search.summary, world, Some(search.explored()), out)?;
@@ -182,35 +182,35 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     Ok(search.summary.sums().failed == 0 && !is_cut)
 }
 
-/// A run to be made.
+/// A run to execute.
 struct Job {
     number: u64,
     seed: u64,
-    /// What is run, when it is not simply the scenario of the seed.
+    /// The scenario chosen by a guided search, or `None` to generate it from the seed.
     guided: Option<Guided>,
 }
 
-/// A campaign under way.
+/// A campaign in progress.
 struct Search<'a> {
     args: &'a FuzzArgs,
     campaign: Campaign,
     start: Instant,
-    /// Time that went into shrinking.
+    /// Time spent shrinking.
     shrinking: Duration,
     limit: Option<Duration>,
-    /// The next seed, and the one that is too many.
+    /// The seeds that have not been started.
     seeds: Range<u64>,
     guide: Option<Guide<'a>>,
     order: InOrder<(Job, RunReport)>,
     keep: Keep,
     summary: Summary,
     progress: Progress,
-    /// Failures that wait to be shrunk: nothing begins as long as there are any.
+    /// Failures waiting to be shrunk. No new run starts while there are any.
     first: Vec<First>,
-    /// So many have been.
+    /// The number of failures shrunk so far.
     shrunk: u64,
     over: bool,
-    /// It was ended from outside, before its last seed.
+    /// Whether a signal interrupted the campaign before its last seed.
     is_cut: bool,
     unfinished: Unfinished,
     written: Result<(), Error>,
@@ -236,7 +236,7 @@ impl<'a> Search<'a> {
             order: InOrder::default(),
             keep,
             summary: Summary::default(),
-            progress: Progress::new("exploring", total),
+            progress: Progress::new("fuzzing", total),
             first: Vec::new(),
             shrunk: 0,
             over: false,
@@ -263,7 +263,7 @@ impl<'a> Search<'a> {
         Some(Job { number: self.order.begin(), seed, guided })
     }
 
-    /// A run has ended. What is kept of it is kept in the order of the seeds.
+    /// Records a finished run. Results are processed in seed order.
     fn ended(&mut self, job: Job, report: RunReport, fresh: impl Fn(u64) -> Draft) {
         self.progress.step(!report.verdict.passed());
         self.unfinished.note(job.seed, &report);
@@ -291,7 +291,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Shrinks what waits for it; whether anything did.
+    /// Shrinks the waiting failures. Returns true if there were any.
     fn shrink(&mut self, world: &World) -> bool {
         let began = Instant::now();
         let waiting = std::mem::take(&mut self.first);
@@ -310,12 +310,12 @@ impl<'a> Search<'a> {
         is_any
     }
 
-    /// Time that went into everything else.
+    /// The elapsed time, excluding shrinking.
     fn explored(&self) -> Duration {
         self.start.elapsed().saturating_sub(self.shrinking)
     }
 
-    /// Why nothing more begins, when nothing does.
+    /// The reason why the campaign ended.
     fn why(&self) -> Why {
         match (self.unfinished.is_hopeless(), self.over, self.limit) {
             (true, ..) => Why::GaveUp,
@@ -325,14 +325,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Writes what is to be kept, when nothing is under way any more.
+    /// Completes the result file and saves the corpus, after the last run has finished.
     fn save(&mut self) -> Result<(), Error> {
         std::mem::replace(&mut self.written, Ok(()))?;
         let Shard { index, of } = self.args.shard;
         let shard = result_footer::Shard { campaign: self.campaign.clone(), first: self.args.first, of, index };
         let shards = Vec::from_iter((1 < of).then_some(shard));
         match self.is_cut {
-            // Whoever merges it is to know that it is not all.
+            // Omit the closing line, so that `merge` reports the file as incomplete.
             true => self.keep.flush()?,
             false => self.keep.close(Closing { ended: self.why(), runs: self.summary.sums().runs, shards })?,
         }
@@ -343,12 +343,12 @@ impl<'a> Search<'a> {
     }
 }
 
-/// What to print.
+/// Arguments of `sim generate`.
 #[derive(clap::Args, Debug)]
 pub struct GenerateArgs {
     #[command(flatten)]
     source: Source,
-    /// The seed
+    /// Seed from which to generate the scenario
     #[arg(long, value_name = "N")]
     seed: u64,
 }

@@ -1,4 +1,4 @@
-//! `sim lint`, `sim list`, `sim show` and `sim points`.
+//! `sim lint`, `sim schema`, `sim list`, `sim show`, `sim points` and `sim limits`.
 
 use std::io::Write;
 
@@ -10,7 +10,7 @@ use crate::record::World;
 use crate::runner::input::{bundled_names, bundled_text};
 use crate::runner::plan::{find, load, render_problems, text_of};
 
-/// What to check.
+/// Arguments of `sim lint`.
 #[derive(clap::Args, Debug)]
 pub struct LintArgs {
     /// A scenario file, or a directory of them
@@ -18,7 +18,7 @@ pub struct LintArgs {
     pub paths: Vec<String>,
 }
 
-/// Checks files; every problem of every file is told.
+/// Validates the files, and reports every problem in each of them.
 pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let files = find(paths)?;
     let mut problems = Vec::new();
@@ -35,10 +35,10 @@ pub fn lint(paths: &[String], world: &World, out: &mut dyn Write) -> Result<bool
     Ok(true)
 }
 
-/// Of which files.
+/// Arguments of `sim schema`.
 #[derive(clap::Args, Debug)]
 pub struct SchemaArgs {
-    /// Of repro files instead of scenarios
+    /// Print the schema of repro files instead of scenario files
     #[arg(long)]
     pub repro: bool,
 }
@@ -50,9 +50,9 @@ pub fn schema(args: &SchemaArgs, out: &mut dyn Write) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Names the points in the code.
+/// Lists the failpoints.
 pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let mut table = Table::new(&["point", "where"]);
+    let mut table = Table::new(&["failpoint", "where"]);
     for (name, place) in world.points {
         table.row([(*name).to_owned(), (*place).to_owned()]);
     }
@@ -60,9 +60,9 @@ pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Names the limits.
+/// Lists the limits.
 pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let mut table = Table::new(&["limit", ">usual", ">least", "what it bounds"]);
+    let mut table = Table::new(&["limit", ">default", ">minimum", "description"]);
     for limit in (world.limits)() {
         table.row([limit.name.to_owned(), limit.usual.to_string(), limit.least.to_string(), limit.about]);
     }
@@ -70,9 +70,9 @@ pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     Ok(true)
 }
 
-/// Names the scenarios.
+/// Lists the scenarios.
 pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, Error> {
-    let mut table = Table::new(&["scenario", ">cells", ">seeds", "about"]);
+    let mut table = Table::new(&["scenario", ">cells", ">seeds", "description"]);
     let mut problems = Vec::new();
     let paths = if bundled { bundled_names().collect() } else { find(&[])? };
     for path in paths {
@@ -91,8 +91,8 @@ pub fn list(bundled: bool, out: &mut dyn Write) -> Result<bool, Error> {
     if problems.is_empty() { Ok(true) } else { Err(Error::Usage(render_problems(&problems))) }
 }
 
-/// Prints a scenario as it came with the program: not from the disk, where a shell may just have emptied the file to write
-/// it there.
+/// Prints a scenario. The bundled copy takes precedence over the file on disk, which the shell may just have truncated
+/// in order to redirect the output there.
 pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, Error> {
     out.write_all(bundled_text(name).map_or_else(|| text_of(name), Ok)?.as_bytes())?;
     Ok(true)

@@ -1,10 +1,10 @@
-//! `sim merge`: the results of the parts of a campaign, put together.
+//! `sim merge`: merges the result files of a campaign's shards.
 //!
-//! No line is held: a campaign may be a million of them. Those that are to be written again, in the order of their seeds,
-//! are read a second time from where they were.
+//! A campaign may have a million result lines, so they are not kept in memory. For `--out`, they are read a second
+//! time, in seed order, from their recorded offsets.
 //!
-//! A seed counts once, however many files have it; but each time it must have been the same run. So two campaigns over the
-//! same seeds, in fresh processes, are a check of determinism ([`crate::search::repeats`]).
+//! A seed counts once even if several files contain it, but it must have produced the same run each time. Merging two
+//! campaigns over the same seeds therefore checks determinism ([`crate::search::repeats`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -23,31 +23,31 @@ use crate::search::repeats::{Difference, Repeat, Repeats};
 use crate::search::result::{Key, Line, Summary};
 use crate::search::result_footer::{Closing, Lack, Part};
 
-/// So many seeds that were two runs are named.
+/// The maximum number of seeds with differing runs that are listed.
 const DIFFERENT_TOLD: usize = 20;
 
-/// What to merge.
+/// Arguments of `sim merge`.
 #[derive(clap::Args, Debug)]
 pub struct MergeArgs {
-    /// Results of parts of a campaign
+    /// Result files written by `fuzz --out`
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Writes all results to this file, in the order of their seeds
+    /// Write the merged results to this file, ordered by seed
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-/// Puts the results of parts together; true when nothing failed, what was run twice was the same both times, and no
-/// part is missing.
+/// Merges result files. Returns true if no run failed, every repeated seed produced the same run, and no results are
+/// missing.
 pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.out.as_deref().map(writable).transpose()?;
     let mut summary = Summary::default();
     let mut twice = Twice::default();
-    // Where each line is: its file, and the byte it begins at.
+    // The location of each line: its file and byte offset.
     let mut places: BTreeMap<Key, (usize, u64)> = BTreeMap::new();
-    // Failures of seeds that had passed before: by another program, in another search, or that are two runs.
+    // Further failures of seeds already seen: from another binary, another guided search, or nondeterminism.
     let mut more = Vec::new();
-    // All there are: a file may be named twice.
+    // Fingerprints of all failures, because the same file may be given twice.
     let mut failures = BTreeSet::new();
     let mut lack = Lack::default();
     for (file, path) in args.files.iter().enumerate() {
@@ -67,7 +67,7 @@ pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<boo
             }
         })?;
         if held == [Part { runs: 0, closing: None }] {
-            return Err(refused(path, "holds no run: was this part begun at all?"));
+            return Err(refused(path, "contains no runs; check that this shard was started"));
         }
         lack.note(path, &held);
     }
@@ -86,21 +86,21 @@ pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<boo
     Ok(summary.sums().failed == 0 && twice.different == 0 && lack.is_nothing(missing))
 }
 
-/// A line, short.
+/// A hash of a result line.
 fn fingerprint(line: &Line) -> u128 {
     let mut chain = Chain::default();
     chain.bytes(&serde_json::to_vec(line).expect("a line is JSON"));
     chain.hash().0
 }
 
-/// What came of the runs of seeds that were there before.
+/// Comparison results for the seeds that occur more than once.
 #[derive(Default)]
 struct Twice {
     repeats: Repeats,
     same: u64,
     different: u64,
     incomparable: u64,
-    /// The first that differ.
+    /// The first differences found.
     named: Vec<Difference>,
 }
 
@@ -124,9 +124,12 @@ impl Twice {
         if all == 0 {
             return Ok(());
         }
-        writeln!(out, "\nrun again, and counted once: {all}; the same each time: {same}, DIFFERENT: {different}")?;
+        writeln!(out, "\nrepeated runs (counted once): {all}; identical: {same}, DIFFERENT: {different}")?;
         if 0 < *incomparable {
-            writeln!(out, "  {incomparable} could not be compared: by another program, or guided")?;
+            writeln!(
+                out,
+                "  {incomparable} could not be compared: they are guided, unfinished, or from a different binary"
+            )?;
         }
         for Difference { campaign, seed, runs } in &self.named {
             let [first, second] = runs.each_ref().map(|(file, hash)| format!("{hash} in {}", files[*file].display()));
@@ -142,7 +145,7 @@ impl Twice {
             let mutants: String = mutants.map(|name| format!(" --mutant {name}")).collect();
             writeln!(
                 out,
-                "  where they part: {SIM} generate --profile {profile} --seed {seed}{mutants} > it.toml; {SIM} \
+                "  find the difference: {SIM} generate --profile {profile} --seed {seed}{mutants} > it.toml; {SIM} \
                  check-determinism it.toml"
             )?;
         }
@@ -150,8 +153,8 @@ impl Twice {
     }
 }
 
-/// Reads a file of results line by line: each run, and the byte it begins at. Paths in it become those from here. Tells the
-/// parts that it holds: one, unless somebody put files together.
+/// Reads a result file, and passes each run and its byte offset to `each`. Scenario paths are made relative to the
+/// working directory. Returns the parts in the file: one, unless several files were concatenated.
 pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, Error> {
     let mut file = open(path)?;
     let (mut parts, mut runs) = (Vec::new(), 0);
@@ -159,7 +162,7 @@ pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, E
     loop {
         bytes.clear();
         let length = file.read_until(b'\n', &mut bytes)?;
-        // Whoever is killed may leave half a line: its part ended early, before that run.
+        // A killed process may leave half a line. Its part then ended early, before that run.
         let is_half = 0 < length && !bytes.ends_with(b"\n") && serde_json::from_slice::<IgnoredAny>(&bytes).is_err();
         if length == 0 || is_half {
             if 0 < runs || parts.is_empty() || is_half {
@@ -184,8 +187,8 @@ pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, E
     }
 }
 
-/// Writes lines again: from which file, and from where in it. The old file of that name may be one of them. What is put
-/// together from whole parts is whole.
+/// Writes the merged file from lines given by file number and offset. The output may replace one of the inputs. It gets
+/// a closing line if `closing` returns one.
 fn write(
     path: &Path,
     files: &[PathBuf],
@@ -222,7 +225,7 @@ fn write(
 
 fn open(path: &Path) -> Result<BufReader<File>, Error> {
     if path.is_dir() {
-        return Err(refused(path, "is a directory; its results are in results.ndjson"));
+        return Err(refused(path, "is a directory; pass the file results.ndjson inside it"));
     }
     File::open(path).map(BufReader::new).map_err(|error| refused(path, &error.to_string()))
 }

@@ -1,10 +1,12 @@
-//! `sim mutants`: what the testbed finds, shown on bugs planted on purpose ([`crate::catalog::mutants`]).
+//! `sim mutants`: mutation testing. It measures how well the simulator detects injected bugs
+//! ([`crate::catalog::mutants`]).
 //!
-//! Every bug is planted in runs of the generic swarm, none of which was made for it, and each is tried several times
-//! on seeds of its own until it is found or its time is spent. Twice: once with every oracle (white box), once with
-//! those alone that judge by what a client could see (black box). Only the second compares with other testbeds.
+//! Each mutant is enabled in generated runs that were not designed for it. It gets several trials with separate seeds,
+//! and a trial lasts until the mutant is detected or the time limit is reached. The trials run once with all checkers
+//! (white box), and once with only the checkers that use what clients observe (black box). Only the black-box results
+//! are comparable with those of other test tools.
 //!
-//! A bug that was never *reached* says nothing about the oracles: the runs lack something.
+//! If no run reaches a mutant's code, the gap is in the generated runs and not in the checkers.
 
 mod gate;
 
@@ -29,46 +31,47 @@ use crate::search::corpus_files;
 use crate::search::mutant_repro::{Shrunk, shrunk};
 use crate::search::mutant_trial::{Box, Effort, Score, Source, TRIAL_SEEDS, try_out};
 
-/// What `sim mutants` is told.
+/// Arguments of `sim mutants`.
 #[derive(Args, Clone, Debug)]
 pub struct MutantsArgs {
-    /// Only this planted bug; may be given several times
+    /// Test only this mutant; can be repeated
     #[arg(long, value_name = "NAME", value_parser = planted)]
     only: Vec<&'static Plant>,
-    /// Core-seconds until one trial of one bug is given up
+    /// CPU time limit for each trial, in seconds
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    /// Trials of each bug, each on seeds of its own
+    /// Number of trials for each mutant; each trial uses different seeds
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     trials: u64,
-    /// The first seed of the first trial
+    /// First seed of the first trial
     #[arg(long, value_name = "N", default_value_t = 0)]
     seed: u64,
-    /// What the random runs are to be like
+    /// Generator profile, which determines the kind of scenarios
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = Profile::find)]
     profile: &'static Profile,
-    /// Runs of this scenario instead of random ones
+    /// Run this scenario instead of generated ones
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
     scenario: Option<String>,
-    /// Each trial is a guided search, with the bug planted in every run of it
+    /// Make each trial a coverage-guided search, with the mutant enabled in every run
     #[arg(long, conflicts_with_all = ["scenario", "gate"])]
     guided: bool,
-    /// Each of them begins with what a guided campaign saw: its DIR/corpus; may be given several times
+    /// Start each trial from the corpus of `fuzz --guided` (corpus/ in its --out directory); can be repeated
     #[arg(long, value_name = "DIR", requires = "guided")]
     corpus: Vec<PathBuf>,
-    /// Also the bugs that are our own design's alone
+    /// Also test the mutants that are specific to Evenkeel's design
     #[arg(long)]
     all: bool,
-    /// Shrink the first run that finds a known bug, and the first in which a client could see it, for at most so long; 0 does not
+    /// Time limit for shrinking the first run that detects a known bug, and the first in which clients can observe it;
+    /// 0 disables shrinking
     #[arg(long, value_name = "N", default_value_t = 60, value_parser = crate::cli::args::seconds)]
     shrink_seconds: u64,
-    /// The short version: each known bug once, a canary that must be found, harmless changes that must not
+    /// Run the short check: each known bug and the canary must be detected, and harmless changes must not be
     #[arg(long, conflicts_with_all = ["only", "seconds", "trials", "seed", "scenario", "all", "shrink_seconds", "format"])]
     gate: bool,
-    /// Only name them all, and say what each does wrong
+    /// List all mutants with their descriptions, and exit
     #[arg(long, exclusive = true)]
     list: bool,
-    /// How results are written
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
     #[command(flatten)]
@@ -78,21 +81,21 @@ pub struct MutantsArgs {
 fn planted(name: &str) -> Result<&'static Plant, String> {
     crate::catalog::mutants::find(name).ok_or_else(|| {
         let near = evenkeel_scenario::nearest(name, GALLERY.iter().map(|plant| plant.name));
-        near.map_or("nothing of this name is planted".to_owned(), |near| format!("did you mean \"{near}\"?"))
+        near.map_or("no mutant has this name; see --list".to_owned(), |near| format!("did you mean \"{near}\"?"))
     })
 }
 
-/// Tries the gallery out and says what came of it. True when every known bug that was tried is found, and nothing
-/// harmless.
+/// Runs the mutation tests and prints the results. Returns true if every tested known bug was detected, and no harmless
+/// change was.
 pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if args.list {
-        let mut table = Table::new(&["name", "from", "what it does"]);
+        let mut table = Table::new(&["name", "origin", "description"]);
         for plant in GALLERY {
             let from = match plant.origin {
                 Origin::Known { source, .. } => source,
-                Origin::Own => "our own design",
+                Origin::Own => "Evenkeel's design",
                 Origin::Benign => "(harmless)",
-                Origin::Canary => "(always found)",
+                Origin::Canary => "(canary)",
             };
             table.row([plant.name, from, plant.about].map(str::to_owned));
         }
@@ -103,7 +106,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
     let fixed = fixed.transpose().map_err(|problems| Error::Usage(plan::render_problems(&problems)))?;
     if let Some(cells) = fixed.as_ref().map(Scenario::cells).filter(|cells| 1 < cells.len()) {
         let first = plan::cell_key(&cells[0]);
-        note(format_args!("of {} cells of its matrix the first is played: {first}", cells.len()));
+        note(format_args!("the scenario's matrix has {} cells; running only the first: {first}", cells.len()));
     }
     let seeds = |seed: u64| match &fixed {
         Some(scenario) => scenario.clone(),
@@ -162,9 +165,9 @@ struct Row {
     plant: &'static Plant,
     white: Score,
     black: Score,
-    /// The first run that found it, shrunk.
+    /// The shrinking result for the first run that detected the mutant.
     shrunk: Option<Shrunk>,
-    /// The first run in which a client could see it, shrunk.
+    /// The shrinking result for the first run in which clients could observe it.
     shrunk_black: Option<Shrunk>,
 }
 
@@ -190,7 +193,7 @@ impl Row {
             (found, by) => format!("{found}/{} by {}", score.trials.len(), by.unwrap_or_default()),
         };
         let reached =
-            format!("reached in {} and different in {} of {} runs", white.reached, white.diverged, white.runs);
+            format!("reached in {} and changed behavior in {} of {} runs", white.reached, white.diverged, white.runs);
         let shrunk = |shrunk: &Option<Shrunk>| match shrunk {
             Some(Shrunk { from, to, took }) => format!(", shrunk from {from} events to {to} in {}", duration(*took)),
             None => String::new(),
@@ -251,30 +254,30 @@ fn score_json(score: &Score) -> Value {
 
 fn render(rows: &[Row]) -> String {
     let mut table = Table::new(&[
-        "bug",
-        "planted",
+        "mutant",
+        "kind",
         ">reached",
         ">differs",
         ">found",
         "by",
         ">p per run",
         "95 %",
-        ">core time",
+        ">CPU time",
         ">shrunk to",
         ">in",
         ">black box",
         "by",
         ">p per run",
         "95 %",
-        ">core time",
+        ">CPU time",
         ">shrunk to",
         ">in",
     ]);
     for Row { plant, white, black, shrunk, shrunk_black } in rows {
         let planted = match plant.origin {
-            Origin::Known { relative: "", .. } => "as it was",
-            Origin::Known { .. } => "a relative",
-            Origin::Own => "our own",
+            Origin::Known { relative: "", .. } => "known bug",
+            Origin::Known { .. } => "adapted bug",
+            Origin::Own => "Evenkeel-specific",
             Origin::Benign => "harmless",
             Origin::Canary => "canary",
         };
@@ -302,20 +305,22 @@ fn render(rows: &[Row]) -> String {
     let found = |score: fn(&Row) -> &Score| known.iter().filter(|row| score(row).median().is_some()).count();
     let (white, black) = (found(|row| &row.white), found(|row| &row.black));
     let all = known.len();
-    text.push_str(&format!("{white} of {all} known bugs found by most trials, {black} of them by what clients see\n"));
+    text.push_str(&format!(
+        "{white} of {all} known bugs found in at least half of the trials, {black} in black-box mode\n"
+    ));
     let middle = |what: &str, mut shrunk: Vec<&Shrunk>| {
         let middle = shrunk.len() / 2;
         shrunk.sort_unstable_by_key(|shrunk| shrunk.to);
         let events = shrunk.get(middle).map(|shrunk| shrunk.to)?;
         shrunk.sort_unstable_by_key(|shrunk| shrunk.took);
         let took = duration(shrunk[middle].took);
-        Some(format!("{} repros{what}, in the middle {events} events, shrunk in {took}\n", shrunk.len()))
+        Some(format!("{} repros{what}, median size {events} events, median shrink time {took}\n", shrunk.len()))
     };
     let all = known.iter().filter_map(|row| row.shrunk.as_ref()).collect();
     let black = known.iter().filter_map(|row| row.shrunk_black.as_ref()).collect();
-    text.extend(middle("", all).into_iter().chain(middle(" of what clients see", black)));
-    text.push_str("p per run: finds by the runs up to them, a little too high (by one part in the number of finds);\n");
-    text.push_str("95 %: exact for trials that each go on until a find\n");
+    text.extend(middle("", all).into_iter().chain(middle(" in black-box mode", black)));
+    text.push_str("p per run: detections divided by runs; biased upward by a fraction of about 1/detections\n");
+    text.push_str("95 %: confidence interval of p, exact if every trial ran until a detection\n");
     for row in rows {
         for error in [&row.white, &row.black].into_iter().flat_map(|score| score.own.iter().chain(&score.errors)) {
             text.push_str(&format!("not finished: {}: {error}\n", row.plant.name));

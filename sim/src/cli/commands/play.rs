@@ -1,4 +1,4 @@
-//! The other end of `run --real`: a process that plays one scenario with real servers, which end with it.
+//! The child process of `run --real`. It runs one scenario against real servers, which exit when it does.
 
 use std::io::{self, Read, Write};
 
@@ -6,21 +6,21 @@ use crate::error::Error;
 use crate::record::World;
 use crate::record::real_outcome::Orders;
 
-/// The command that starts a player. Not for people.
+/// The name of the internal subcommand that starts this process.
 pub const COMMAND: &str = "play";
 
-/// Plays what is ordered on standard input.
+/// Runs the job given on standard input.
 pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
     let orders: Orders =
-        serde_json::from_str(&text).map_err(|error| Error::Usage(format!("these are no orders: {error}")))?;
+        serde_json::from_str(&text).map_err(|error| Error::Usage(format!("invalid job on standard input: {error}")))?;
     answer(&orders, world, out)
 }
 
 #[cfg(madsim)]
 fn answer(_: &Orders, _: &World, _: &mut dyn Write) -> Result<bool, Error> {
-    Err(Error::Usage("this build simulates; another one plays".to_owned()))
+    Err(Error::Usage("the simulator build cannot run real servers; use `run --real`".to_owned()))
 }
 
 #[cfg(not(madsim))]

@@ -1,7 +1,8 @@
-//! `sim run --real SERVER`: the same scenarios with real server processes, and what both worlds showed side by side.
+//! `sim run --real SERVER`: runs scenarios against real server processes, and compares the results with simulated runs.
 //!
-//! The simulator cannot speak with real servers: tasks, timers and sockets are simulated in its build. A second build
-//! of the same program can (the *player*), and is started once per run; so the servers of a run end with it.
+//! The simulator build cannot connect to real servers, because its tasks, timers and sockets are simulated. A second
+//! build of the same program, which the code calls the *player*, uses real ones. It is started once for each run, so
+//! that the run's servers exit with it.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -28,17 +29,17 @@ use crate::runner::plan::{Job, Plan};
 use crate::runner::pool::{Extras, run_jobs};
 use crate::runner::pool::{WALL_LIMIT, unfinished};
 
-/// Both worlds' runs of one scenario, cell and seed.
+/// The simulated run and the real run of one scenario, cell and seed.
 #[derive(Serialize)]
 pub struct Pair {
-    /// What the simulation showed; none in a build that does not simulate.
+    /// The simulated run, or `None` in a build without the simulator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub simulated: Option<RunReport>,
-    /// What the real servers showed.
+    /// The run against real servers.
     pub real: Played,
 }
 
-/// Runs a plan in both worlds and says what came of it; true when everything held in both.
+/// Runs a plan in the simulator and against real servers, and prints the results. Returns true if all runs passed.
 pub fn run(
     mut plan: Plan,
     seeds: Option<Range<u64>>,
@@ -56,7 +57,7 @@ pub fn run(
     build_player()?;
     let mut simulated = simulated(&plan, &jobs, parallel, world);
     let mut held = true;
-    let mut progress = Progress::new("playing", jobs.len() as u64);
+    let mut progress = Progress::new("running real servers", jobs.len() as u64);
     let orders = |job: &Job| Orders {
         server: server.display().to_string(),
         path: plan.files[job.file].path.clone(),
@@ -117,7 +118,7 @@ fn simulated(_: &Plan, _: &[Job], _: usize, _: &World) -> Vec<(Job, RunReport)> 
     Vec::new()
 }
 
-/// Cargo with what builds and runs the player.
+/// The cargo command that builds or runs the player.
 #[cfg(madsim)]
 fn cargo(verb: &str) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
@@ -130,19 +131,19 @@ fn cargo(verb: &str) -> Command {
 fn build_player() -> Result<(), Error> {
     if crate::os::program::is_installed() {
         return Err(Error::Usage(
-            "--real builds a second program: clone the repository, and use `cargo sim` there".into(),
+            "--real must build a second binary: clone the repository, and use `cargo sim` there".into(),
         ));
     }
     crate::os::output::note(format_args!(
-        "building the player (cargo build --package evenkeel-sim --bin sim, to target/debug): this build is for \
-         simulated time and sockets, and real servers need one that has real ones. The first time this takes some minutes."
+        "building the runner for real servers (cargo build --package evenkeel-sim --bin sim, to target/debug), \
+         because this build simulates time and sockets. The first build takes a few minutes."
     ));
     match cargo("build").status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => {
-            Err(Error::Usage(format!("the player cannot be built ({status}): is this the repository's folder?")))
-        }
-        Err(error) => Err(Error::Usage(format!("the player cannot be built: {error}"))),
+        Ok(status) => Err(Error::Usage(format!(
+            "cannot build the runner for real servers ({status}); run this command in the repository"
+        ))),
+        Err(error) => Err(Error::Usage(format!("cannot build the runner for real servers: {error}"))),
     }
 }
 
@@ -153,7 +154,7 @@ fn player() -> io::Result<Command> {
     Ok(command)
 }
 
-/// This build plays.
+/// This build is the player, so there is nothing to build.
 #[cfg(not(madsim))]
 fn build_player() -> Result<(), Error> {
     Ok(())
@@ -166,14 +167,14 @@ fn player() -> io::Result<Command> {
     Ok(command)
 }
 
-/// How long a run may take: what its scenario says, and what any run has for everything else.
+/// The timeout of a run: the scenario's maximum length plus the wall-clock limit that every run has.
 fn patience(plan: &Plan, job: &Job) -> Duration {
     let file = &plan.files[job.file];
     let resolved = generate::resolve(&file.scenario, &file.cells[job.cell], &mut file.decisions(job.seed));
     resolved.run.at_most().saturating_add(WALL_LIMIT)
 }
 
-/// A process that plays one run.
+/// A child process that executes one run against real servers.
 struct Player {
     child: Child,
     born: Instant,
@@ -191,14 +192,14 @@ impl Player {
         Ok(Player { child, born: Instant::now(), patience, orders: orders.clone() })
     }
 
-    /// What it played. One that hangs or dies has played nothing, which is the failure of its run and of no other.
+    /// Waits for the result. If the process hangs or dies, only its own run fails.
     fn end(mut self, cell: &Cell) -> Result<Played, Error> {
         let nothing = |why| {
             let report = unfinished(&self.orders.path, cell, self.orders.seed, why);
             Played { report, skipped: Vec::new() }
         };
         let answer = File::from(OwnedFd::from(self.child.stdout.take().expect("it is piped")));
-        // One that has answered long ago may have waited for others to be heard.
+        // Poll at least once: the result may have been ready since before the timeout, while others were awaited.
         while !poll_readable(&[&answer], self.patience.saturating_sub(self.born.elapsed())) {
             if self.born.elapsed() < self.patience {
                 continue;
@@ -206,13 +207,13 @@ impl Player {
             self.child.kill()?;
             self.child.wait()?;
             let seconds = self.patience.as_secs();
-            return Ok(nothing(format!("its player was killed after {seconds} s without an answer")));
+            return Ok(nothing(format!("the run's process was killed after {seconds} s without a result")));
         }
         let mut lines = BufReader::new(answer).lines();
         let line = lines.next().transpose()?;
         let status = self.child.wait()?;
         let played = line.and_then(|line| serde_json::from_str(&line).ok());
-        Ok(played.unwrap_or_else(|| nothing(format!("its player ended without an answer ({status})"))))
+        Ok(played.unwrap_or_else(|| nothing(format!("the run's process exited without a result ({status})"))))
     }
 }
 

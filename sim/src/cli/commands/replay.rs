@@ -1,4 +1,4 @@
-//! `sim replay` and `sim explain`: a repro file, or a seed of a scenario, seen again.
+//! `sim replay` and `sim explain`: rerun a repro file, or one seed of a scenario.
 
 mod dir;
 mod until;
@@ -28,51 +28,56 @@ use crate::runner::repro_file::{Build, Repro, Today};
 use crate::triage::explain::story;
 use crate::triage::replay::{Sameness, as_expected, compare};
 
-/// So many lines are shown before the event that was asked for, and after the place where runs part.
+/// The number of events shown up to the `--until` event, and from the event at which a replay diverges.
 const LINES_SHOWN: u64 = 20;
 
-/// When a diverged replay does not fail, the failure is looked for in so many seeds more.
+/// The number of further seeds that are tried when a replay does not reproduce the failure.
 const OTHER_SEEDS: u64 = 30;
 
-/// Which repro, and how far.
+/// Arguments of `sim replay`.
 #[derive(clap::Args, Debug)]
 pub struct ReplayArgs {
-    /// A repro file, or a directory: a table of all that it holds
+    /// A repro file, or a directory whose repro files are all replayed and summarized in a table
     #[arg(value_name = "PATH")]
     pub file: String,
-    /// Show the events up to this one: a number, `failure`, a time such as `1.2s`, or a name, first time: `elected`
+    /// Print the events that lead up to EVENT: an event number, `failure`, a time such as `1.2s`, or an event name such
+    /// as `elected` (its first occurrence)
     #[arg(long, value_name = "EVENT", value_parser = until::until)]
     pub until: Option<Until>,
-    /// Write every event of the run here, as lines of JSON
+    /// Write every event of the run to this file, as JSON lines
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// The page of the run.
+    /// Options of the HTML report.
     #[command(flatten)]
     pub page: PageArgs,
-    /// How many at once.
+    /// The number of parallel runs.
     #[command(flatten)]
     pub parallel: Parallel,
 }
 
-/// One run: what a repro file says, or of a scenario file.
+/// Arguments that select one run, from a repro file or a scenario file.
 #[derive(clap::Args, Debug)]
 pub struct OneRun {
     /// A repro file, or a scenario file with --seed
     #[arg(value_name = "FILE")]
     pub file: String,
-    /// The seed, for a scenario; of a repro file another than its own is another run of its scenario
+    /// Seed to run; with a repro file, any seed but the recorded one starts a new run of its scenario
     #[arg(long, value_name = "N")]
     pub seed: Option<u64>,
-    /// The matrix cell, for a scenario with a matrix
+    /// Matrix cell to run, if the scenario has a matrix
     #[arg(long, value_name = "NAME=VALUE,…", value_parser = crate::cli::args::cell)]
     pub cell: Option<CellChoice>,
 }
 
-/// Replays a repro and compares; true when it ends as the file says, and passes without the bug planted in it.
+/// Replays a repro file and compares the run with the recording. Returns true if the run has the expected outcome, and
+/// passes without its mutants.
 pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if is_dir(&args.file) {
         if args.until.is_some() || args.trace.is_some() || args.page.report.is_some() {
-            return Err(Error::Usage(format!("{} is a directory: these options need one file", args.file)));
+            return Err(Error::Usage(format!(
+                "{} is a directory: --until, --trace and --report require a single file",
+                args.file
+            )));
         }
         return dir::replay(Path::new(&args.file), args.parallel.jobs(), world, out);
     }
@@ -94,14 +99,18 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
         writeln!(out)?;
     }
     if let Some(message) = unfinished(&report) {
-        writeln!(out, "{}: seed {} could not be played to its end: {message}", args.file, report.seed)?;
+        writeln!(out, "{}: seed {} did not finish: {message}", args.file, report.seed)?;
         return Ok(false);
     }
     let same = compare(&repro.chain, &report);
     match &same {
-        Sameness::Same => writeln!(out, "{}: the same to the last event ({})", args.file, report.chain.events)?,
+        Sameness::Same => writeln!(out, "{}: identical to the recording ({} events)", args.file, report.chain.events)?,
         Sameness::Parted { from, to } => {
-            writeln!(out, "{}: another run from event {from} to {to} on (made by {})", args.file, repro.build.commit)?;
+            writeln!(
+                out,
+                "{}: diverges from the recording within events {from} to {to} (recorded by {})",
+                args.file, repro.build.commit
+            )?;
             let lines = report.window.iter().enumerate().skip(*from as usize);
             for (n, line) in lines.take(((to + 1).saturating_sub(*from)).min(LINES_SHOWN) as usize) {
                 writeln!(out, "  {n:>6} {line}")?;
@@ -112,11 +121,11 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
     let expected = as_expected(&repro, &report);
     let found = match (repro.today, expected) {
         (Today::Fails, true) => format!("fails as recorded: {}", repro.signature),
-        (Today::Passes, true) => "passes: the bug is mended".to_owned(),
-        (Today::Passes, false) => format!("does not pass, although the bug ({}) is mended", repro.signature),
+        (Today::Passes, true) => "passes: the bug is fixed".to_owned(),
+        (Today::Passes, false) => format!("fails, although the bug ({}) is recorded as fixed", repro.signature),
         (Today::Fails, false) => match other_seed(&repro, &attempt, world) {
             Some(seed) => {
-                format!("does not fail with its seed any more; with seed {seed} it does: {}", repro.signature)
+                format!("no longer fails with its own seed, but fails with seed {seed}: {}", repro.signature)
             }
             None => format!("does not fail as recorded ({}), nor with {OTHER_SEEDS} other seeds", repro.signature),
         },
@@ -128,13 +137,13 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
     let Some(unplanted) = unplanted(&attempt, world)? else { return Ok(expected) };
     let report = unplanted.run(&Extras::default(), world);
     match report.verdict.passed() {
-        true => writeln!(out, "{}: without the planted bug it passes", args.file)?,
-        false => writeln!(out, "{}: it fails without the planted bug, too: {}", args.file, what_and_when(&report))?,
+        true => writeln!(out, "{}: passes without the mutant", args.file)?,
+        false => writeln!(out, "{}: also fails without the mutant: {}", args.file, what_and_when(&report))?,
     }
     Ok(expected && report.verdict.passed())
 }
 
-/// The run of a repro file, played with a trace, as a page; `seconds` as in [`Shown::seconds`].
+/// Writes the HTML report of a traced replay. For `seconds`, see [`Shown::seconds`].
 pub fn write_page(
     attempt: &Attempt,
     report: &RunReport,
@@ -156,7 +165,7 @@ pub fn write_page(
     page::write_page(&shown, to, world)
 }
 
-/// A seed with which the failure comes back.
+/// Searches for another seed that reproduces the failure.
 fn other_seed(repro: &Repro, attempt: &Attempt, world: &World) -> Option<u64> {
     (1..=OTHER_SEEDS).map(|more| repro.run.seed + more).find(|seed| {
         let other = Attempt { decisions: Decisions::new(*seed), ..attempt.clone() };
@@ -164,12 +173,12 @@ fn other_seed(repro: &Repro, attempt: &Attempt, world: &World) -> Option<u64> {
     })
 }
 
-/// Tells the story of a run.
+/// Prints the timeline of a run.
 pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let attempt = attempt(&run, world)?;
     let (report, events) = attempt.run_told(world)?;
     if let Some(message) = unfinished(&report) {
-        writeln!(out, "{}: seed {} could not be played to its end: {message}", run.file, report.seed)?;
+        writeln!(out, "{}: seed {} did not finish: {message}", run.file, report.seed)?;
         return Ok(false);
     }
     for sentence in story(&events, &report) {
@@ -178,7 +187,7 @@ pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, 
     Ok(true)
 }
 
-/// Why a run has no end of its own, if it has none: it hung, or its process died.
+/// The error message if the run did not finish, because it hung or its process died.
 fn unfinished(report: &RunReport) -> Option<&str> {
     match &report.verdict {
         Verdict::Error { message } => Some(message),
@@ -186,7 +195,7 @@ fn unfinished(report: &RunReport) -> Option<&str> {
     }
 }
 
-/// The same run without the bugs that are planted in it, if there are any.
+/// The same run without its mutants, or `None` if it has none.
 pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Error> {
     let scenario = checked(&attempt.text, &attempt.file, world)?;
     let mut resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut attempt.decisions.clone());
@@ -198,12 +207,15 @@ pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Er
 pub fn load(path: &str) -> Result<Repro, Error> {
     let text = plan::text_of(path)?;
     if !Repro::is_repro(&text) {
-        return Err(Error::Usage(format!("{path} is no repro file; next, for a scenario: {SIM} run {}", quoted(path))));
+        return Err(Error::Usage(format!(
+            "{path} is not a repro file; to run a scenario, use: {SIM} run {}",
+            quoted(path)
+        )));
     }
-    Repro::parse(&text).map_err(|error| Error::Usage(format!("{path} is no repro file: {error}")))
+    Repro::parse(&text).map_err(|error| Error::Usage(format!("{path} is not a valid repro file: {error}")))
 }
 
-/// That run. Of a repro file with a seed of its own choice, as `run` does it: another run of its scenario.
+/// Resolves the arguments to one run. As in `sim run`, a repro file with a different seed is a new run of its scenario.
 pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
     let OneRun { file: path, seed, cell } = run;
     let (text, recorded) = plan::read(path)?;
@@ -215,13 +227,13 @@ pub fn attempt(run: &OneRun, world: &World) -> Result<Attempt, Error> {
         }
         (Some(recorded), Some(seed)) => {
             let recorded = recorded.seed();
-            note(format_args!("{path} records seed {recorded}: this is seed {seed} of its scenario, another run"));
+            note(format_args!("{path} records seed {recorded}: starting a new run of its scenario with seed {seed}"));
             Decisions::new(*seed)
         }
         (None, Some(seed)) => Decisions::new(*seed),
         (_, None) => match scenario.seed_range() {
             seeds if seeds.end - seeds.start == 1 => Decisions::new(seeds.start),
-            _ => return Err(Error::Usage(format!("{path} is a scenario: give its --seed"))),
+            _ => return Err(Error::Usage(format!("{path} is a scenario with several seeds: choose one with --seed"))),
         },
     };
     let text = generate::resolve(&scenario, &cell, &mut decisions.clone()).to_toml();

@@ -1,4 +1,4 @@
-//! `sim run`.
+//! `sim run`: runs scenarios, and evaluates their expectations over all seeds.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -24,7 +24,7 @@ use crate::runner::pool::{Extras, run_jobs};
 pub struct Tally {
     /// Runs.
     pub runs: u64,
-    /// Runs with anything but a pass.
+    /// Runs that did not pass.
     pub failed: u64,
     /// Simulated time.
     pub simulated: Duration,
@@ -53,7 +53,7 @@ impl Tally {
     }
 }
 
-/// What came of one file.
+/// The results of one scenario file.
 #[derive(Default)]
 pub struct FileResult {
     /// Over all cells.
@@ -62,9 +62,9 @@ pub struct FileResult {
     pub cells: Vec<Tally>,
     /// From the start of its first run to the end of its last.
     pub wall: Duration,
-    /// What its runs say together.
+    /// The expectations, evaluated over all of its runs.
     pub told: Vec<Told>,
-    /// By cell, as `cells`: what it is compared with others by, each with its mean over the runs.
+    /// For each cell, in the order of `cells`: the mean of each metric by which cells are compared.
     pub means: Vec<BTreeMap<String, f64>>,
     summaries: Vec<(Job, RunSummary)>,
     /// The first run that failed, in the plan's order.
@@ -72,54 +72,55 @@ pub struct FileResult {
 }
 
 impl FileResult {
-    /// Claims of the file that no run put to the test.
+    /// The number of expectations that no run exercised.
     pub fn untested(&self) -> usize {
         self.told.iter().filter(|told| told.is_untested()).count()
     }
 
-    /// True when every run passed and every judgement holds.
+    /// Whether every run passed and every expectation holds.
     pub fn holds(&self) -> bool {
         self.total.failed == 0 && self.told.iter().all(|told| told.judgement.holds)
     }
 }
 
-/// What to run, and what to keep of it.
+/// Arguments of `sim run`.
 #[derive(clap::Args, Debug)]
 pub struct RunArgs {
-    /// Which runs.
+    /// The scenarios and seeds to run.
     #[command(flatten)]
     pub selection: Selection,
-    /// Only the matrix cells with these values
+    /// Run only the matrix cells that have these values
     #[arg(long, value_name = "NAME=VALUE,…", value_parser = crate::cli::args::cell)]
     pub cell: Option<CellChoice>,
-    /// How many at once.
+    /// The number of parallel runs.
     #[command(flatten)]
     pub parallel: Parallel,
-    /// How results are written
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub format: Format,
-    /// Fail, too, when a claim of a file was never put to the test in all these runs
+    /// Also fail if an expectation was not exercised by any run
     #[arg(long)]
     pub strict: bool,
-    /// Write every event of the run here, as lines of JSON; needs a single run
+    /// Write every event to this file, as JSON lines; requires a single run
     #[arg(long, value_name = "FILE")]
     pub trace: Option<PathBuf>,
-    /// Whether it is shown as a page.
+    /// Options of the HTML report.
     #[command(flatten)]
     pub page: PageArgs,
-    /// Play the scenarios with this server program, too, in real time; one seed each unless seeds are given. Needs a checkout
+    /// Also run the scenarios in real time against this server binary, by default with one seed each; requires a
+    /// checkout of the repository
     #[arg(long, value_name = "SERVER", conflicts_with = "trace")]
     pub real: Option<PathBuf>,
 }
 
-/// Runs a selection and says what came of it; true when everything held.
+/// Runs the selection and prints the results. Returns true if every run passed and every expectation holds.
 pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let RunArgs { selection, cell, parallel, format, strict, trace, page, real } = args;
     let plan = Plan::of_cells(&selection.paths, selection.seeds(), &cell.unwrap_or_default(), world)?;
     if let Some(server) = real {
         if page.report.is_some() {
-            let message = "--report shows a simulated run: give it without --real for the page, and with --real \
-                           --format json for all that the real servers showed";
+            let message = "--report works only for simulated runs: omit --real to get a report, or use --real with \
+                           --format json to get the full results of the real servers";
             return Err(Error::Usage(message.to_owned()));
         }
         return real::run(plan, selection.seeds(), &server, parallel.jobs(), format, world, out);
@@ -127,7 +128,7 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
     let all = plan.jobs();
     if trace.is_some() && all.len() != 1 {
         let message =
-            format!("--trace needs a single run, these are {}: give --seed and, with a matrix, --cell", all.len());
+            format!("--trace requires one run, but {} are selected: set --seed and, for a matrix, --cell", all.len());
         return Err(Error::Usage(message));
     }
     trace.iter().chain(&page.report).try_for_each(|path| writable(path))?;
@@ -151,7 +152,9 @@ pub fn run(args: RunArgs, world: &World, out: &mut dyn Write) -> Result<bool, Er
     }
     match (page.report, shown) {
         (Some(path), Some(job)) => page::write(&plan.files, job, &path, page.report_seconds, world)?,
-        (Some(_), None) => note(format_args!("no report: nothing failed, and these were several runs")),
+        (Some(_), None) => {
+            note(format_args!("no report written: all runs passed; select a single run to get its report"))
+        }
         (None, _) => {}
     }
     Ok(results.iter().all(|result| result.holds() && !(strict && 0 < result.untested())))

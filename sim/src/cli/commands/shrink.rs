@@ -1,4 +1,4 @@
-//! `sim shrink`.
+//! `sim shrink`: minimizes a failing run and writes it as a repro file.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -17,31 +17,31 @@ use crate::runner::plan::checked;
 use crate::runner::repro_file::Repro;
 use crate::triage::shrink::{Limits, Outcome, ShrinkError, shrink};
 
-/// Which run, and what may be spent.
+/// Arguments of `sim shrink`.
 #[derive(clap::Args, Debug)]
 pub struct ShrinkArgs {
-    /// Which run.
+    /// The run to shrink.
     #[command(flatten)]
     pub run: OneRun,
-    /// Write the repro file here, not to standard output
+    /// Write the repro file to this path instead of standard output
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Shrink for at most so long
+    /// Time limit for shrinking, in seconds
     #[arg(long, value_name = "S", default_value_t = 60, value_parser = crate::cli::args::seconds)]
     pub seconds: u64,
-    /// How many at once.
+    /// The number of parallel runs.
     #[command(flatten)]
     pub parallel: Parallel,
 }
 
-/// Shrinks a failing run to a repro file; false when the run does not fail.
+/// Shrinks a failing run to a repro file. Returns false if the run passes, or also fails without its mutants.
 pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     args.out.as_deref().map(writable).transpose()?;
     let attempt = attempt(&args.run, world)?;
     let file = std::fs::canonicalize(&args.run.file).ok();
     let is_in_place = file.is_some() && args.out.as_ref().and_then(|out| std::fs::canonicalize(out).ok()) == file;
     if is_in_place && !Repro::is_repro(&read_text(&args.run.file)?) {
-        let message = format!("{} would be lost: give --out another name, for the repro file", args.run.file);
+        let message = format!("the repro file would overwrite {}: set --out to another path", args.run.file);
         return Err(Error::Usage(message));
     }
     interrupt::heed()?;
@@ -72,11 +72,12 @@ pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     Ok(true)
 }
 
-/// How large the run was and is, and what that took.
+/// Describes the size of the run before and after shrinking, and the cost of shrinking.
 pub fn sizes(outcome: &Outcome) -> String {
     let (from, to) = outcome.repro.shrunk.map(|sizes| (sizes.from, sizes.to)).unwrap_or_default();
     format!(
-        "{} events ({} faults, {} operations) became {} ({} faults, {} operations) on {} members, in {:.1} s and {} runs ({:.1} s of core time)",
+        "{} events ({} faults, {} operations) became {} ({} faults, {} operations) on {} members, in {:.1} s and {} runs \
+         ({:.1} s of CPU time)",
         from.events(),
         from.faults,
         from.operations,
@@ -90,12 +91,12 @@ pub fn sizes(outcome: &Outcome) -> String {
     )
 }
 
-/// Why nothing was shrunk.
+/// Describes why a run was not shrunk.
 pub fn why_not(error: &ShrinkError) -> String {
     match error {
-        ShrinkError::Passes => "this run passes, there is nothing to shrink".to_owned(),
+        ShrinkError::Passes => "this run passes, so there is nothing to shrink".to_owned(),
         ShrinkError::Unplanted(signature) => {
-            format!("without the planted bug it fails, too ({signature}): shrink it without")
+            format!("the run also fails without the mutant ({signature}): remove the mutant and shrink again")
         }
         ShrinkError::Broken(message) => message.clone(),
         ShrinkError::Trace(error) => error.to_string(),

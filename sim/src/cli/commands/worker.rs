@@ -1,7 +1,7 @@
-//! The other end of `check-determinism`: a fresh process that runs what it is told on standard input.
+//! The child process of `check-determinism`. It runs the jobs given on standard input.
 //!
-//! A process of its own, started by `exec`, has other addresses and other random states than its twin; forks of one
-//! parent would share both. It first says where it is, so that nobody has to believe that.
+//! Each worker is started with `exec`, so the two workers have different addresses and random states; forks of one
+//! parent would share both. A worker first reports its addresses, so that the parent can verify that they differ.
 
 use std::io::{self, Read, Write};
 
@@ -14,46 +14,46 @@ use crate::record::{RunReport, World};
 use crate::runner::plan::{Job, Plan};
 use crate::runner::pool::{Extras, run_jobs};
 
-/// The command that starts a worker. Not for people.
+/// The name of the internal subcommand that starts a worker.
 pub const COMMAND: &str = "worker";
 
-/// What a worker is told: one JSON object, then the end of the input.
+/// A worker's input: one JSON object, followed by end of file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Orders {
-    /// The files, in the order in which jobs count them.
+    /// The scenario files. A job refers to a file by its index in this list.
     pub files: Vec<String>,
     /// File, cell and seed of each run.
     pub jobs: Vec<(usize, usize, u64)>,
-    /// Runs at once.
+    /// The number of parallel runs.
     pub parallel: usize,
-    /// These events come back as text.
+    /// The range of events to return as text.
     pub window: Option<Window>,
 }
 
-/// The first line of a worker.
+/// The first line that a worker prints.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Greeting {
-    /// Its place.
+    /// The worker's addresses and hash map salt.
     pub place: Place,
-    /// Runs at once.
+    /// The number of parallel runs.
     pub parallel: usize,
 }
 
-/// What a worker answers: one line of JSON per run, as they end.
+/// The result of one job. A worker prints it as a JSON line when the run ends.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Answer {
-    /// Which of the jobs.
+    /// The job: file, cell and seed.
     pub job: (usize, usize, u64),
-    /// What came of it.
+    /// The run's report.
     pub report: RunReport,
 }
 
-/// Runs the orders on standard input.
+/// Runs the jobs given on standard input.
 pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
-    let orders: Orders =
-        serde_json::from_str(&text).map_err(|error| Error::Usage(format!("these are no orders: {error}")))?;
+    let orders: Orders = serde_json::from_str(&text)
+        .map_err(|error| Error::Usage(format!("invalid jobs on standard input: {error}")))?;
     let plan = Plan::new(&orders.files, None, world)?;
     let jobs = orders.jobs.into_iter().map(|(file, cell, seed)| Job { file, cell, seed });
     let extras = Extras { trace: None, window: orders.window };

@@ -1,4 +1,4 @@
-//! A campaign, told: what was run, what was seen and what never, which failures there were.
+//! Prints the summary of a campaign: its totals, its coverage and its failures.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::table::{Table, count, duration, speed_up};
 use crate::record::World;
 use crate::search::result::Summary;
 
-/// What every longer campaign must have seen, beside the points in the code.
+/// The events that a long campaign should reach, in addition to all failpoints.
 const WANTED: &[&str] = &[
     "elected",
     "step_down",
@@ -23,18 +23,18 @@ const WANTED: &[&str] = &[
     "fault.corrupt_tail",
     "wal.tail_dropped",
 ];
-/// Moments of a campaign at which the places that were come to are told.
+/// The number of points in a campaign at which cumulative coverage is printed.
 const GROWTH: usize = 10;
-/// So many things that were never seen are named.
+/// The maximum number of unreached failpoints and events that are listed.
 const UNMET_TOLD: usize = 40;
 
-/// What every longer campaign must have seen, as results name it.
+/// The failpoints and events that a long campaign should reach, named as in the result file.
 pub fn wanted(world: &World) -> Vec<String> {
     let points = world.points.iter().map(|(name, _)| format!("point {name}"));
     points.chain(WANTED.iter().map(|name| format!("event {name}"))).collect()
 }
 
-/// Writes the tables of a campaign; `wall` is what it took here.
+/// Prints the tables of a campaign. `wall` is its wall-clock time, if it ran in this process.
 pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut dyn Write) -> io::Result<()> {
     let sums = summary.sums();
     let (simulated, cpu) = (Duration::from_nanos(sums.simulated_ns), Duration::from_nanos(sums.cpu_ns));
@@ -43,7 +43,7 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
         ">seeds",
         ">failed",
         ">simulated",
-        ">core time",
+        ">CPU time",
         ">wall",
         ">speed-up",
         ">seeds/h/core",
@@ -66,17 +66,17 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
     let seen = summary.seen();
     let wanted = wanted(world);
     let unmet: Vec<&String> = wanted.iter().filter(|name| !seen.contains_key(name.as_str())).collect();
-    writeln!(out, "\nseen: {} of {} points and events", wanted.len() - unmet.len(), wanted.len())?;
+    writeln!(out, "\nreached: {} of {} failpoints and events", wanted.len() - unmet.len(), wanted.len())?;
     for name in unmet.iter().take(UNMET_TOLD) {
-        writeln!(out, "  never: {name}")?;
+        writeln!(out, "  not reached: {name}")?;
     }
 
     let growth: Vec<String> = summary.growth(GROWTH).iter().map(|grown| grown.places.to_string()).collect();
-    writeln!(out, "places by tenths of the runs: {}", growth.join(" "))?;
+    writeln!(out, "coverage features after each tenth of the runs: {}", growth.join(" "))?;
 
     let groups = summary.groups();
     if !groups.is_empty() {
-        let mut table = Table::new(&["failure", ">runs", "first", "told"]);
+        let mut table = Table::new(&["failure", ">runs", "first", "message"]);
         for group in groups {
             let told = cut(group.message.lines().next().unwrap_or_default(), 110);
             table.row([cut(&group.signature, 60), group.runs.to_string(), group.again(), told]);
@@ -86,7 +86,7 @@ pub fn tell(summary: &Summary, world: &World, wall: Option<Duration>, out: &mut 
     Ok(())
 }
 
-/// So many characters of a text at most, and a mark where it goes on.
+/// Truncates `text` to `length` characters, and appends an ellipsis if it was longer.
 fn cut(text: &str, length: usize) -> String {
     match text.char_indices().nth(length) {
         Some((end, _)) => format!("{}…", &text[..end]),

@@ -1,6 +1,6 @@
-//! Results for programs: one JSON object per line.
+//! Machine-readable results: one JSON object per line.
 //!
-//! Every run, as it ends:
+//! Each run prints one line when it ends:
 //!
 //! ```json
 //! {"type":"run","file":"scenarios/a.toml","cell":"pre_vote=true","seed":7,"verdict":{"kind":"pass"},
@@ -9,10 +9,10 @@
 //!  "counters":{"event elected":2}}
 //! ```
 //!
-//! `verdict.kind` is `pass`, `violation` (`what`, `at_ns`, `message`, `events`), `panic` (`message`, `at_ns`,
-//! `events`) or `error` (`message`). An outcome is `"held"`, `"vacuous"`, `{"violated":{"at_ns":…,"message":…}}`,
-//! `{"undecided":…}`, `{"seen":[…]}` or `{"counts":…}`. A failure has the member `replay`: the command that shows it
-//! again. The last line:
+//! `verdict.kind` is `pass`, `violation` (`what`, `at_ns`, `message`, `events`), `panic` (`message`, `at_ns`, `events`)
+//! or `error` (`message`). An outcome is `"held"`, `"vacuous"`, `{"violated":{"at_ns":…,"message":…}}`,
+//! `{"undecided":…}`, `{"seen":[…]}` or `{"counts":…}`. A failed run also has the field `replay`, with the command that
+//! reproduces it. The last line is the summary:
 //!
 //! ```json
 //! {"type":"summary","holds":true,"scenarios":[{"file":"scenarios/a.toml","name":"a","cells":2,"seeds":100,

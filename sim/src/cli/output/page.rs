@@ -1,4 +1,4 @@
-//! `--report`: plays a run once more, with a trace, asks what its failure hangs on, and writes what happened as a page.
+//! `--report`: repeats a run with tracing, analyzes the cause of its failure, and writes an HTML report.
 
 use std::fs;
 use std::io::BufReader;
@@ -24,13 +24,14 @@ use crate::triage::failure_curve::likelihood;
 use crate::triage::nearest_pass::find_twin;
 use crate::triage::variants::Ground;
 
-/// What a page is to hold.
+/// Options of the HTML report.
 #[derive(clap::Args, Clone, Debug)]
 pub struct PageArgs {
-    /// Show the run, or the first one that fails, as a page for a browser in this file
+    /// Write an HTML report of the run, or of the first failing run, to this file
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Time limit for each of two searches: a similar run that passes, and the moment from which failure was likely
+    /// Time limit in seconds for each of the report's two searches: for the nearest passing run, and for the time at
+    /// which the failure became likely
     #[arg(long, value_name = "N", default_value_t = 15, requires = "report", value_parser = crate::cli::args::seconds)]
     pub report_seconds: u64,
 }
@@ -56,27 +57,27 @@ pub fn write(files: &[PlannedFile], job: Job, path: &Path, seconds: u64, world: 
     write_page(&shown, path, world)
 }
 
-/// Writes the page of a run that was played with a trace.
+/// Writes the page of a traced run.
 pub fn write_page(shown: &Shown<'_>, path: &Path, world: &World) -> Result<(), Error> {
     let page = page(shown, world)?;
     fs::write(path, page).map_err(|error| unwritable(path, &error))
 }
 
-/// A run that was played with a trace.
+/// A run that was executed with tracing.
 pub struct Shown<'a> {
     /// The scenario.
     pub scenario: &'a Scenario,
     /// The cell.
     pub cell: &'a Cell,
-    /// Its choices, nothing drawn yet.
+    /// The run's source of random choices, in its initial state.
     pub decisions: Decisions,
-    /// What came of it.
+    /// The run's report.
     pub report: &'a RunReport,
     /// Its trace.
     pub traced: &'a Path,
-    /// How it is played again.
+    /// The command that replays the run.
     pub command: String,
-    /// As in [`PageArgs`].
+    /// The time limit of each search; see [`PageArgs`].
     pub seconds: u64,
 }
 
@@ -93,7 +94,7 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         let drawn = draws::drawn(&lines);
         let (begun, patience) = (Instant::now(), Duration::from_secs(shown.seconds));
         twin = find_twin(&ground, &resolved, &lines, &drawn, begun + patience)?;
-        // What the twin left of its time is the curve's.
+        // The curve also gets any time that the search for a passing run did not use.
         curve = likelihood(&ground, &drawn, begun + 2 * patience);
     }
     let build = Build::current();

@@ -1,5 +1,5 @@
-//! What both worlds showed: of one scenario a small table, what failed, and what was left out; of all of them together
-//! one table with a line for each.
+//! Compares simulated runs with runs against real servers. Each run gets a small table with its failures and skipped
+//! steps, and a final table has one row for each run.
 
 use std::io::{self, Write};
 
@@ -17,7 +17,7 @@ const LABEL: usize = 24;
 /// The width of each other one.
 const COLUMN: usize = 16;
 
-/// Writes it.
+/// Prints the comparison of one pair of runs.
 pub fn tell(pair: &Pair, out: &mut dyn Write) -> io::Result<()> {
     let real = &pair.real.report;
     let worlds: Vec<(&str, &RunReport)> =
@@ -33,13 +33,13 @@ pub fn tell(pair: &Pair, out: &mut dyn Write) -> io::Result<()> {
     row("", &|name, _| name.to_owned())?;
     row("operations", &|_, report| count(report, OPERATIONS).map_or_else(dash, |n| n.to_string()))?;
     row("elections", &|_, report| count(report, ELECTIONS).map_or_else(dash, |n| n.to_string()))?;
-    row("hand-over, mean of", &|_, report| times(report, HANDOVERS))?;
-    row("failover, mean of", &|_, report| times(report, FAILOVERS))?;
-    row("… to a write, mean of", &|_, report| times(report, FAILOVERS_WRITE))?;
+    row("transfer (count: mean)", &|_, report| times(report, HANDOVERS))?;
+    row("failover (count: mean)", &|_, report| times(report, FAILOVERS))?;
+    row("… until the first write", &|_, report| times(report, FAILOVERS_WRITE))?;
     row("longest unavailability", &|_, report| time(report, UNAVAILABLE))?;
     row("longest without a write", &|_, report| time(report, UNWRITTEN))?;
-    row("latency, median", &|_, report| time(report, LATENCIES.0))?;
-    row("latency, 99 %", &|_, report| time(report, LATENCIES.1))?;
+    row("latency, p50", &|_, report| time(report, LATENCIES.0))?;
+    row("latency, p99", &|_, report| time(report, LATENCIES.1))?;
     row("verdict", &|_, report| if report.verdict.passed() { "ok" } else { "FAILED" }.to_owned())?;
     for (name, report) in &worlds {
         match &report.verdict {
@@ -59,7 +59,7 @@ pub fn tell(pair: &Pair, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out)
 }
 
-/// What one world showed of a scenario, in the figures that the table sets side by side.
+/// The metrics of one run, simulated or real, that the final table compares.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Shown {
     passed: bool,
@@ -84,7 +84,7 @@ impl Shown {
         }
     }
 
-    /// As the table has it: each cell, a mean with how many it is of.
+    /// Formats the table cells. A mean is preceded by its number of samples.
     fn cells(&self) -> [String; FIGURES.len()] {
         let ms = |micros: Option<u64>| micros.map_or_else(dash, |micros| format!("{:.0} ms", micros as f64 / 1e3));
         let mean = |many: Option<u64>, micros| match many {
@@ -101,10 +101,10 @@ impl Shown {
     }
 }
 
-/// What the table sets side by side.
-const FIGURES: [&str; 5] = ["verdict", "operations", "failover", "hand-over", "no write for"];
+/// The headings of the compared columns.
+const FIGURES: [&str; 5] = ["verdict", "operations", "failover", "transfer", "no write for"];
 
-/// A scenario in the table of all.
+/// One row of the final table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Row {
     scenario: String,
@@ -115,14 +115,14 @@ pub struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     simulated: Option<Shown>,
     real: Shown,
-    /// Steps that no real world can do.
+    /// The steps that cannot be executed against real servers.
     steps_skipped: Vec<String>,
-    /// Everything else that was left out: settings, and expectations that were not judged.
+    /// The settings and expectations that were skipped.
     else_skipped: Vec<String>,
 }
 
 impl Row {
-    /// What a pair says.
+    /// Builds the row of a pair of runs.
     pub fn of(pair: &Pair) -> Row {
         let report = &pair.real.report;
         let names = |step: bool| {
@@ -150,7 +150,7 @@ impl Row {
         format!("{}{cell} {}", file.trim_end_matches(".toml"), self.seed)
     }
 
-    /// What was left out: steps by name, the rest by number.
+    /// Lists the skipped steps by name, followed by the number of other skipped items.
     fn skipped(&self) -> String {
         let others = Some(self.else_skipped.len()).filter(|n| 0 < *n).map(|n| format!("+{n}"));
         let told: Vec<String> = self.steps_skipped.iter().cloned().chain(others).collect();
@@ -158,7 +158,7 @@ impl Row {
     }
 }
 
-/// One table of all scenarios: each figure as it was simulated, and beside it as it really was.
+/// Prints the final table, with each simulated value beside the real one.
 pub fn table(rows: &[Row], out: &mut dyn Write) -> io::Result<()> {
     let sides: Vec<[[String; FIGURES.len()]; 2]> = rows
         .iter()
@@ -179,8 +179,9 @@ pub fn table(rows: &[Row], out: &mut dyn Write) -> io::Result<()> {
     out.write_all(table.render().as_bytes())?;
     writeln!(
         out,
-        "failover: a leader was lost, until the next one's first answer to a write; hand-over: one was told to stop, until \
-         there is another one; how many, and their mean. skipped: steps by name, +N settings and expectations."
+        "failover: from the loss of a leader to the next leader's first response to a write (count: mean)\n\
+         transfer: from the graceful shutdown of a leader until there is a new leader (count: mean)\n\
+         skipped: steps by name, and +N settings and expectations"
     )
 }
 
@@ -242,9 +243,9 @@ mod tests {
         let lines: Vec<&str> = text.lines().take(4).collect();
         expect![[r#"
             simulated | real
-            scenario, seed  verdict      operations  failover                  hand-over  no write for    skipped
-            a 3             ok | FAILED  90 | 1000   2: 1235 ms | 12: 1235 ms  - | -      9 ms |       -  -
-            longer 3         - |     ok   - |    1            - |           -  - | -         - | 1500 ms  cut1 cut2 +1"#]]
+            scenario, seed  verdict      operations  failover                  transfer  no write for    skipped
+            a 3             ok | FAILED  90 | 1000   2: 1235 ms | 12: 1235 ms  - | -     9 ms |       -  -
+            longer 3         - |     ok   - |    1            - |           -  - | -        - | 1500 ms  cut1 cut2 +1"#]]
         .assert_eq(&lines.join("\n"));
         let json = serde_json::to_value(&rows[0]).unwrap();
         assert_eq!((&json["simulated"]["failovers"], &json["real"]["passed"]), (&2.into(), &false.into()));

@@ -1,20 +1,20 @@
-//! How far a long command is: one line that renews itself on a terminal, a plain line now and then elsewhere.
+//! Shows the progress of a long command: as one updating line on a terminal, and as occasional lines otherwise.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::table::duration;
 
-/// A terminal's line is renewed at most this often.
+/// The minimum interval between updates on a terminal.
 const REDRAW_EVERY: Duration = Duration::from_millis(100);
 
-/// Without a terminal, a line comes at most this often.
+/// The minimum interval between lines when standard error is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 
 /// The progress of a command, on standard error.
 pub struct Progress {
     what: String,
-    /// 0 when nobody knows.
+    /// The number of runs, or 0 if it is unknown.
     total: u64,
     done: u64,
     failed: u64,
@@ -25,14 +25,14 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Begins with nothing done, of so many; 0 when nobody knows.
+    /// Starts tracking `total` runs; 0 means that the number is unknown.
     pub fn new(what: &str, total: u64) -> Progress {
         let terminal = io::stderr().is_terminal();
         let what = what.to_owned();
         Progress { what, total, done: 0, failed: 0, start: Instant::now(), shown: None, terminal, drawn: false }
     }
 
-    /// One more is done.
+    /// Counts a finished run.
     pub fn step(&mut self, failed: bool) {
         self.done += 1;
         self.failed += u64::from(failed);
@@ -47,7 +47,7 @@ impl Progress {
     fn show(&mut self) {
         let line = line(&self.what, self.done, self.total, self.failed, self.start.elapsed());
         let mut out = io::stderr().lock();
-        // Progress is a courtesy: a closed standard error must not end the run.
+        // Progress is optional: a closed standard error must not end the command.
         let _ = if self.terminal { write!(out, "\r\x1b[K{line}") } else { writeln!(out, "{line}") };
         let _ = out.flush();
         self.drawn = self.terminal;

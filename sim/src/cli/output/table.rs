@@ -1,8 +1,8 @@
-//! Aligned columns, and numbers for people.
+//! Formats tables with aligned columns, and numbers in a short, readable form.
 
 use std::time::Duration;
 
-/// Lines of columns: the first column to the left, the others as they were asked for.
+/// A text table whose columns are aligned to the left or right.
 #[derive(Clone, Debug, Default)]
 pub struct Table {
     rows: Vec<Vec<String>>,
@@ -10,7 +10,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table with these headings; a heading that starts with `>` has its column to the right.
+    /// Creates a table with these headings. A heading that starts with `>` makes its column right-aligned.
     pub fn new(headings: &[&str]) -> Table {
         let right = headings.iter().map(|heading| heading.starts_with('>')).collect();
         let heads = headings.iter().map(|heading| heading.trim_start_matches('>').to_owned()).collect();

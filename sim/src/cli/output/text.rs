@@ -1,4 +1,4 @@
-//! Results for people: failures as they come, tables at the end.
+//! Human-readable results: failures as they occur, and tables at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -13,24 +13,24 @@ use crate::record::{RunReport, Verdict};
 use crate::runner::aggregate::Told;
 use crate::runner::plan::{Plan, cell_key};
 
-/// So many failures of one file are told in full.
+/// The maximum number of failures of one file that are printed in full.
 const FAILURES_TOLD: u64 = 3;
 
-/// Tells failures, the first few of each file in full.
+/// Prints the first few failures of each file, and counts the rest.
 #[derive(Default)]
 pub struct Failures {
     by_file: BTreeMap<String, u64>,
 }
 
 impl Failures {
-    /// Tells one failure, with the command that replays it.
+    /// Prints one failure, with the command that replays it.
     pub fn tell(&mut self, report: &RunReport, out: &mut dyn Write) -> io::Result<()> {
         let told = self.by_file.entry(report.file.clone()).or_default();
         *told += 1;
         if *told <= FAILURES_TOLD { out.write_all(failure(report).as_bytes()) } else { Ok(()) }
     }
 
-    /// Tells how many were left out.
+    /// Prints how many failures were omitted.
     pub fn tell_rest(&self, out: &mut dyn Write) -> io::Result<()> {
         for (file, all) in self.by_file.iter().filter(|(_, all)| FAILURES_TOLD < **all) {
             writeln!(out, "{file}: {} more failures\n", all - FAILURES_TOLD)?;
@@ -39,7 +39,7 @@ impl Failures {
     }
 }
 
-/// One failure: what, when, what happened before, how to see it again.
+/// Formats a failure: the check, the time, the preceding events, and the commands to investigate it.
 pub fn failure(report: &RunReport) -> String {
     let cell = if report.cell.is_empty() { String::new() } else { format!(" [{}]", report.cell) };
     let mut text = format!("FAILED {}{cell} seed {}\n", report.file, report.seed);
@@ -89,7 +89,7 @@ pub fn quoted_path(path: &Path) -> String {
     quoted(&path.display().to_string())
 }
 
-/// A word of a command, as a shell takes it.
+/// Quotes a word for the shell, if necessary.
 pub fn quoted(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "._-/=,+:".contains(c);
     if word.chars().all(plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', "'\\''")) }
@@ -99,11 +99,11 @@ fn time(at_ns: u64) -> String {
     moment(Duration::from_nanos(at_ns)).trim().to_owned()
 }
 
-/// The tables and judgements after all runs; `wall` is what they took together.
+/// Prints the final tables and the results of expectations. `wall` is the total wall-clock time.
 pub fn summary(plan: &Plan, results: &[FileResult], wall: Duration, out: &mut dyn Write) -> io::Result<()> {
     for (file, result) in plan.files.iter().zip(results) {
         if 1 < file.chosen.len() {
-            // What cells are compared by stands in columns of its own: the mean over the cell's runs.
+            // Each metric by which cells are compared gets a column, with its mean over the cell's runs.
             let compared: BTreeSet<&String> = result.means.iter().flat_map(BTreeMap::keys).collect();
             let columns: Vec<String> = compared.iter().map(|name| format!(">{name}")).collect();
             let mut headings = vec!["cell", ">seeds", ">simulated", ">speed-up", ">events"];
@@ -169,12 +169,12 @@ fn overview(plan: &Plan, results: &[FileResult], wall: Duration) -> String {
     table.render()
 }
 
-/// Claims that hold because nobody asked.
+/// The note on expectations that hold only because no run exercised them.
 fn untested(claims: usize) -> String {
     match claims {
         0 => String::new(),
-        1 => ", 1 claim never tested".to_owned(),
-        many => format!(", {many} claims never tested"),
+        1 => ", 1 expectation never tested".to_owned(),
+        many => format!(", {many} expectations never tested"),
     }
 }
 

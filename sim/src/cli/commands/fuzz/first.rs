@@ -1,6 +1,6 @@
-//! The first failure of each kind, shrunk as soon as it is found: what a person wants to read is small.
+//! Shrinks the first failure of each kind as soon as it is found, so that the user gets a small repro file.
 //!
-//! Nothing else runs meanwhile, and the time counts for nothing that limits the campaign.
+//! No other runs execute meanwhile, and the time does not count toward the campaign's time limit.
 
 use std::fs;
 use std::io::{self, Write};
@@ -24,24 +24,25 @@ use crate::runner::pool::Extras;
 use crate::runner::repro_file::Repro;
 use crate::triage::shrink::{Limits, shrink};
 
-/// The page of a shrunk run looks for a run that passes for so many seconds, and as many for the turning point.
+/// The time limit, in seconds, for each of the two searches that the HTML report makes: for the nearest passing run,
+/// and for the time at which the failure became likely.
 const PAGE_SECONDS: u64 = 5;
 
-/// What came of it.
+/// The result of shrinking.
 pub enum Told {
-    /// How large it was and is, and what it took; and why there is no page of it, when there is none.
+    /// The sizes before and after shrinking and the time taken, plus the reason if no HTML report was written.
     Shrunk { sizes: String, no_page: Option<String> },
     /// Why it could not be shrunk.
     Not(String),
 }
 
 impl Told {
-    /// There is a shrunk run, and its page.
+    /// Whether both the shrunk repro file and its HTML report were written.
     pub fn is_whole(&self) -> bool {
         matches!(self, Told::Shrunk { no_page: None, .. })
     }
 
-    /// Says so.
+    /// Prints the result.
     pub fn tell(&self, found: &Found, out: &mut dyn Write) -> io::Result<()> {
         match self {
             Told::Shrunk { sizes, no_page } => {
@@ -49,7 +50,7 @@ impl Told {
                 writeln!(out, "    {SIM} replay {}", quoted_path(&found.shrunk()))?;
                 match no_page {
                     None => writeln!(out, "    {}", found.path(PAGE).display()),
-                    Some(why) => writeln!(out, "    no page: {why}"),
+                    Some(why) => writeln!(out, "    no report: {why}"),
                 }
             }
             Told::Not(why) => writeln!(out, "  not shrunk: {why}"),
@@ -57,27 +58,26 @@ impl Told {
     }
 }
 
-/// The page of the shrunk run.
+/// The file name suffix of the shrunk run's HTML report.
 const PAGE: &str = "shrunk.html";
 
-/// Shrinks a failure, and writes its repro file, with the story, and its page. What goes wrong with that is told: the
-/// campaign has other seeds.
+/// Shrinks a failure, and writes its repro file and HTML report. Errors are reported but do not end the campaign.
 pub fn shrunk(first: &First, time: Duration, parallel: usize, world: &World) -> Told {
     let First { signature, found, .. } = first;
     note(format_args!("shrinking {} ({signature}) for at most {} s", found.scenario().display(), time.as_secs()));
     let told = caught(|| attempted(first, time, parallel, world)).unwrap_or_else(Told::Not);
-    // Who watches is told as soon as possible, and everybody at the end.
+    // Print the result now as progress. The final summary repeats it.
     let _ = told.tell(found, &mut io::stderr().lock());
     told
 }
 
-/// What came of it, or the error or panic that ended it, in words.
+/// Runs `work`, and converts an error or a panic to a message.
 fn caught<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, String> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-            Err(format!("the testbed panicked: {}", text.unwrap_or("no message")))
+            Err(format!("the simulator panicked: {}", text.unwrap_or("no message")))
         }
     }
 }
@@ -97,7 +97,7 @@ fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> R
     Ok(Told::Shrunk { sizes: sizes(&outcome), no_page: page.err() })
 }
 
-/// Plays what the file `path` holds once more, and shows it.
+/// Replays the repro file at `path` and writes its HTML report.
 fn write_page(repro: &Repro, path: &Path, html: &Path, world: &World) -> Result<(), Error> {
     let attempt = Attempt::of(repro, &path.display().to_string()).map_err(Error::Usage)?;
     let traced = tempfile::NamedTempFile::new()?;

@@ -1,7 +1,7 @@
-//! The files of a campaign: a line for each run, and each failed scenario.
+//! Writes the files of a campaign: one result line for each run, and the scenarios that failed.
 //!
-//! Of a failure `NAME` there are `NAME.toml`, the scenario as it was run, with its seed; `NAME.repro.toml`, the same run as
-//! a repro file; and of the first of its kind what [`super::first`] makes of it.
+//! For a failure `NAME`, `NAME.toml` is the scenario with its seed, and `NAME.repro.toml` is the same run as a repro
+//! file. For the first failure of each kind, [`super::first`] adds a shrunk repro file and an HTML report.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -22,14 +22,14 @@ use crate::runner::repro_file::Repro;
 use crate::search::result::{Failure, Line};
 use crate::search::result_footer::Closing;
 
-/// So many failures of one kind are kept as files.
+/// The maximum number of failures of one kind that are saved as files.
 const KEPT_OF_A_KIND: usize = 20;
-/// So many of them that nobody has shrunk are named.
+/// The maximum number of further failures of one kind that the summary lists.
 const NAMED_OF_A_KIND: usize = 3;
 
-/// Where they go.
+/// The writer of a campaign's files.
 pub struct Keep {
-    /// Without a directory that was given, one of its own is made for the first failure.
+    /// The output directory. Without `--out`, a temporary one is created at the first failure.
     dir: Option<PathBuf>,
     place: Option<Place>,
     kinds: BTreeMap<String, Kind>,
@@ -40,21 +40,21 @@ pub struct Keep {
 struct Kind {
     found: Vec<Found>,
     runs: usize,
-    /// What came of shrinking the first one.
+    /// The result of shrinking the first failure.
     told: Option<Told>,
 }
 
-/// A failure with files of its own.
+/// A failure that was saved to files.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// What its files are called, without what follows the dot.
+    /// The path of its files, without the suffix.
     stem: PathBuf,
-    /// It has a repro file, and so can be shrunk.
+    /// Whether it has a repro file, which shrinking requires.
     has_repro: bool,
 }
 
 impl Found {
-    /// A file of it.
+    /// The path of its file with the suffix `what`.
     pub fn path(&self, what: &str) -> PathBuf {
         let mut path = self.stem.clone().into_os_string();
         path.push(".");
@@ -62,7 +62,7 @@ impl Found {
         path.into()
     }
 
-    /// The scenario.
+    /// The path of the scenario file.
     pub fn scenario(&self) -> PathBuf {
         self.path("toml")
     }
@@ -71,7 +71,7 @@ impl Found {
         self.path("repro.toml")
     }
 
-    /// What shrinking makes.
+    /// The path of the shrunk repro file.
     pub fn shrunk(&self) -> PathBuf {
         self.path("shrunk.repro.toml")
     }
@@ -84,23 +84,23 @@ impl Found {
 
 /// The first failure of a kind, to be shrunk.
 pub struct First {
-    /// How it failed.
+    /// The failure's signature.
     pub signature: String,
-    /// What was run.
+    /// The scenario that failed.
     pub draft: Draft,
     /// Its files.
     pub found: Found,
 }
 
 impl Keep {
-    /// Makes the directory ready, if one is given.
+    /// Prepares the output directory, if one is given.
     pub fn begin(dir: Option<&Path>) -> Result<Keep, Error> {
         let place = dir.map(place::ready).transpose()?;
         Ok(Keep { dir: dir.map(Path::to_owned), place, kinds: BTreeMap::new() })
     }
 
-    /// Keeps what came of a run, and writes into `line` where its scenario is. A failure that is the first of its kind, and
-    /// can be shrunk, comes back.
+    /// Saves the result of a run, and stores the path of its scenario in `line`. Returns the failure if it is the first
+    /// of its kind and can be shrunk.
     pub fn line(
         &mut self,
         line: &mut Line,
@@ -125,7 +125,7 @@ impl Keep {
         Ok(kept.filter(|(first, is_first)| *is_first && first.found.has_repro).map(|(first, _)| first))
     }
 
-    /// Writes the files of a failure, unless there are enough of its kind; and whether it is the first.
+    /// Writes the files of a failure, unless enough of its kind are saved. The flag is true for the first of its kind.
     fn failure(
         &mut self,
         Failure { signature, message }: Failure,
@@ -146,12 +146,12 @@ impl Keep {
         let draft = draft();
         let repro = Repro::from_failure(&parse(&draft), &Cell::default(), draft.seed, report);
         let found = Found { stem, has_repro: repro.is_some() };
-        // A comment takes no control characters, which a value in the message may have.
+        // A TOML comment cannot contain control characters, but a value in the message may.
         let printable = message.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}");
         let mut head = printable.lines().map(|line| format!("# {line}\n")).collect::<String>();
-        head.push_str(&format!("# again: {SIM} run {}\n", quoted_path(&found.scenario())));
+        head.push_str(&format!("# replay: {SIM} run {}\n", quoted_path(&found.scenario())));
         if let Some(repro) = repro {
-            head.push_str(&format!("# smaller: {}\n", found.shrink()));
+            head.push_str(&format!("# shrink: {}\n", found.shrink()));
             fs::write(found.repro(), repro.to_toml())?;
         }
         fs::write(found.scenario(), head + &draft.text())?;
@@ -168,12 +168,12 @@ impl Keep {
         Ok(self.dir.as_deref().expect("made above"))
     }
 
-    /// What came of shrinking the first failure of a kind.
+    /// Records the result of shrinking the first failure of a kind.
     pub fn told(&mut self, signature: &str, told: Told) {
         self.kinds.entry(signature.to_owned()).or_default().told = Some(told);
     }
 
-    /// Says of each kind which files there are, and what to do with them.
+    /// Prints, for each kind of failure, the saved files and the commands that replay or shrink them.
     pub fn tell(&self, out: &mut dyn Write) -> io::Result<()> {
         for (signature, kind) in &self.kinds {
             let Some((first, others)) = kind.found.split_first() else { continue };
@@ -181,7 +181,7 @@ impl Keep {
             writeln!(out, "\n{signature}{times}\n  first: {SIM} run {}", quoted_path(&first.scenario()))?;
             match &kind.told {
                 Some(told) => told.tell(first, out)?,
-                None if first.has_repro => writeln!(out, "  smaller: {}", first.shrink())?,
+                None if first.has_repro => writeln!(out, "  shrink: {}", first.shrink())?,
                 None => {}
             }
             let others: Vec<&Found> = others.iter().filter(|found| found.has_repro).collect();
@@ -190,7 +190,7 @@ impl Keep {
             }
             if NAMED_OF_A_KIND < others.len() {
                 let more = others.len() - NAMED_OF_A_KIND;
-                writeln!(out, "  {more} more are kept in {}", self.dir.as_ref().unwrap().join(FAILURES).display())?;
+                writeln!(out, "  {more} more are saved in {}", self.dir.as_ref().unwrap().join(FAILURES).display())?;
             }
         }
         let shrunk: Vec<&Told> = self.kinds.values().filter_map(|kind| kind.told.as_ref()).collect();
@@ -198,7 +198,7 @@ impl Keep {
         if 0 < lacking {
             writeln!(
                 out,
-                "\n{lacking} of {} kinds of failures have no shrunk run, or no page: the runs themselves are kept",
+                "\n{lacking} of {} kinds of failures lack a shrunk repro file or a report; the original runs are saved",
                 shrunk.len()
             )?;
         }
@@ -214,7 +214,7 @@ impl Keep {
         self.flush()
     }
 
-    /// Writes what is held back.
+    /// Flushes the result file.
     pub fn flush(&mut self) -> Result<(), Error> {
         Ok(self.place.as_mut().map_or(Ok(()), |place| place.results.flush())?)
     }

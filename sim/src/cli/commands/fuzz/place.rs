@@ -1,8 +1,8 @@
-//! The directory that a campaign was given, made ready: what an earlier one left there is kept, beside it.
+//! Prepares a campaign's output directory, and preserves the results of an earlier campaign in it.
 //!
-//! A campaign begins with files of its own, so that a shard that is started again replaces its results as a whole. The
-//! old ones may be all that is left of a night, and go to `earlier-1`, `earlier-2` and so on in the same directory, results
-//! and failures together: what the results name is still there.
+//! A campaign starts with empty files, so that a restarted shard replaces all of its results. Earlier results may have
+//! taken hours, so they move to the subdirectory `earlier-1`, `earlier-2` and so on. The failures move with them, which
+//! keeps the relative paths in the results valid.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter};
@@ -17,18 +17,18 @@ pub const RESULTS: &str = "results.ndjson";
 pub const FAILURES: &str = "failures";
 /// The directory of a guided campaign's corpus.
 pub const CORPUS: &str = "corpus";
-/// The results of so many earlier campaigns are kept.
+/// The maximum number of earlier campaigns that are preserved.
 const EARLIER_MAX: u32 = 100;
 
-/// A directory that is this campaign's as long as this lives.
+/// An output directory, locked until this value is dropped.
 pub struct Place {
     /// The file of results, empty at first.
     pub results: BufWriter<File>,
-    /// The directory itself is locked: whatever is renamed in it, it stays the same.
+    /// The lock is on the directory itself, so renaming files in it does not affect the lock.
     _lock: File,
 }
 
-/// Makes the directory ready, which no other campaign may be writing to.
+/// Locks and prepares the directory. Fails if another campaign is writing to it.
 pub fn ready(dir: &Path) -> Result<Place, Error> {
     let failed = |error: io::Error| Error::Usage(format!("cannot write to {}: {error}", dir.display()));
     fs::create_dir_all(dir).map_err(failed)?;
@@ -38,7 +38,7 @@ pub fn ready(dir: &Path) -> Result<Place, Error> {
     if 0 < held || (failures.is_dir() && 0 < count(&failures).map_err(failed)?) {
         let earlier = earlier(dir)?;
         put_aside(dir, &earlier).map_err(failed)?;
-        note(format_args!("{} held an earlier campaign, which is kept as {}", dir.display(), earlier.display()));
+        note(format_args!("{} contained earlier results; moved them to {}", dir.display(), earlier.display()));
     }
     fs::create_dir_all(failures).map_err(failed)?;
     let results = File::options().create(true).append(true).open(results).map_err(failed)?;
@@ -49,10 +49,10 @@ fn locked(dir: &Path) -> Result<File, Error> {
     let failed = |error: io::Error| Error::Usage(format!("cannot write to {}: {error}", dir.display()));
     let file = File::open(dir).map_err(failed)?;
     match file.try_lock() {
-        // Where directories cannot be locked, two campaigns in one are not found out.
+        // If the file system cannot lock directories, concurrent campaigns go undetected.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(Error::Usage(format!(
-            "another campaign is writing to {}: give each one, and each shard, a directory of its own",
+            "another fuzzing run is writing to {}: use a separate --out directory for each run and shard",
             dir.display()
         ))),
     }
@@ -62,7 +62,7 @@ fn count(dir: &Path) -> io::Result<usize> {
     Ok(fs::read_dir(dir)?.count())
 }
 
-/// A new directory for what is there.
+/// Creates the next free `earlier-N` directory.
 fn earlier(dir: &Path) -> Result<PathBuf, Error> {
     for number in 1..=EARLIER_MAX {
         let path = dir.join(format!("earlier-{number}"));
@@ -73,14 +73,14 @@ fn earlier(dir: &Path) -> Result<PathBuf, Error> {
         }
     }
     Err(Error::Usage(format!(
-        "{} holds results, and those of {EARLIER_MAX} campaigns before them: remove some of {0}/earlier-*, or give --out a \
+        "{} already contains {EARLIER_MAX} sets of earlier results: remove some of {0}/earlier-*, or set --out to a \
          new directory",
         dir.display()
     )))
 }
 
 fn put_aside(dir: &Path, earlier: &Path) -> io::Result<()> {
-    // Results name failures: both go, or both stay.
+    // The results refer to the failure files, so move both or neither.
     let mut moved: Vec<&str> = Vec::new();
     for name in [FAILURES, RESULTS] {
         if let Err(error) = move_if_there(&dir.join(name), &earlier.join(name)) {
@@ -91,7 +91,7 @@ fn put_aside(dir: &Path, earlier: &Path) -> io::Result<()> {
         }
         moved.push(name);
     }
-    // The next campaign may begin with this corpus, and replaces it when it ends: a copy stays.
+    // Copy the corpus instead of moving it: a later campaign may start from it, and then overwrites it.
     let corpus = dir.join(CORPUS);
     if corpus.is_dir() {
         fs::create_dir(earlier.join(CORPUS))?;

@@ -1,8 +1,8 @@
-//! The short version for every change: each known bug against a run that finds it.
+//! `sim mutants --gate`: a short mutation test, which runs each known bug from a seed that detects it.
 //!
-//! Runs come from the generic swarm, whose tables change; so a seed that finds a bug today may not tomorrow. A bug is
-//! looked for from its seed on, in a bounded number of runs. What no longer bites at its own seed is told: note the new
-//! seed here. A few bugs are so rare in the swarm that each is looked for in the scenario written for it.
+//! A change to the generator changes the scenario of each seed, so a recorded seed may stop detecting its bug. The gate
+//! therefore tries a bounded number of seeds, starting at the recorded one. If only a later seed detects the bug, the
+//! table shows that seed; record it here. Bugs that generated runs rarely trigger use a scenario written for them.
 
 use std::io::Write;
 
@@ -14,7 +14,7 @@ use crate::runner::plan::check;
 use crate::search::mutant_trial::{Box, Effort, Source, run_seeds, try_out};
 use std::time::Duration;
 
-/// A seed from which each known bug is found soon.
+/// For each known bug, a seed at or shortly after which it is detected.
 const SEEDS: &[(&str, u64)] = &[
     ("ci-ahead", 98),
     ("commit-old-term", 3),
@@ -35,7 +35,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("fsync-retry", 3),
     ("midlog-as-torn", 1),
 ];
-/// Bugs that the generic swarm finds too rarely to wait for, with the scenario that was written for each.
+/// Bugs that generated runs detect too rarely, each with the scenario written for it.
 const RARE: &[(&str, &str, &str)] = &[
     (
         "auth-cache-stale",
@@ -73,20 +73,21 @@ const RARE: &[(&str, &str, &str)] = &[
         include_str!("../../../../../scenarios/connections-break-under-load.toml"),
     ),
 ];
-/// Runs for one bug. Not core time: what the gate says must not hang on how fast a machine is.
+/// The maximum number of runs for one bug. The limit counts runs and not CPU time, so that the result does not depend
+/// on the machine's speed.
 const RUNS: u64 = 400;
 /// Runs of each harmless change, and of no change at all.
 const QUIET_RUNS: u64 = 6;
 /// Runs of the canary.
 const CANARY_RUNS: u64 = 3;
 
-/// True when every known bug is found, the canary by every run, and nothing harmless by any.
+/// Returns true if every known bug is detected, the canary is detected in every run, and no harmless change is.
 pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    let mut table = Table::new(&["bug", "must", "did", "by", ">runs", ">core time"]);
+    let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
     let mut holds = true;
     let mut line = |plant: &Plant, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
         holds &= good;
-        let did = if good { "as it must" } else { "NOT" };
+        let did = if good { "ok" } else { "FAILED" };
         table
             .row([plant.name, must, did, by].map(str::to_owned).into_iter().chain([runs.to_string(), duration(spent)]));
     };
@@ -104,9 +105,9 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
                     true => find.by.clone(),
-                    false => format!("{}, at seed {} only", find.by, find.seed),
+                    false => format!("{}, first at seed {}", find.by, find.seed),
                 });
-                // What fails without the bug is a bug of the store, or of the testbed.
+                // A run that also fails without the mutant shows a bug in the server or the simulator.
                 let by = score.own.first().unwrap_or(&by);
                 line(plant, "be found", find.is_some() && score.own.is_empty(), by, score.runs, *spent);
             }
@@ -124,7 +125,7 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
     Ok(holds)
 }
 
-/// Runs that did not pass, all runs, their core time, and what the first of them broke.
+/// Returns the number of failed runs, the number of all runs, their CPU time, and the check that failed last.
 fn count(plant: &Plant, runs: u64, parallel: usize, source: Source<'_>, world: &World) -> (u64, u64, Duration, String) {
     let (mut hits, mut done, mut spent, mut by) = (0, 0, Duration::ZERO, String::new());
     run_seeds((Some(plant), Box::White), 0..runs, parallel, source, world, |report| {

@@ -1,9 +1,9 @@
-//! `sim replay DIR`: how all kept repro files fare with the sources of today.
+//! `sim replay DIR`: replays every repro file in a directory with the current build.
 //!
-//! A file was made by an older build. Its scenario, labels and draws mean the same for ever, but the run they lead to may
-//! part from the recorded one where code has changed. The table says how far each run is still the recorded one, event
-//! by event, and whether it still ends as its file says, which is what it is kept for. A file that cannot be read has its
-//! row as well, and the reason below the table: the others are played all the same.
+//! A repro file may come from an older build. Its scenario, labels and random choices keep their meaning, but the run
+//! may diverge from the recording where the code has changed. The table shows how many events still match, and whether
+//! the run still has the expected outcome. An unreadable file also gets a row, with the reason below the table, and
+//! does not prevent the other files from running.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use crate::runner::pool::{Extras, WALL_LIMIT, run_attempts};
 use crate::runner::repro_file::{Repro, Today, commits_since_change_of};
 use crate::triage::replay::{Sameness, as_expected, compare};
 
-/// A file, and what came of it with the planted bug and without.
+/// A repro file, and its results with and without its mutants.
 struct Kept {
     path: PathBuf,
     repro: Repro,
@@ -30,11 +30,12 @@ struct Kept {
     unplanted: Option<RunReport>,
 }
 
-/// Replays all files of a directory; true when each ends as it says, and passes without the bug planted in it.
+/// Replays all repro files in a directory. Returns true if each has the expected outcome, and passes without its
+/// mutants.
 pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let paths = toml_files(directory)?;
     if paths.is_empty() {
-        return Err(Error::Usage(format!("{} holds no repro files", directory.display())));
+        return Err(Error::Usage(format!("{} contains no repro files", directory.display())));
     }
     let (mut kept, mut attempts) = (Vec::new(), Vec::new());
     let (mut unread, mut scenarios) = (Vec::new(), 0);
@@ -62,7 +63,7 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
         *(if is_planted { &mut kept.planted } else { &mut kept.unplanted }) = Some(report);
     });
 
-    let mut table = Table::new(&["file", ">commits since", "event by event", "ends", "without the bug"]);
+    let mut table = Table::new(&["file", ">commits since", "matching events", "outcome", "without the mutant"]);
     kept.iter().for_each(|kept| table.row(kept.row()));
     for (path, _) in &unread {
         table.row([stem(path), "?".into(), "-".into(), "CANNOT BE READ, see below".into(), "-".into()]);
@@ -71,17 +72,17 @@ pub fn replay(directory: &Path, parallel: usize, world: &World, out: &mut dyn Wr
     let good = kept.iter().filter(|kept| kept.is_good()).count();
     let all = kept.len() + unread.len();
     if all == 0 {
-        return Err(Error::Usage(format!("there is no repro in {}: nothing was played", directory.display())));
+        return Err(Error::Usage(format!("{} contains only scenarios and no repro files", directory.display())));
     }
-    writeln!(out, "{good} of {all} end as they say, and by their planted bug alone")?;
+    writeln!(out, "{good} of {all} repro files have the expected outcome and pass without mutants")?;
     if 0 < scenarios {
-        writeln!(out, "left out, for they are plain scenarios: {scenarios} ({SIM} run {})", directory.display())?;
+        writeln!(out, "scenario files skipped: {scenarios} ({SIM} run {})", directory.display())?;
     }
     unread.iter().try_for_each(|(_, error)| writeln!(out, "\nCANNOT BE READ: {error}"))?;
     Ok(good == all)
 }
 
-/// What a file holds: its run, and that without the planted bug, if there is one. None when it is a plain scenario.
+/// Loads a repro file, its run, and the run without mutants if it has any. Returns `None` for a plain scenario.
 fn read(path: &str, world: &World) -> Result<Option<(Repro, Attempt, Option<Attempt>)>, Error> {
     let is_repro = read_text(path).is_ok_and(|text| Repro::is_repro(&text));
     if !is_repro && plan::load(path, world).is_ok_and(|checked| checked.is_ok()) {
@@ -117,7 +118,7 @@ impl Kept {
             (Today::Passes, true) => "mended".to_owned(),
             (_, false) => format!("NOT as recorded ({}): {}", self.repro.signature, told(self.planted())),
         };
-        // What is younger than the file is younger than the build it was made by, known or not.
+        // A commit that is newer than the file is also newer than the build that wrote it, so this is a lower bound.
         let since = match self.repro.build.commits_since() {
             Some(commits) => commits.to_string(),
             None => commits_since_change_of(&self.path).map_or("?".to_owned(), |commits| format!("{commits}+")),
@@ -126,6 +127,6 @@ impl Kept {
             Sameness::Same => format!("all {}", self.planted().chain.events),
             Sameness::Parted { from, .. } => format!("{from} of {}", self.repro.chain.events),
         };
-        [stem(&self.path), since, same, ends, self.unplanted.as_ref().map_or("nothing is planted".to_owned(), told)]
+        [stem(&self.path), since, same, ends, self.unplanted.as_ref().map_or("no mutant".to_owned(), told)]
     }
 }

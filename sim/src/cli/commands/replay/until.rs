@@ -1,7 +1,7 @@
-//! `replay --until`: up to which event a run is shown.
+//! `replay --until`: selects the last event to print.
 //!
-//! Events are counted as the event log does, from 0. That is not the count of a message's moments (`3.009001s#29`):
-//! those number what the oracles were fed, and not all of that is an event.
+//! Events are numbered from 0, as in the event log. The number in a checker's timestamp (`3.009001s#29`) is different:
+//! it counts the inputs of the checkers, and not every input is an event.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,34 +18,34 @@ pub enum Until {
     Event(usize),
     /// At the failure.
     Failure,
-    /// At a moment.
+    /// At a simulated time.
     Moment(Nanos),
     /// At the first event of this name.
     Name(String),
 }
 
-/// Reads what was given.
+/// Parses the value of `--until`.
 pub fn until(text: &str) -> Result<Until, String> {
     match text.chars().next() {
         Some('#') => Err(format!(
-            "{text} counts what oracles were fed, not events: give \"failure\", or the event that the line of the \
-             failure names"
+            "{text} counts checker inputs, not events: use \"failure\", or the event number that is printed with the \
+             failure"
         )),
         _ if text == "failure" => Ok(Until::Failure),
         Some('0'..='9') => {
             let number = text.parse().map(Until::Event);
             number.or_else(|_| {
-                let wanted = "the number of an event, a time such as 1.2s, \"failure\", or the name of an event";
-                Nanos::parse(text).map(Until::Moment).map_err(|_| format!("\"{text}\": give {wanted}"))
+                let wanted = "an event number, a time such as 1.2s, \"failure\", or an event name";
+                Nanos::parse(text).map(Until::Moment).map_err(|_| format!("\"{text}\": expected {wanted}"))
             })
         }
         Some(_) => Ok(Until::Name(text.to_owned())),
-        None => Err("give an event".to_owned()),
+        None => Err("expected an event".to_owned()),
     }
 }
 
 impl Until {
-    /// How many of the run's events are shown.
+    /// The number of events from the start of the run up to and including the selected one.
     pub fn count(&self, report: &RunReport) -> Result<usize, String> {
         let kept = report.window.len();
         let is_cut = (kept as u64) < report.chain.events;
@@ -65,11 +65,11 @@ impl Until {
                 place => place.map(|place| place + 1),
             },
         };
-        found.ok_or_else(|| format!("only the first {kept} events of such a long run can be shown: use --trace"))
+        found.ok_or_else(|| format!("only the first {kept} events of a run can be shown: use --trace"))
     }
 }
 
-/// The number of the event at which a run fails: the violation's own, or the last one before.
+/// The number of the event at which a run fails: the violation event, or else the last event before the failure.
 pub fn failure(report: &RunReport) -> Option<usize> {
     let at_ns = match &report.verdict {
         Verdict::Violation { at_ns, .. } | Verdict::Panic { at_ns, .. } => *at_ns,
@@ -84,9 +84,9 @@ pub fn failure(report: &RunReport) -> Option<usize> {
     up_to(report, Duration::from_nanos(at_ns)).checked_sub(1)
 }
 
-/// How many events there are up to a moment.
+/// The number of events up to and including the time `at`.
 fn up_to(report: &RunReport, at: Duration) -> usize {
-    // A line begins with its moment, to the microsecond.
+    // Each line starts with its time, to the microsecond.
     let last = micros(&moment(at));
     report.window.partition_point(|line| micros(line) <= last)
 }
@@ -96,7 +96,7 @@ fn micros(line: &str) -> u64 {
     digits.collect::<String>().parse().unwrap_or(0)
 }
 
-/// What an event can be called: its kind, or what happened.
+/// The names by which `--until` can select an event: its kind and, for a `happened` event, its `what` field.
 fn names(line: &str) -> [&str; 2] {
     let mut words = line.split_whitespace().skip(1);
     let kind = words.next().unwrap_or_default();
@@ -107,5 +107,5 @@ fn names(line: &str) -> [&str; 2] {
 fn unknown(name: &str, report: &RunReport) -> String {
     let all: BTreeSet<&str> = report.window.iter().flat_map(|line| names(line)).collect();
     let all: Vec<&str> = all.into_iter().collect();
-    format!("no event of this run is called \"{name}\"; there are {}", all.join(", "))
+    format!("no event of this run is named \"{name}\"; its event names are: {}", all.join(", "))
 }
