@@ -1,4 +1,4 @@
-//! A run for other tools: Perfetto, ShiViz, and one JSON object per message, operation and happening.
+//! Exports a run for Perfetto or ShiViz, or as one JSON object per message, operation and event.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -8,17 +8,17 @@ use serde_json::{Value, json};
 use super::html::model::{Mark, Model};
 use crate::triage::event_text::said;
 
-/// Clients stand in one group of their own in Perfetto.
+/// The Perfetto process ID under which all clients are grouped.
 const CLIENTS: u64 = 1_000;
 
-/// Which tool it is for.
+/// The export format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Format {
-    /// Chrome's trace format, which Perfetto opens: members as processes, messages as flows, counters
+    /// Chrome trace format, for Perfetto: members are processes, messages are flows, and terms and indexes are counters
     Perfetto,
-    /// One line per event with its vector clock; regular expression `(?<host>\w+) "(?<event>.*)" (?<clock>\{.*\})`
+    /// One line per event with its vector clock, for ShiViz; parse with `(?<host>\w+) "(?<event>.*)" (?<clock>\{.*\})`
     Shiviz,
-    /// One JSON object per line: messages with both ends, operations with their answers, what happened
+    /// One JSON object per line: messages with send and arrival times, operations with responses, and other events
     Ndjson,
 }
 
@@ -68,7 +68,7 @@ fn perfetto(model: &Model, out: &mut dyn Write) -> io::Result<()> {
         let end = it.returned.map_or(model.end, |mark| mark.at);
         let args = json!({"op": it.op, "node": it.node, "result": it.result, "answer": it.answer});
         let (at, took) = (micros(it.called.at), micros(end - it.called.at));
-        // Several of one client may be open at once: slices that overlap without nesting are asynchronous ones.
+        // A client may have several operations in flight. Slices that overlap without nesting must be async events.
         event(
             json!({"ph": "b", "cat": "op", "id": it.op, "pid": CLIENTS, "tid": it.client, "ts": at, "name": it.text, "args": args}),
         )?;
@@ -100,7 +100,7 @@ fn perfetto(model: &Model, out: &mut dyn Write) -> io::Result<()> {
     writeln!(out, "\n]")
 }
 
-/// What stands at one place of a trace.
+/// The event on one line of a trace.
 enum At<'a> {
     Sent(usize),
     Arrived(usize),

@@ -16,10 +16,10 @@ function table(heads, rows) {
 const { sums } = D;
 $("verdict").classList.toggle("failed", sums.failed > 0);
 $("verdict").append(
-  element("h1", [element("span", sums.failed ? `${many(sums.failed)} failed` : "Nothing failed", "word"), ` of ${many(sums.runs)} runs`]),
-  element("p", `${time(sums.simulated_ns)} simulated in ${time(sums.cpu_ns)} of core time: ${many(Math.round(sums.simulated_ns / Math.max(1, sums.cpu_ns)))} times as fast as time, ${many(Math.round(sums.runs * 3.6e12 / Math.max(1, sums.cpu_ns)))} runs per core and hour. ${many(sums.operations)} operations, ${many(sums.events)} events.`),
+  element("h1", [element("span", sums.failed ? `${many(sums.failed)} failed` : "None failed", "word"), ` of ${many(sums.runs)} runs`]),
+  element("p", `${time(sums.simulated_ns)} simulated in ${time(sums.cpu_ns)} of CPU time: ${many(Math.round(sums.simulated_ns / Math.max(1, sums.cpu_ns)))} times as fast as real time, ${many(Math.round(sums.runs * 3.6e12 / Math.max(1, sums.cpu_ns)))} runs per CPU hour. ${many(sums.operations)} operations, ${many(sums.events)} events.`),
 );
-if (D.lacking.length) $("verdict").append(element("div", [element("b", "Not all of it is here"), element("ul", D.lacking.map((what) => element("li", what)))], "lacking"));
+if (D.lacking.length) $("verdict").append(element("div", [element("b", "The results are incomplete"), element("ul", D.lacking.map((what) => element("li", what)))], "lacking"));
 
 for (const [signature, runs, again, message, links] of D.groups) {
   const files = links.flatMap(([path, words]) => {
@@ -43,7 +43,7 @@ function drawGrowth(width) {
   const px = (runs) => left + (runs / last[0]) * (width - left - right);
   const py = (value, of) => top + (1 - value / of) * (height - top - bottom);
   const path = (place, of) => growth.map((p, i) => `${i ? "L" : "M"}${px(p[0]).toFixed(1)} ${py(p[place], of).toFixed(1)}`).join("");
-  const chart = svg("svg", { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": "Places that were come to, and kinds of failures, over the runs" });
+  const chart = svg("svg", { width, height, viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": "Coverage features and kinds of failures, by number of runs" });
   const word = (x, y, text, colour, anchor = "middle") => chart.append(svg("text", { x, y, fill: `var(--${colour})`, "font-size": 12, "text-anchor": anchor }, text));
   for (const part of width < 600 ? [0, 0.5, 1] : [0, 0.25, 0.5, 0.75, 1]) {
     const runs = Math.round(last[0] * part);
@@ -58,11 +58,11 @@ function drawGrowth(width) {
 }
 {
   const chart = element("div");
-  $("curve").append(element("p", "Solid: places that some run came to: states of the cluster seen from far, pairs of messages, points in the code under a fault. Dashed: kinds of failures."), chart);
+  $("curve").append(element("p", "The solid line counts coverage features: abstract cluster states, pairs of consecutive messages, and failpoints reached during a fault. The dashed line counts kinds of failures."), chart);
   onWidth(chart, drawGrowth);
 }
 
-$("unmet").append(D.unmet.length ? element("ul", D.unmet.map((name) => element("li", name, "mono"))) : element("p", "Everything that is wanted was seen.", "soft"));
+$("unmet").append(D.unmet.length ? element("ul", D.unmet.map((name) => element("li", name, "mono"))) : element("p", "All failpoints and expected events were reached.", "soft"));
 $("rare").append(table(["", "runs"], D.rare.map(([name, runs]) => [name, many(runs)])));
 if (D.gallery.rows.length) {
   $("gallery-section").hidden = false;

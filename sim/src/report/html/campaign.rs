@@ -1,16 +1,17 @@
-//! A campaign as one page: what was run, how much it saw, what it never saw, what failed, and the gallery.
+//! Renders a campaign as one HTML page, with its totals, coverage, failures and mutation test results.
 
 use serde_json::{Value, json};
 
 use crate::search::result::{Group, Summary};
 
-/// Points in the curve of what was come to.
+/// The number of points in the coverage curve.
 const POINTS: usize = 240;
-/// Characters of a failure's message.
+/// The maximum number of characters shown of a failure's message.
 const MESSAGE_MAX: usize = 400;
 
-/// The page. `lacking` names parts that are not there, `unmet` is what no run came to; `gallery` are the lines of `mutants --format json`; `links` are files about a
-/// failure, with words for them.
+/// Renders the page. `lacking` describes missing results, and `unmet` names the failpoints and events that no run
+/// reached. `gallery` is the output of `mutants --format json`. `links` returns the path and label of each file of a
+/// failure.
 pub fn render(
     summary: &Summary,
     lacking: &[String],
@@ -34,5 +35,5 @@ pub fn render(
         "gallery": super::gallery::table(gallery),
     });
     let scripts = [super::BASE, include_str!("campaign.js")];
-    super::page(include_str!("campaign.html"), super::STYLE, &scripts, "Campaign", &data)
+    super::page(include_str!("campaign.html"), super::STYLE, &scripts, "Fuzzing run", &data)
 }

@@ -10,12 +10,12 @@ const NODES = D.overview.nodes;
 const GROUPS = [
   ["vote", "elections", ["vote", "vote answer", "pre-vote", "pre-vote answer", "take over"]],
   ["append", "entries", ["append"]],
-  ["answer", "entries' answers", ["accepted", "rejected"]],
+  ["answer", "append responses", ["accepted", "rejected"]],
   ["propose", "proposals", ["propose"]],
   ["read", "reads", ["read", "read answer"]],
   ["snapshot", "snapshots", ["snapshot", "snapshot piece", "snapshot taken"]],
   ["heartbeat", "heartbeats", ["heartbeat", "heartbeat answer", "append, empty", "commit"]],
-  ["other", "questions", ["question", "answer", "query", "unknown"]],
+  ["other", "peer RPCs", ["question", "answer", "query", "unknown"]],
 ];
 const groupOf = new Map(GROUPS.flatMap(([id, , says]) => says.map((say) => [say, id])));
 
@@ -140,10 +140,10 @@ function lane(mark) {
 function words(mark) {
   const { m, o } = mark;
   switch (mark.kind) {
-    case "send": return `sends n${m.to} ${said(m)}` + (m.ends.length ? "" : ` (${lostWord(m)})`);
-    case "arrive": return `gets from n${m.from} ${said(m)}`;
-    case "call": return `asks ${o.node ? "n" + o.node : "any member"}: ${o.text} (op${o.op})`;
-    case "return": return `op${o.op} ${o.result === "ok" ? "is told" : "ends"}: ${o.answer}`;
+    case "send": return `sends to n${m.to}: ${said(m)}` + (m.ends.length ? "" : ` (${lostWord(m)})`);
+    case "arrive": return `receives from n${m.from}: ${said(m)}`;
+    case "call": return `request to ${o.node ? "n" + o.node : "any member"}: ${o.text} (op${o.op})`;
+    case "return": return `op${o.op} ${o.result === "ok" ? "returns" : "ends"}: ${o.answer}`;
     default: return tidy(mark.text);
   }
 }
@@ -152,5 +152,5 @@ function said(m) {
   return m.say + (m.group === "vote" && m.say !== "take over" ? ` (term ${m.term})` : "") + (m.text && ": " + m.text);
 }
 function lostWord(m) {
-  return { lost: "lost", cut: "the link is cut", dead: "nobody there", full: "no room" }[m.fate] ?? "under way at the end";
+  return { lost: "lost", cut: "the link is cut", dead: "the receiver is down", full: "the queue is full" }[m.fate] ?? "still in flight at the end";
 }

@@ -1,7 +1,8 @@
-//! The page's data: a window of the run, packed so that tens of thousands of events fit.
+//! Builds the page's data: a window of the run, encoded compactly so that tens of thousands of events fit.
 //!
-//! Texts are kept once, in a pool, and named by their place in it; moments are nanoseconds after the window's
-//! beginning; places are lines of the trace after the window's first. Rows are arrays; [`pack`] draws them.
+//! Each string is stored once in a pool and referenced by its index. Times are nanoseconds from the start of the
+//! window, and positions are trace lines counted from the window's first line. Rows are arrays; [`pack`] documents
+//! their fields.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,9 @@ use serde_json::{Map, Value, json};
 
 use super::model::{Fault, Happening, Mark, Message, Model, Operation};
 
-/// Bytes of packed events at most: the page stays well under 5 MB with everything else in it.
+/// The maximum size of the encoded events. It keeps the whole page under 5 MB.
 const PACKED_BYTES_MAX: usize = 4_200_000;
-/// Lines of the trace at most, so that the browser stays quick.
+/// The maximum number of trace lines, which keeps the page responsive.
 const LINES_MAX: usize = 120_000;
 /// Lines after the failure that are still shown.
 const TAIL_LINES: usize = 2_000;
@@ -35,8 +36,8 @@ impl Pool {
     }
 }
 
-/// Which lines are shown: up to a little after the failure, and as much before as fits. A run that passes is shown as
-/// a whole, or else up to a little after the last trouble: what comes then is calm.
+/// Chooses and encodes the window. For a failing run, it ends shortly after the failure and includes as much as fits
+/// before it. A passing run is shown in full if it fits, and otherwise up to shortly after the last fault.
 fn packed(model: &Model) -> (usize, Value) {
     let mut to = model.violation.map_or(model.lines, |mark| model.lines.min(mark.line + TAIL_LINES));
     let mut from = to.saturating_sub(LINES_MAX);
@@ -61,7 +62,7 @@ fn packed(model: &Model) -> (usize, Value) {
     }
 }
 
-/// The line a little after the end of the last trouble, if the run goes on for long after it.
+/// The line shortly after the end of the last fault, if the run continues beyond that line.
 fn after_trouble(model: &Model) -> Option<usize> {
     let ends = model.faults.iter().map(|fault| fault.until).filter(|until| *until < model.end);
     let end = ends.max()?;
@@ -165,7 +166,7 @@ fn happening(it: &Happening, pool: &mut Pool, line: i64, at: i64) -> Value {
     json!([line, at, it.node, pool.place(&it.kind), pool.place(&it.text), it.ops, change])
 }
 
-/// A hash of a state as the oracles write it: both halves as one.
+/// Shortens a state hash as the checkers print it: the XOR of its two halves.
 fn short(hash: &str) -> String {
     match u128::from_str_radix(hash, 16) {
         Ok(hash) => format!("{:016x}", hash as u64 ^ (hash >> 64) as u64),
@@ -173,7 +174,7 @@ fn short(hash: &str) -> String {
     }
 }
 
-/// Distances between places.
+/// The differences between consecutive positions.
 fn deltas(places: &[usize], mut before: usize) -> Vec<usize> {
     places.iter().map(|place| place - std::mem::replace(&mut before, *place)).collect()
 }
@@ -187,7 +188,7 @@ fn time_of(model: &Model, line: usize) -> u64 {
     found.into_iter().flatten().map(|mark| mark.at).min().unwrap_or(model.end)
 }
 
-/// The whole run in small: roles, faults, boots and the failure.
+/// A summary of the whole run: role changes, faults and the failure.
 pub fn overview(model: &Model) -> Value {
     let mut roles: Vec<Value> = Vec::new();
     let mut nodes: Vec<u64> = Vec::new();

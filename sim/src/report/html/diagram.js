@@ -181,18 +181,18 @@ function toFailure() {
 }
 
 const KEYS = [
-  ["← →", "the event before, the event after", { ArrowLeft: () => step(-1, false), ArrowRight: () => step(1, false) }],
-  ["↑ ↓", "the same on this lane only", { ArrowUp: () => step(-1, true), ArrowDown: () => step(1, true) }],
+  ["← →", "previous or next event", { ArrowLeft: () => step(-1, false), ArrowRight: () => step(1, false) }],
+  ["↑ ↓", "previous or next event in this lane", { ArrowUp: () => step(-1, true), ArrowDown: () => step(1, true) }],
   ["Enter", "mark the causal past of the event", { Enter: () => chosen.mark && choose(chosen.mark, !chosen.past), " ": () => chosen.mark && choose(chosen.mark, !chosen.past) }],
-  ["p", "to the word from elsewhere that came last", { p: toCause }],
-  ["f", "to the failure", { f: toFailure }],
-  ["+ −", "closer, farther", { "+": () => zoom(0.6), "=": () => zoom(0.6), "-": () => zoom(1 / 0.6), "−": () => zoom(1 / 0.6) }],
-  ["a d", "move the view left, right", { a: () => pan(-0.35), d: () => pan(0.35) }],
-  ["0", "everything", { 0: lookAll }],
-  ["h", "heartbeats on, off", { h: () => toggleGroup("heartbeat") }],
-  ["c", "each client on a lane of its own, or many on one", { c: () => $("fold").click() }],
-  ["Esc", "select nothing", { Escape: () => choose(null, false) }],
-  ["?", "this list", { "?": () => document.getElementById("help").showModal() }],
+  ["p", "go to the latest cause in another lane", { p: toCause }],
+  ["f", "go to the failure", { f: toFailure }],
+  ["+ −", "zoom in or out", { "+": () => zoom(0.6), "=": () => zoom(0.6), "-": () => zoom(1 / 0.6), "−": () => zoom(1 / 0.6) }],
+  ["a d", "pan left or right", { a: () => pan(-0.35), d: () => pan(0.35) }],
+  ["0", "show all events", { 0: lookAll }],
+  ["h", "show or hide heartbeats", { h: () => toggleGroup("heartbeat") }],
+  ["c", "expand or collapse the client lanes", { c: () => $("fold").click() }],
+  ["Esc", "clear the selection", { Escape: () => choose(null, false) }],
+  ["?", "show this list", { "?": () => document.getElementById("help").showModal() }],
 ];
 const actions = Object.assign({}, ...KEYS.map(([, , does]) => does));
 document.addEventListener("keydown", (event) => {

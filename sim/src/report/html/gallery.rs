@@ -1,28 +1,28 @@
-//! The gallery of planted bugs as a table: a line of `mutants --format json` becomes a row.
+//! Formats mutation test results as a table, with one row for each line of `mutants --format json`.
 
 use serde_json::{Value, json};
 
-/// Heads and rows, everything as text.
+/// The headings and rows, with every cell as a string.
 pub fn table(gallery: &[Value]) -> Value {
     let heads = [
-        "bug",
+        "mutant",
         "kind",
-        "as it must",
+        "as expected",
         "reached",
         "differs",
         "found",
         "mostly by",
         "per run",
         "95 %",
-        "core time",
+        "CPU time",
         "black box: found",
         "mostly by",
         "per run",
         "95 %",
-        "core time",
+        "CPU time",
         "shrunk to",
         "black box: shrunk to",
-        "what it is",
+        "description",
     ];
     let rows: Vec<Vec<String>> = gallery.iter().map(row).collect();
     assert!(rows.iter().all(|row| row.len() == heads.len()), "a row has as many cells as there are heads");
@@ -44,7 +44,8 @@ fn row(mutant: &Value) -> Vec<String> {
     row
 }
 
-/// What one kind of judge found: in how many trials, mostly by what, in what share of runs, how sure that is, how soon.
+/// The white-box or black-box columns: trials that detected the mutant, the most frequent check, the detection rate,
+/// its confidence interval, and the median CPU time.
 fn found(score: &Value) -> [String; 5] {
     let Some(trials) = score["trials"].as_array() else { return std::array::from_fn(|_| "–".to_owned()) };
     let found = trials.iter().filter(|trial| trial["found"] == true).count();

@@ -32,9 +32,9 @@ $("zoom-out").addEventListener("click", () => zoom(2));
 $("fit").addEventListener("click", lookAll);
 const canFold = lanes.length < CLIENTS.length;
 let isFolded = canFold;
-const tellFold = () => { $("fold").textContent = isFolded ? `Each of ${CLIENTS.length} clients` : "Fewer lanes"; };
+const tellFold = () => { $("fold").textContent = isFolded ? `Show all ${CLIENTS.length} clients` : "Fewer lanes"; };
 $("fold").hidden = !canFold;
-$("fold").title = "Clients on lanes of their own, or many on one (c)";
+$("fold").title = "Expand or collapse the client lanes (c)";
 $("fold").addEventListener("click", () => {
   if (!canFold) return;
   isFolded = !isFolded;
@@ -54,11 +54,11 @@ function sign(drawing) {
 const stroke = (more) => ({ x1: 1, x2: 24, y1: 6, y2: 6, stroke: "currentColor", "stroke-width": 1.6, ...more });
 const box = (colour, more = {}) => svg("rect", { x: 1, y: 2, width: 24, height: 8, fill: `var(--${colour})`, ...more });
 for (const [drawing, text] of [
-  [[box("leader")], "leads"], [[box("candidate")], "campaigns"], [[box("follower")], "follows"], [[svg("line", stroke({ stroke: "var(--down)", "stroke-dasharray": "2 4" }))], "down"],
-  [[svg("line", stroke({}))], "message"], [[svg("line", stroke({ "stroke-dasharray": "5 4" }))], "delayed, or a copy"],
+  [[box("leader")], "leader"], [[box("candidate")], "candidate"], [[box("follower")], "follower"], [[svg("line", stroke({ stroke: "var(--down)", "stroke-dasharray": "2 4" }))], "down"],
+  [[svg("line", stroke({}))], "message"], [[svg("line", stroke({ "stroke-dasharray": "5 4" }))], "delayed or duplicated"],
   [[svg("path", { d: "M9 2l8 8M9 10l8-8", stroke: "currentColor", "stroke-width": 1.6 })], "lost"],
-  [[box("write-bar")], "write"], [[box("read-bar")], "read"], [[box("unknown-bar")], "outcome unknown"], [[box("refused-bar")], "refused"],
-  [[box("panel", { stroke: "var(--red)", "stroke-width": 2 })], "named by the failure"],
+  [[box("write-bar")], "write"], [[box("read-bar")], "read"], [[box("unknown-bar")], "outcome unknown"], [[box("refused-bar")], "rejected"],
+  [[box("panel", { stroke: "var(--red)", "stroke-width": 2 })], "involved in the failure"],
   [[svg("text", { x: 6, y: 10, "font-size": 11, fill: "currentColor" }, "✕")], "crash"], [[svg("text", { x: 6, y: 10, "font-size": 11, fill: "currentColor" }, "▲")], "boot"],
   [[svg("text", { x: 6, y: 10, "font-size": 11, fill: "currentColor" }, "★")], "elected"],
 ]) $("legend").append(element("span", [sign(drawing), text]));

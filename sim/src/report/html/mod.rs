@@ -1,11 +1,11 @@
-//! One run as one page: a self-contained HTML file that needs no network and no other file.
+//! Renders a run as a self-contained HTML page.
 //!
-//! - [`campaign`]: the other page, of many runs.
-//! - [`model`]: what the trace means.
-//! - [`data`]: the part of it that the page shows, packed.
+//! - [`campaign`] renders the page of a fuzzing campaign.
+//! - [`model`] parses a trace into messages, operations, events and faults.
+//! - [`data`] selects and encodes the part of the model that the page shows.
 //!
-//! The page itself is `page.html`, `style.css` and the scripts beside them; everything it shows is one JSON object in
-//! it. Its promise: it opens from disk, stays under 5 MB, and asks nobody for anything.
+//! The page consists of `page.html`, `style.css` and the scripts beside them, plus one embedded JSON object with all of
+//! its data. It opens from disk, stays under 5 MB, and makes no network requests.
 
 pub mod campaign;
 pub mod data;
@@ -34,29 +34,29 @@ const SCRIPTS: &[&str] = &[
 
 /// What a page is made from.
 pub struct Source<'a> {
-    /// What came of the run.
+    /// The run's report.
     pub report: &'a RunReport,
     /// Its trace.
     pub trace: &'a [Line],
-    /// The scenario as it was played, everything drawn.
+    /// The scenario, with all random values resolved.
     pub scenario: &'a str,
-    /// Its name and what it is about.
+    /// The scenario's name and description.
     pub about: (&'a str, &'a str),
-    /// The command that plays it again.
+    /// The command that replays the run.
     pub command: &'a str,
-    /// The story, in sentences.
+    /// The timeline, as `sim explain` prints it.
     pub story: &'a [String],
-    /// The usual latency of a message at most, in nanoseconds.
+    /// The upper bound of normal message latency, in nanoseconds.
     pub latency_ns: u64,
-    /// What is known about the program, by name.
+    /// Build information, as names and values.
     pub build: &'a [(&'static str, String)],
-    /// The nearest passing run, and how it was looked for; null when nobody looked.
+    /// The nearest passing run and statistics of the search for it, or null if there was no search.
     pub twin: Value,
-    /// How likely the failure was at points in time; null when nobody looked.
+    /// The probability of the failure at several points in time, or null if it was not estimated.
     pub curve: Value,
 }
 
-/// The page.
+/// Renders the page.
 pub fn render(source: &Source<'_>) -> String {
     let model = understand(source.trace);
     let report = source.report;
@@ -97,7 +97,7 @@ pub fn render(source: &Source<'_>) -> String {
     page(PAGE, STYLE, SCRIPTS, &format!("{name} seed {}", report.seed), &data)
 }
 
-/// Puts a page together. Nothing in the data can end the element that holds it.
+/// Fills in a page template. The data is escaped so that it cannot close its `script` element.
 fn page(page: &str, style: &str, scripts: &[&str], title: &str, data: &Value) -> String {
     let title = title.replace('&', "&amp;").replace('<', "&lt;");
     let data = data.to_string().replace('<', "\\u003c");

@@ -1,5 +1,5 @@
-//! What a run's trace means: messages with both ends, operations with call and answer, what each member's events
-//! changed about it, and the time each fault lasted.
+//! Parses a trace into a model: messages with their send and arrival times, operations with their responses, the state
+//! changes of each member, and the duration of each fault.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use crate::record::trace_reader::Line;
 use crate::triage::event_text;
 use crate::workload::client::LINE;
 
-/// One end of something: which line of the trace, and when.
+/// A position in the trace, with its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// The line's place in the trace.
+    /// The index of the trace line.
     pub line: usize,
-    /// Nanoseconds.
+    /// The simulated time, in nanoseconds.
     pub at: u64,
 }
 
@@ -27,13 +27,13 @@ pub struct Message {
     pub arrived: Vec<Mark>,
     /// Sender and receiver.
     pub link: (u64, u64),
-    /// What sort of message it is.
+    /// The message type.
     pub say: String,
-    /// What became of it.
+    /// The delivery outcome.
     pub fate: String,
     /// Its term; 0 when it has none.
     pub term: u64,
-    /// What it says.
+    /// A description of its contents.
     pub text: String,
     /// The operations whose writes it carries.
     pub ops: Vec<u64>,
@@ -46,36 +46,36 @@ pub struct Operation {
     pub op: u64,
     /// When it was called.
     pub called: Mark,
-    /// When its answer came.
+    /// When its response arrived.
     pub returned: Option<Mark>,
-    /// Whose it is.
+    /// The client that sent it.
     pub client: u64,
-    /// The member asked.
+    /// The member that it was sent to.
     pub node: u64,
     /// The request.
     pub text: String,
     /// The keys and ranges it names.
     pub keys: Vec<String>,
-    /// Answered from a member's own state.
+    /// Whether it is a serializable read, which a member serves from its local state.
     pub local: bool,
-    /// `ok`, `refused`, or why nothing is known.
+    /// `ok`, `refused`, or the reason why the outcome is unknown.
     pub result: String,
-    /// The answer.
+    /// The response.
     pub answer: String,
     /// The revision it saw.
     pub revision: i64,
 }
 
-/// Anything else that happened, mostly at one member.
+/// Any other event. Most belong to one member.
 #[derive(Clone, Debug)]
 pub struct Happening {
     /// When.
     pub mark: Mark,
-    /// The member; 0 when it is nobody's.
+    /// The member, or 0 if the event belongs to none.
     pub node: u64,
-    /// What kind of thing.
+    /// The kind of event.
     pub kind: String,
-    /// What, in words.
+    /// A description of the event.
     pub text: String,
     /// The operations it concerns.
     pub ops: Vec<u64>,
@@ -83,27 +83,27 @@ pub struct Happening {
     pub change: Map<String, Value>,
 }
 
-/// Something that was wrong for a while.
+/// A fault, with the interval in which it was active.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Fault {
     /// `cut`, `slow`, `pause`, `disk` and so on.
     pub what: String,
-    /// From when on.
+    /// The start time.
     pub from: u64,
-    /// Until when; the end of the run when it was not ended.
+    /// The end time, or the end of the run if the fault stayed active.
     pub until: u64,
     /// The members concerned.
     pub nodes: Vec<u64>,
-    /// In words.
+    /// A description of the fault.
     pub text: String,
 }
 
-/// A run, understood.
+/// A parsed trace.
 #[derive(Debug, Default)]
 pub struct Model {
     /// Lines in the trace.
     pub lines: usize,
-    /// The number of events, asides left out, before each line.
+    /// For each line, the number of events before it, not counting asides.
     pub numbers: Vec<u64>,
     /// In the order of sending.
     pub messages: Vec<Message>,
@@ -119,7 +119,7 @@ pub struct Model {
     pub end: u64,
 }
 
-/// Reads what the lines mean.
+/// Builds the model from the lines of a trace.
 pub fn understand(lines: &[Line]) -> Model {
     let mut model = Model { lines: lines.len(), end: lines.last().map_or(0, |line| line.at_ns), ..Model::default() };
     let mut by_id: BTreeMap<u64, usize> = BTreeMap::new();
@@ -155,7 +155,7 @@ pub fn understand(lines: &[Line]) -> Model {
                     operation.revision = line.get("revision").as_i64().unwrap_or(0);
                 }
             }
-            // For who searches; nothing to look at.
+            // These lines serve the failure analysis and are not displayed.
             (_, "draws" | "watching") => {}
             (_, kind) => {
                 faults.note(line);
@@ -261,15 +261,15 @@ fn change(kind: &str, line: &Line) -> Map<String, Value> {
     }
 }
 
-/// A trouble with links: what, for which kinds, from when until when.
+/// A fault on links: its type, the affected message kinds, and its start and end times.
 type LinkTrouble = (String, String, u64, u64);
 
 #[derive(Default)]
 struct Faults {
-    /// Links in trouble, by the rule's name: what, kinds, from, to, since when.
+    /// Active link faults by rule ID: type, message kinds, link and start time.
     open: BTreeMap<u64, (String, String, (u64, u64), u64)>,
     links: BTreeMap<LinkTrouble, Vec<(u64, u64)>>,
-    /// Members in trouble: what, in words, since when.
+    /// Active member faults by member and type: description and start time.
     nodes: BTreeMap<(u64, &'static str), (String, u64)>,
     done: Vec<Fault>,
 }
@@ -315,7 +315,7 @@ impl Faults {
                 }
             }
             "booted" => self.end_of(node, "down", line.at_ns),
-            "fatal" | "refused" => self.begin(node, "down", "stopped by itself".to_owned(), line.at_ns),
+            "fatal" | "refused" => self.begin(node, "down", "exited with an error".to_owned(), line.at_ns),
             "happened" => match line.text("what") {
                 "fault.kill" => self.begin(node, "down", String::new(), line.at_ns),
                 "fault.power_loss" => self.begin(node, "down", "power loss".to_owned(), line.at_ns),

@@ -10,7 +10,7 @@ function details(mark) {
   const parts = [seconds(mark.at), "event " + eventNumber(mark.line)];
   if (m) {
     if (m.term) parts.push("term " + m.term);
-    if (m.ends.length) parts.push("under way " + span(m.ends[0].at - m.at) + (m.slow ? ", slow" : ""));
+    if (m.ends.length) parts.push("in flight for " + span(m.ends[0].at - m.at) + (m.slow ? ", slow" : ""));
     if (m.ends.length > 1) parts.push("arrives twice");
     if (!m.ends.length) parts.push(lostWord(m));
   }
@@ -22,7 +22,7 @@ function details(mark) {
 function showSelected() {
   const panel = $("selected"), mark = chosen.mark;
   if (!mark) {
-    panel.replaceChildren(element("p", "Nothing is selected. A click on an arrow, a bar or a sign shows what it is and marks everything that can have led to it.", "soft"));
+    panel.replaceChildren(element("p", "Nothing is selected. Click an arrow, a bar or a symbol to see its details and highlight the events that may have caused it.", "soft"));
     $("near").replaceChildren();
     showStrip(failing ?? marks[marks.length - 1]);
     return;
@@ -39,13 +39,13 @@ function showSelected() {
     list.append(element("li", go));
   }
   const count = chosen.past ? chosen.past.reduce((sum, flag) => sum + flag, 0) - 1 : 0;
-  const past = chosen.past ? ` — ${count.toLocaleString("en")} events can have influenced it, the others are dimmed` : "";
+  const past = chosen.past ? ` — ${count.toLocaleString("en")} events may have influenced it; the others are dimmed` : "";
   panel.replaceChildren(title, element("p", details(mark), "soft num"), what,
-    element("p", [element("b", "How word came to it"), element("span", past, "soft")], "how"), list);
+    element("p", [element("b", "Causal chain"), element("span", past, "soft")], "how"), list);
   showNear(mark);
   showStrip(mark);
 }
-const kindWord = (mark) => ({ send: "sends", arrive: "receives", call: "asks", return: "gets its answer" })[mark.kind] ?? mark.what.replaceAll("_", " ");
+const kindWord = (mark) => ({ send: "sends", arrive: "receives", call: "sends a request", return: "receives a response" })[mark.kind] ?? mark.what.replaceAll("_", " ");
 
 function showNear(mark) {
   const rows = [];
@@ -74,8 +74,8 @@ function showNear(mark) {
   near.scrollTop = here.offsetTop - (near.clientHeight - here.offsetHeight) / 2;
 }
 
-const COLUMNS = [["role", "role"], ["term", "term"], ["vote", "voted"], ["leader", "leader"], ["last", "log ends"], ["durable", "on disk"], ["commit", "commit"],
-  ["applied", "applied"], ["revision", "revision"], ["state", "state's hash"], ["checkpoint", "checkpoint"], ["storage", "storage level"], ["disk", "disk"]];
+const COLUMNS = [["role", "role"], ["term", "term"], ["vote", "voted for"], ["leader", "leader"], ["last", "last entry"], ["durable", "on disk"], ["commit", "commit"],
+  ["applied", "applied"], ["revision", "revision"], ["state", "state hash"], ["checkpoint", "checkpoint"], ["storage", "storage version"], ["disk", "disk"]];
 function showStrip(mark) {
   if (!mark) return;
   const used = COLUMNS.filter(([name]) => NODES.some((node) => ![undefined, ""].includes(stateBefore(node, mark.i)[name])));
@@ -139,7 +139,7 @@ function showVerdict() {
   });
   box.replaceChildren(
     element("p", run, "soft"), element("h1", what),
-    ...(verdict.promise ? [element("p", ["The promise that is broken: ", verdict.promise, "."])] : []),
+    ...(verdict.promise ? [element("p", ["Violated property: ", verdict.promise, "."])] : []),
     ...(verdict.message ? messageOf(verdict.message) : [element("p", D.about, "soft")]),
     element("div", [element("code", D.command), copy], "command"),
   );
@@ -149,7 +149,7 @@ function showVerdict() {
 function messageOf(message) {
   const short = tidy(message), said = element("p", short, "message");
   if (message.length < short.length + 60) return [said];
-  return [said, element("details", [element("summary", "as the program said it", "soft"), element("p", message, "message")])];
+  return [said, element("details", [element("summary", "Full message", "soft"), element("p", message, "message")])];
 }
 
 function showStory() {
@@ -159,7 +159,7 @@ function showStory() {
     const go = element("button", tidy(sentence)), at = found && Number(found[1]) * 1e9 - W.from_ns;
     if (found && (at < -1e6 || at > WHOLE[1] + 1e6)) {
       go.disabled = true;
-      go.title = "This page does not hold that part of the run.";
+      go.title = "This page does not include that part of the run.";
     }
     go.addEventListener("click", () => {
       if (!found) return toFailure();
@@ -195,7 +195,7 @@ function showTwin() {
   $("twin-section").hidden = false;
   const box = $("twin");
   if (!twin.found) {
-    box.append(element("p", `None was found in the time given: ${twin.tried} ${twin.tried === 1 ? "change was" : "changes were"} tried, one at a time, and no such run passes; ${twin.same} failed the same way.`));
+    box.append(element("p", `No passing run was found within the time limit: ${twin.tried} ${twin.tried === 1 ? "change was" : "changes were"} tried, one at a time, and ${twin.same} failed the same way.`));
     return;
   }
   box.append(element("p", [element("b", twin.change), `. That alone makes the run pass; ${twin.tried} ${twin.tried === 1 ? "change was" : "changes were"} tried. The two runs are the same up to event ${twin.event}, at ${(twin.at_ns / 1e9).toFixed(6)} s; the first difference is marked.`]));
@@ -207,7 +207,7 @@ function showTwin() {
     });
     return element("div", [element("h3", title), element("table", element("tbody", body))], "panel");
   };
-  box.append(element("div", [side("This run fails", twin.failing), side("Its twin passes", twin.passing)], "pair"));
+  box.append(element("div", [side("This run fails", twin.failing), side("The nearest passing run", twin.passing)], "pair"));
   const go = element("button", "Show this moment in the diagram");
   go.addEventListener("click", () => {
     const mark = lastBefore(twin.at_ns - W.from_ns);
@@ -225,9 +225,9 @@ function showCurve() {
   if (!curve || curve.points.length === 0) return;
   $("curve-section").hidden = false;
   const each = curve.points[0][2];
-  const text = `From ${curve.points.length} moments of the run, every later choice was drawn anew, ${each} times each (${curve.replays} replays): which share of these runs fails like this one. `;
+  const text = `The run was continued with new random choices from ${curve.points.length} points in time, ${each} times each (${curve.replays} replays). The chart shows the share of continuations that fail in the same way. `;
   const box = $("curve");
-  box.append(element("p", text + (curve.turn_ns === null ? "" : `Between ${(curve.turn_ns[0] / 1e9).toFixed(3)} s and ${(curve.turn_ns[1] / 1e9).toFixed(3)} s it becomes likely: look there.`)));
+  box.append(element("p", text + (curve.turn_ns === null ? "" : `Between ${(curve.turn_ns[0] / 1e9).toFixed(3)} s and ${(curve.turn_ns[1] / 1e9).toFixed(3)} s the failure becomes likely, so look for the cause there.`)));
   if (curve.ends) box.append(element("p", curve.ends));
   const chart = element("div");
   box.append(chart);
@@ -275,15 +275,15 @@ function showFacts() {
   const table = (title, rows) => element("div", [element("h3", title), element("table", element("tbody",
     rows.map(([name, value]) => element("tr", [element("td", name), element("td", value, "num")]))))], "panel");
   const size = (bytes) => (bytes / 2 ** 20).toFixed(0) + " MiB";
-  const run = [["file", D.file], ["seed", String(D.seed)], ["simulated", (D.run.simulated_ns / 1e9).toFixed(3) + " s"], ["core time", span(D.run.cpu_ns)],
+  const run = [["file", D.file], ["seed", String(D.seed)], ["simulated", (D.run.simulated_ns / 1e9).toFixed(3) + " s"], ["CPU time", span(D.run.cpu_ns)],
     ["memory", size(D.run.memory_bytes)], ["events", D.run.events.toLocaleString("en")], ["hash", D.run.hash], ...D.build];
   if (isPart) run.push(["on this page", `${W.lines.toLocaleString("en")} lines of the trace, from ${seconds(0, 3)} to ${seconds(WHOLE[1], 3)}`]);
   const outcome = (value) => (typeof value === "string" ? value : Object.keys(value)[0].replace("_", " ") + (value.violated ? ": " + value.violated.message : ""));
   const count = (prefix) => Object.entries(D.counters).filter(([name]) => name.startsWith(prefix) && (prefix || !name.includes(" ")))
     .map(([name, value]) => [name.slice(prefix.length), value.toLocaleString("en")]);
   const box = element("div", [table("Environment", run), table("Expectations", D.outcomes.map(([id, value]) => [id, outcome(value)])),
-    table("Events", [...count(""), ...count("event ")]), table("Points passed in the code", count("point "))], "facts");
-  const scenario = element("details", [element("summary", "The scenario as it was played, everything drawn"), element("pre", D.scenario)]);
+    table("Events", [...count(""), ...count("event ")]), table("Failpoints reached", count("point "))], "facts");
+  const scenario = element("details", [element("summary", "The scenario, with all random values resolved"), element("pre", D.scenario)]);
   box.append(element("div", scenario, "panel wide"));
   $("facts").append(box);
 }
