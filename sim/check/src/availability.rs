@@ -1,13 +1,18 @@
-//! Availability after heal.
+//! Checks that the cluster becomes available again after all faults are healed.
 //!
-//! Once all faults are healed, a majority is connected and its processes run ([`Availability::calm`]): a leader within ten election
-//! timeouts; a put acknowledged and a linearizable read answered on *every* running voter within two seconds more, if
-//! clients try there often enough; and both keep getting through as long as they are called. A serializable read proves
-//! nothing: any member answers it, alone and from whatever it has. While a fault is on, nothing is demanded.
+//! Once a quorum is running and connected ([`Availability::calm`]), the following must hold:
 //!
-//! One try is not enough: a network may lose messages even in the calm, and a put that is forwarded to the leader is
-//! forwarded once. Nor does a try count before enough voters ran to elect a leader, and the member had an election's
-//! time after its start.
+//! - A leader is elected within ten election timeouts (checked only in white-box mode).
+//! - After that time, *every* running voter completes a put and a linearizable read, provided that clients try each on
+//!   it [`TRIES`] times. It has two more seconds after the last attempt.
+//! - Puts and linearizable reads continue to succeed for as long as clients send them.
+//!
+//! Serializable reads are ignored, because a member can serve them without a quorum. Nothing is required while a fault
+//! is active.
+//!
+//! One attempt is not enough, because the network may lose messages even without an active fault, and a put is
+//! forwarded to the leader only once. An attempt counts only when a quorum of voters and the member itself have both
+//! been running for ten election timeouts.
 
 use std::collections::BTreeMap;
 
@@ -16,31 +21,31 @@ use crate::history::*;
 use crate::ids::*;
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "availability";
 
-/// Election timeouts until there must be a leader.
+/// The number of election timeouts within which a leader must be elected.
 pub const ELECTIONS_MAX: u64 = 10;
 
-/// Grace after that until every member must have served.
+/// The additional time within which every member must have served a request.
 pub const SERVE_GRACE_NANOS: u64 = 2 * NANOS_PER_SECOND;
 
-/// Puts, or reads, tried before a member, or the cluster, can be blamed.
+/// The number of puts, or of reads, that must be attempted before a member or the cluster counts as unavailable.
 pub const TRIES: usize = 3;
 
-/// What the bounds depend on.
+/// The parameters of the availability checker.
 #[derive(Clone, Copy, Debug)]
 pub struct AvailabilityConfig {
     /// The configured election timeout.
     pub election_timeout_nanos: u64,
-    /// Members report their elections.
+    /// Whether members report their elections.
     pub white_box: bool,
 }
 
-/// How a member does at one kind of request.
+/// One member's attempts and success for one kind of request.
 #[derive(Clone, Debug, Default)]
 struct Trial {
-    /// The first tried once the cluster and the member had had the time of their elections: at most [`TRIES`].
+    /// The first [`TRIES`] attempts made after the cluster and the member had time for an election.
     tried: Vec<Moment>,
     served: bool,
 }
@@ -48,7 +53,7 @@ struct Trial {
 #[derive(Clone, Debug, Default)]
 struct Standing {
     up: bool,
-    /// When it started.
+    /// When the member's process started.
     since_nanos: u64,
     trials: [Trial; Asked::ALL.len()],
 }
@@ -59,35 +64,37 @@ impl Standing {
     }
 }
 
-/// How all members together do at one kind of request.
+/// The cluster-wide failures of one kind of request since its last success.
 #[derive(Clone, Debug, Default)]
 struct Outage {
-    /// The first that was called after the last one that got through.
+    /// The first request sent after the last success.
     unserved: Option<Moment>,
-    /// The first tried an election's time after that one, and later: at most [`TRIES`].
+    /// The first [`TRIES`] attempts made at least [`ELECTIONS_MAX`] election timeouts after that request.
     retried: Vec<Moment>,
 }
 
-/// The oracle.
+/// The availability checker.
 #[derive(Clone, Debug)]
 pub struct Availability {
     config: AvailabilityConfig,
     calm: Option<Moment>,
     leader: Option<MemberId>,
-    /// When, since it became calm, too few voters ran: somebody who was just added may still be looking for the others.
+    /// The last moment in this fault-free period at which no quorum was running. For example, a newly added member may
+    /// still be trying to reach its peers.
     short_handed: Option<Moment>,
-    /// There was a leader at some time since it became calm.
+    /// Whether there has been a leader in this fault-free period.
     led: bool,
     members: BTreeMap<MemberId, Standing>,
-    /// Only they are expected to serve.
+    /// Only the voters of these configurations are expected to serve requests.
     configurations: Configurations,
     outages: [Outage; Asked::ALL.len()],
-    /// Nothing can be overdue before this.
+    /// No deadline can pass before this time.
     next_check_nanos: u64,
 }
 
 impl Availability {
-    /// Before the first election of so many voters: nothing is demanded until it is calm.
+    /// Creates the checker for a cluster with this many initial voters. It requires nothing until
+    /// [`Availability::calm`] is called.
     pub fn new(config: AvailabilityConfig, voters: usize) -> Self {
         Availability {
             config,
@@ -102,28 +109,28 @@ impl Availability {
         }
     }
 
-    /// A configuration was put into some member's log.
+    /// Records that a member appended a configuration entry to its log.
     pub fn configured(&mut self, index: Index, term: Term, configuration: Configuration) {
         self.configurations.appended(index, term, configuration);
     }
 
-    /// The member comes back as somebody else; the old one is `gone`.
+    /// Records that the member returns with a new identity. `gone` stands for the old identity.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
         self.configurations.replaced(member, gone);
     }
 
-    /// A member applied an entry.
+    /// Records that a member applied an entry.
     pub fn applied(&mut self, index: Index, term: Term) {
         self.configurations.applied(index, term);
     }
 
-    /// A fault begins.
+    /// Records that a fault has begun.
     pub fn disturbed(&mut self) {
         self.calm = None;
         self.next_check_nanos = u64::MAX;
     }
 
-    /// All faults are healed.
+    /// Records that all faults are healed.
     pub fn calm(&mut self, at: Moment) {
         self.calm = Some(at);
         self.short_handed = None;
@@ -133,7 +140,7 @@ impl Availability {
         self.next_check_nanos = at.nanos + self.elections();
     }
 
-    /// A member starts.
+    /// Records that a member's process has started.
     pub fn booted(&mut self, at: Moment, member: MemberId) {
         if self.calm.is_some() && !self.enough_run() {
             self.lacks_voters(at);
@@ -144,37 +151,37 @@ impl Availability {
         standing.anew();
     }
 
-    /// A member's process is asked to end. If it leads it goes on as long as nobody can take that over.
+    /// Records that a member is shutting down. If it is the leader, it remains so until another member can take over.
     pub fn stopping(&mut self, member: MemberId) {
         self.members.entry(member).or_default().up = false;
     }
 
-    /// A member's process ends.
+    /// Records that a member's process has ended.
     pub fn stopped(&mut self, member: MemberId) {
         self.stopping(member);
         self.stepped_down(member);
     }
 
-    /// A member won an election.
+    /// Records that a member won an election.
     pub fn elected(&mut self, member: MemberId) {
         self.leader = Some(member);
         self.led = true;
     }
 
-    /// A member no longer leads.
+    /// Records that a member is no longer the leader.
     pub fn stepped_down(&mut self, member: MemberId) {
         if self.leader == Some(member) {
             self.leader = None;
         }
     }
 
-    /// A client calls.
+    /// Records a client request.
     pub fn call(&mut self, at: Moment, member: MemberId, asked: Option<Asked>) {
         let (Some(calm), Some(asked)) = (self.calm, asked) else { return };
         let elections = self.elections();
         let outage = &mut self.outages[asked as usize];
         let unserved = *outage.unserved.get_or_insert(at);
-        // What was refused while there could not be a leader yet says nothing about anybody.
+        // A request that fails before the cluster had time to elect a leader does not count.
         let settled = self.short_handed.unwrap_or(calm).nanos + elections;
         let standing = self.members.entry(member).or_default();
         if !standing.up {
@@ -189,10 +196,10 @@ impl Availability {
         }
     }
 
-    /// A client learns how it ended.
+    /// Records the outcome of a request that was sent at `called`.
     pub fn returned(&mut self, called: Moment, member: MemberId, asked: Option<Asked>, outcome: &Outcome) {
-        // That a put's lease is gone is known only where the put was ordered after the lease's end. A user is refused only
-        // by a member that a majority has answered.
+        // These rejections also prove availability. A put fails with "lease not found" only after it was ordered behind
+        // the revocation, and a member rejects a user only after it has heard from a quorum.
         let got_through = matches!(
             outcome,
             Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::LeaseNotFound | Refusal::Denied | Refusal::NotLoggedIn)
@@ -207,7 +214,7 @@ impl Availability {
         }
     }
 
-    /// Too few voters run; what was tried until now says nothing.
+    /// Records that no quorum is running, and discards the attempts made so far.
     fn lacks_voters(&mut self, at: Moment) {
         self.short_handed = Some(at);
         self.outages.iter_mut().for_each(|outage| outage.retried.clear());
@@ -224,7 +231,7 @@ impl Availability {
         ELECTIONS_MAX * self.config.election_timeout_nanos
     }
 
-    /// Time passes. Cheap unless something may be overdue.
+    /// Checks the deadlines at time `at`. This is cheap unless a deadline may have passed.
     pub fn advance(&mut self, at: Moment) -> Verdict {
         if at.nanos < self.next_check_nanos {
             return Ok(());
@@ -254,13 +261,13 @@ impl Availability {
             let [first, .., last] = trial.tried[..] else { continue };
             let tried_enough = trial.tried.len() == TRIES;
             let votes = self.configurations.all().all(|configuration| configuration.voters.contains(member));
-            // It has as long as an election to catch up.
+            // A member that has just started gets as much time to catch up as the cluster gets for an election.
             let ready = settled.max(standing.since_nanos + self.elections());
             let overdue = ready.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos;
             if votes && standing.up && !trial.served && tried_enough && overdue {
                 let (seconds, what) = (seconds_since(calm, at), asked.word());
                 let message =
-                    format!("{member} has acknowledged no {what} {seconds:.1} s after all faults were healed");
+                    format!("{member} has served no {what} in the {seconds:.1} s since all faults were healed");
                 let related = [Related::Member(*member), Related::Moment(calm), Related::Moment(first)];
                 return Err(Violation::new(NAME, at, message).with(related));
             }
@@ -274,7 +281,7 @@ impl Availability {
             && outage.retried.len() == TRIES
             && settled.max(last.nanos) + SERVE_GRACE_NANOS < at.nanos
         {
-            let message = format!("no {} has got through since {unserved}, with no fault on", asked.word());
+            let message = format!("no {} has succeeded since {unserved}, but no fault is active", asked.word());
             return Err(Violation::new(NAME, at, message).with([Related::Moment(unserved), Related::Moment(calm)]));
         }
         Ok(())

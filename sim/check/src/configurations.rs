@@ -1,56 +1,60 @@
-//! Who takes part, as the members' logs say: the configurations that may still count.
+//! Tracks the cluster configurations (memberships) that may currently be in effect.
 //!
-//! A configuration is in force for a member from the moment its entry is in that member's log, and an entry may be cut
-//! away again. So several may count at a time: the newest one that is known to be committed, and whatever was appended
-//! after it. Rules that depend on who votes ask all of them and are content with one: no false alarm while a change is
-//! under way, and no slack as soon as it is over.
+//! A configuration takes effect on a member as soon as its entry is in that member's Raft log, but an uncommitted entry
+//! can still be truncated. Several configurations can therefore be in effect at once: the newest one known to be
+//! committed, and all that were appended after it. A safety check that depends on the voters passes if any of them
+//! satisfies it. This avoids false alarms during a membership change and is exact once the change is committed.
 //!
-//! A member is named by its machine. Who had the name before its disk was lost is somebody else, and holds nothing.
+//! A [`MemberId`] identifies a machine. When a machine loses its disk and rejoins, its former identity becomes a
+//! separate member, [`MemberId::before`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::ids::*;
 
-/// Who takes part.
+/// The voters and learners of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Configuration {
     /// Members that vote.
     pub voters: BTreeSet<MemberId>,
-    /// While joint: the voters before, whose majority is needed too.
+    /// During joint consensus, the voters of the old configuration. A quorum needs a majority of them as well.
     pub outgoing: BTreeSet<MemberId>,
     /// Members that do not vote.
     pub learners: BTreeSet<MemberId>,
 }
 
 impl Configuration {
-    /// Members 1 to `voters`, all voting.
+    /// Returns the bootstrap configuration, in which members 1 to `voters` are voters.
     pub fn founded(voters: usize) -> Configuration {
         Configuration { voters: (1..=voters as u64).map(MemberId).collect(), ..Configuration::default() }
     }
 
-    /// Whether it votes, in either half.
+    /// Returns whether the member is a voter in either half of the configuration.
     pub fn is_voter(&self, member: MemberId) -> bool {
         self.voters.contains(&member) || self.outgoing.contains(&member)
     }
 
-    /// Whether those for whom `has` holds can decide.
+    /// Returns whether the members that satisfy `has` form a quorum.
     pub fn is_quorum(&self, has: impl Fn(MemberId) -> bool) -> bool {
         let majority = |of: &BTreeSet<MemberId>| of.len() / 2 < of.iter().filter(|member| has(**member)).count();
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
     }
 
-    /// Whether those for whom `has` holds can decide on an entry with this configuration, in the place of `before`:
-    /// either can, without those who lose their vote by it. Who lacks the entry can only be elected by the former.
+    /// Returns whether the members that satisfy `has` can commit the change from `before` to this configuration.
+    ///
+    /// They must form a quorum of this configuration, or a quorum of `before` without the members that lose their vote.
+    /// The second case is safe because a candidate that lacks the entry can be elected only by a quorum of `before`.
     pub fn is_decided(&self, before: &Configuration, has: impl Fn(MemberId) -> bool) -> bool {
         self.is_quorum(&has) || before.is_quorum(|member| self.is_voter(member) && has(member))
     }
 }
 
-/// The configurations that may count.
+/// The configurations that may be in effect, by the index and term of their entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Configurations(BTreeMap<(Index, Term), Configuration>, Former);
 
-/// The one before the newest that is known to be committed. It may have committed that one, and what precedes it.
+/// The predecessor of the newest configuration known to be committed. Its quorum may have committed that
+/// configuration's entry and earlier ones.
 type Former = Option<Configuration>;
 
 impl Configurations {
@@ -58,7 +62,7 @@ impl Configurations {
         Configurations(BTreeMap::from([((Index(0), Term(0)), first)]), None)
     }
 
-    /// An entry with a configuration was put into some member's log.
+    /// Records that a member appended a configuration entry to its log.
     pub fn appended(&mut self, index: Index, term: Term, configuration: Configuration) {
         let committed = self.0.keys().next().is_none_or(|(first, _)| index <= *first);
         if !committed {
@@ -66,7 +70,8 @@ impl Configurations {
         }
     }
 
-    /// An entry was applied, so it is committed: when it is a configuration, those before it are history.
+    /// Records that an entry was applied and is therefore committed. If it is a configuration entry, earlier and
+    /// conflicting configurations are dropped.
     pub fn applied(&mut self, index: Index, term: Term) {
         if self.0.contains_key(&(index, term)) {
             if self.0.keys().next().is_some_and(|settled| *settled != (index, term)) {
@@ -76,7 +81,8 @@ impl Configurations {
         }
     }
 
-    /// Whoever was `member` so far has lost its disk and is `gone`; the name is somebody else's from now on.
+    /// Renames `member` to `gone` in the tracked configurations, because it lost its disk and a new member uses its
+    /// name.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
         for configuration in self.0.values_mut() {
             for half in [&mut configuration.voters, &mut configuration.outgoing, &mut configuration.learners] {
@@ -87,7 +93,8 @@ impl Configurations {
         }
     }
 
-    /// The configuration in the entry at this position, and the one in force before it in a log with these terms.
+    /// Returns the configuration in the entry at `index` and `term`, and its predecessor in the log that `term_at`
+    /// describes. Returns `None` if the entry is not a tracked configuration or has no tracked predecessor.
     pub fn decided_by(
         &self,
         index: Index,
@@ -101,20 +108,20 @@ impl Configurations {
         Some((own, before.1))
     }
 
-    /// Every configuration that may count.
+    /// Returns every configuration that may be in effect.
     pub fn all(&self) -> impl Iterator<Item = &Configuration> {
         self.0.values()
     }
 
-    /// Every configuration that may have committed the entry at `index`.
+    /// Returns every configuration that may have committed the entry at `index`.
     pub fn of(&self, index: Index) -> impl Iterator<Item = &Configuration> {
         let precedes = self.0.keys().next().is_some_and(|(settled, _)| index <= *settled);
         self.all().chain(self.1.as_ref().filter(|_| precedes))
     }
 
-    /// The newest one that is known to be committed.
+    /// Returns the newest configuration that is known to be committed.
     pub fn settled(&self) -> &Configuration {
-        self.0.values().next().expect("there is always one")
+        self.0.values().next().expect("there is always a committed configuration")
     }
 }
 

@@ -1,30 +1,30 @@
-//! Equal histories: what members answer to HashKV for one revision, with the same compaction behind it, is one number.
+//! Checks that all members return the same HashKV result for the same revision and compact revision.
 //!
-//! The client's view of [`crate::state_hash`]: later, and blind for what is no key, but it needs nobody's word from
-//! inside.
+//! This is the black-box counterpart of [`crate::state_hash`]. It detects divergence later and covers only the keys,
+//! but it needs no reports from inside a member.
 
 use std::collections::BTreeMap;
 
 use crate::ids::*;
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "hash-kv";
 
-/// One member's answer.
+/// One member's HashKV response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// Who answered.
+    /// The member that responded.
     pub member: MemberId,
-    /// Of the history up to here.
+    /// The newest revision that the hash covers.
     pub revision: Revision,
-    /// From here on.
+    /// The compact revision, at which the hashed history begins.
     pub compacted: Revision,
-    /// The number.
+    /// The hash.
     pub hash: u32,
 }
 
-/// Compares answers.
+/// Checks that responses with the same revision and compact revision have the same hash.
 pub fn agree(at: Moment, answers: &[HashKv]) -> Verdict {
     let mut first: BTreeMap<(Revision, Revision), &HashKv> = BTreeMap::new();
     for answer in answers {
@@ -32,8 +32,10 @@ pub fn agree(at: Moment, answers: &[HashKv]) -> Verdict {
         if twin.hash != answer.hash {
             let HashKv { member, revision, compacted, hash } = answer;
             let (other, others) = (twin.member, twin.hash);
-            let message =
-                format!("HashKV of {revision} since {compacted} is {hash:08x} on {member} and {others:08x} on {other}");
+            let message = format!(
+                "HashKV at {revision} with compact revision {compacted} is {hash:08x} on {member} and {others:08x} on \
+                 {other}"
+            );
             return Err(Violation::new(NAME, at, message).with([Related::Revision(*revision)]));
         }
     }

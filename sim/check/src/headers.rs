@@ -1,14 +1,13 @@
-//! Who signs: what the headers of answers say about the member itself.
+//! Checks the member ID and the term in response headers.
 //!
-//! | Rule | What breaks it |
-//! |---|---|
-//! | the member that was asked answers | another one's name, or one that nobody has |
-//! | a member keeps its id | another one, unless its process was started in between; one it has given up before the call |
-//! | a process's term never goes back | an answer in a lower term than one that had come before the call, both from the same life: a member may sign with a term that its disk does not have yet |
+//! - A response comes from the member to which the request was sent.
+//! - A member's ID changes only across a restart, and the member never returns to an ID that it had given up before the
+//!   request was sent.
+//! - Within one process incarnation, a response never has a lower term than a response received before the request was
+//!   sent. A restart may lower the term, because a header can carry a term that is not durable yet.
 //!
-//! That all answers are one cluster's is seen where they arrive, where its id is known. Two calls that are under way
-//! together bind each other to nothing; on one stream, what comes later was said later. Who asks [`MemberId::ANY`] is
-//! promised none of this.
+//! Concurrent requests do not constrain each other, but the responses on one watch stream are ordered. Requests sent to
+//! [`MemberId::ANY`] are not checked. The cluster ID is checked where the simulator receives the responses, not here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,23 +16,23 @@ use crate::ids::*;
 use crate::observation::Observation;
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "headers";
 
-/// What a member has shown of itself.
+/// What a member's response headers have contained so far.
 #[derive(Clone, Debug, Default)]
 struct Member {
-    /// The ids it has shown, the newest last: one more for each time that its machine began anew.
+    /// The member IDs it has reported, oldest first. It gets a new one each time its machine rejoins without data.
     ids: Vec<u64>,
-    /// The newest term it has shown under that id, in this life.
+    /// The highest term it has reported with the newest ID, in this process incarnation.
     term: Term,
-    /// How often its process was started.
+    /// The number of times its process has started.
     life: u64,
-    /// Its process was started since it was first seen with that id.
+    /// Whether its process has restarted since it last responded with the newest ID.
     restarted: bool,
 }
 
-/// What an answer may not fall behind.
+/// The member's ID and term as known when a request was sent. The response must not have older ones.
 #[derive(Clone, Copy, Debug)]
 struct Floor {
     member: MemberId,
@@ -45,11 +44,11 @@ struct Floor {
 #[derive(Clone, Debug)]
 struct Stream {
     floor: Floor,
-    /// Its watches.
+    /// The open watches of the stream.
     open: BTreeSet<WatchKey>,
 }
 
-/// The oracle.
+/// The response header checker.
 #[derive(Clone, Debug, Default)]
 pub struct Headers {
     members: BTreeMap<MemberId, Member>,
@@ -59,7 +58,7 @@ pub struct Headers {
 }
 
 impl Headers {
-    /// A member's process starts.
+    /// Records that a member's process has started.
     pub fn booted(&mut self, member: MemberId) {
         let known = self.members.entry(member).or_default();
         (known.restarted, known.term) = (true, Term(0));
@@ -76,12 +75,12 @@ impl Headers {
         }
     }
 
-    /// A client calls.
+    /// Records a client request.
     pub fn call(&mut self, op: OpId, member: MemberId) {
         self.calls.insert(op, self.floor(member));
     }
 
-    /// How it ended; with a header when it was answered.
+    /// Checks the header of an operation's response. `header` is `None` if the operation did not succeed.
     pub fn returned(&mut self, at: Moment, op: OpId, header: Option<Header>) -> Verdict {
         match (self.calls.remove(&op), header) {
             (Some(floor), Some(header)) => self.signed(at, floor, header, Related::Op(op)),
@@ -89,7 +88,7 @@ impl Headers {
         }
     }
 
-    /// Something is asked for or comes on a stream of watches.
+    /// Tracks watch streams and checks the headers of their responses.
     pub fn observe(&mut self, at: Moment, observation: &Observation) -> Verdict {
         match observation {
             Observation::WatchOpen { watch, stream, member, .. } => self.opened(*stream, *watch, *member),
@@ -136,13 +135,16 @@ impl Headers {
         let fail = |message: String| Violation::new(NAME, at, message).with([Related::Member(member), about]);
         let Header { id, term, .. } = header;
         if header.member != member {
-            return Err(fail(format!("{member} was asked, and {} answered (id {id:x})", header.member)));
+            return Err(fail(format!(
+                "a request was sent to {member}, but the response header names {} (member ID {id:x})",
+                header.member
+            )));
         }
         let known = self.members.entry(member).or_default();
         let this_life = floor.life == known.life;
         if this_life && floor.id == Some(id) && term < floor.term {
             return Err(fail(format!(
-                "{member} answered in {term}, although it had shown {} before the call",
+                "{member} responded with term {term}, but it had already reported term {}",
                 floor.term
             )));
         }
@@ -150,10 +152,12 @@ impl Headers {
         match place(id) {
             Some(place_of) if floor.id.and_then(place).is_some_and(|newer| place_of < newer) => {
                 let newer = floor.id.unwrap_or_default();
-                Err(fail(format!("{member} signs as {id:x} again, which it had given up for {newer:x}")))
+                Err(fail(format!(
+                    "{member} reports its former member ID {id:x}, but it had already reported the newer ID {newer:x}"
+                )))
             }
             Some(place_of) => {
-                // What was said under an older id may come late.
+                // A response with an older ID may arrive late.
                 if this_life && place_of + 1 == known.ids.len() {
                     known.term = known.term.max(term);
                     known.restarted = false;
@@ -164,7 +168,9 @@ impl Headers {
                 if let Some(before) = known.ids.last()
                     && !known.restarted
                 {
-                    return Err(fail(format!("{member} signs as {id:x}, and did as {before:x} in the same life")));
+                    return Err(fail(format!(
+                        "{member} reports member ID {id:x}, but the same process reported {before:x} earlier"
+                    )));
                 }
                 known.ids.push(id);
                 known.restarted = false;

@@ -1,4 +1,7 @@
-//! Names and numbers that never mix: moments, members, operations, revisions, terms.
+//! Distinct types for moments, IDs, revisions, terms and log indexes, so that they cannot be confused.
+//!
+//! Violation messages print each with a prefix: `n2` is a member, `c1` a client, `op7` an operation, `r5` a revision,
+//! `t3` a term and `i9` a log index. A moment is printed as seconds and sequence number, such as `1.700000s#190`.
 
 use std::fmt;
 
@@ -12,10 +15,10 @@ pub struct Moment {
 }
 
 impl Moment {
-    /// After everything.
+    /// A moment later than any other.
     pub const NEVER: Moment = Moment { nanos: u64::MAX, seq: u64::MAX };
 
-    /// A moment.
+    /// Creates a moment from a time and a sequence number.
     pub const fn new(nanos: u64, seq: u64) -> Self {
         Moment { nanos, seq }
     }
@@ -69,15 +72,15 @@ number! {
     Revision(i64), "r"
 }
 number! {
-    /// A lease. 0 is none.
+    /// A lease ID. 0 means no lease.
     LeaseId(i64), "lease"
 }
 number! {
-    /// A leader's reign.
+    /// A Raft term.
     Term(u64), "t"
 }
 number! {
-    /// A position in the raft log. The first entry is 1.
+    /// A Raft log index. The first entry has index 1.
     Index(u64), "i"
 }
 
@@ -96,16 +99,16 @@ impl Revision {
 }
 
 impl MemberId {
-    /// Whom a client asks that leaves the choice to its library.
+    /// The target of a request for which the client library chooses the member.
     pub const ANY: MemberId = MemberId(0);
 
-    /// Whoever had this name before its disk was lost.
+    /// Returns the ID of this member's former identity, from before it lost its disk.
     pub const fn before(self) -> MemberId {
         MemberId(self.0 + BEFORE)
     }
 }
 
-/// Above the number of any machine.
+/// The offset of former identities. It is larger than the number of any machine.
 const BEFORE: u64 = 1_000;
 
 impl LeaseId {

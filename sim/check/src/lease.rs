@@ -1,22 +1,29 @@
-//! Leases: neither early nor late, and the keys go with the lease.
+//! Checks that leases expire neither early nor late, and that their keys are deleted with them.
 //!
-//! | Rule | What breaks it |
-//! |---|---|
-//! | L1 safety | seen gone, with no client revoke, before the newest confirmed renewal + TTL x (1 - rho) |
-//! | L2 liveness | seen alive, or (white box) not ended, after the last possible renewal, leader change or fault + TTL x (1 + rho) + an election + slack |
-//! | L3 | a keep-alive or attach succeeds for a lease that was gone, or never granted, before the call |
-//! | L4 | a key is still attached to a lease that was gone before the read was called; that the keys go in the lease's own revision is replayed by [`crate::linearizable`] |
-//! | L5 | the attached keys a member lists are those of no revision between call and answer |
-//! | L6 | an id is granted while its lease certainly lives, or refused as existing while none can; a grant, a keep-alive or a time-to-live names another time than was granted |
-//! | L7 | a list of all leases has one that nobody asked for, one revoked before the revision it was made at, or lacks one that had keys there, or was granted before and certainly lives |
-//! | L8 (white box) | a leader ends a lease while a renewal waits there that it got in time |
+//! The following are violations. *Drift* is the allowed clock rate error.
 //!
-//! A renewal is confirmed from the *call* of a successful keep-alive on, and may have happened as late as its return.
-//! Time-to-live answers come from a leader that may have been deposed: they bind only outside
-//! [`LeaseConfig::stale_leader_nanos`].
+//! - L1 (safety): A lease that no client revoked is seen gone before its last confirmed renewal plus TTL × (1 − drift).
+//! - L2 (liveness): A lease is seen alive after its deadline or, in white-box mode, has not been revoked by then. The
+//!   deadline is the last possible renewal, leader change or fault, plus TTL / (1 − drift), one election and some
+//!   slack.
+//! - L3: A keep-alive, or a put with a lease, succeeds although the lease was gone before the call or was never
+//!   granted.
+//! - L4: A read returns a key attached to a lease that was gone before the call. ([`crate::linearizable`] checks that
+//!   the keys are deleted in the same revision in which the lease is revoked.)
+//! - L5: `LeaseTimeToLive` lists a set of keys that the lease did not have at any revision between call and response.
+//! - L6: An ID is granted while its lease is certainly alive, or rejected as existing while it cannot be. Or a grant
+//!   returns less than the requested TTL, or a keep-alive or `LeaseTimeToLive` reports a TTL that was not granted.
+//! - L7: `LeaseLeases` lists a lease that was never requested or was revoked before the response's revision. Or it
+//!   omits a lease that had keys at that revision, or one that was granted earlier and is certainly alive.
+//! - L8 (white-box): A leader expires a lease while a keep-alive that it received in time is still pending.
 //!
-//! An id that clients choose may be granted again. What is known is about the grant that answered last; while another
-//! one is not answered, perhaps never, it may have been made or not, and less is certain.
+//! A successful keep-alive (a *renewal*) takes effect between its call and its response. The checker uses the call for
+//! the earliest allowed expiry and the response for the latest. `LeaseTimeToLive` may be served by a deposed leader, so
+//! its result may be out of date by [`LeaseConfig::stale_leader_nanos`].
+//!
+//! A client-chosen ID can be granted more than once. The checker tracks the grant that completed last. While the
+//! outcome of another grant of the same ID is unknown, which may be forever, it skips the checks that depend on that
+//! outcome.
 
 mod call;
 mod lists;
@@ -36,67 +43,67 @@ pub use call::LeaseCall;
 use lists::Lists;
 use renewals::Renewals;
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "lease";
 
-/// Bounds of what is allowed.
+/// The timing tolerances of the lease checker.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseConfig {
-    /// How much too fast a clock may run, in parts per million: a lease may end so much early.
+    /// How much too fast a clock may run, in parts per million. A lease may expire early by this much.
     pub fast_ppm: u64,
-    /// How much too slow: a lease may end late.
+    /// How much too slow a clock may run, in parts per million. A lease may expire late by this much.
     pub slow_ppm: u64,
-    /// An election, worst case.
+    /// The worst-case duration of an election.
     pub election_nanos: u64,
-    /// Expiry scans, the revoke's way through the log, retries.
+    /// The allowance for expiry scans, replication of the revocation, and retries.
     pub slack_nanos: u64,
-    /// How long a deposed leader may go on answering time-to-live.
+    /// How long a deposed leader may continue to serve `LeaseTimeToLive`.
     pub stale_leader_nanos: u64,
-    /// Members report elections and lease ends. Without them one more TTL is allowed for unseen leader changes.
+    /// Whether members report elections and revocations. If not, one more TTL is allowed for unseen leader changes.
     pub white_box: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Lease {
-    /// The shortest and the longest time that any grant of this id was for.
+    /// The shortest and the longest TTL of any grant of this ID, in seconds.
     shortest: i64,
     longest: i64,
-    /// Grants that were called. 0: nobody asked for it.
+    /// The number of grant requests for this ID.
     grants: u32,
-    /// Those that were not answered.
+    /// The number of those requests whose outcome is not known.
     grants_open: u32,
-    /// When the grant's success was known.
+    /// When the successful grant returned.
     granted: Option<Moment>,
-    /// The revision it answered.
+    /// The revision in that grant's response.
     granted_at: Revision,
-    /// Alive for a TTL from here on, at least.
+    /// The lease is certainly alive for one TTL from this moment.
     confirmed: Moment,
-    /// Renewed for the last time here, at most.
+    /// The latest moment at which the lease may have been renewed.
     renewed: Moment,
     renewals_open: u32,
     revokes_open: u32,
-    /// The last answer to a revoke.
+    /// When the last revoke request ended.
     revoked: Moment,
-    /// The revision at which a client revoked it, and nobody asked for it since.
+    /// The revision at which a client revoked the lease, unless a grant has been requested since.
     revoked_at: Option<Revision>,
     revoke_asked: bool,
     gone: Option<Moment>,
-    /// An end that members report (white box).
+    /// When a member last reported that it applied the lease's revocation (white-box).
     ended: Option<Moment>,
-    /// An end was seen while the grant was under way: perhaps this one's.
+    /// A lease with this ID ended while the grant was in flight. It may have been the newly granted one.
     unsure: bool,
 }
 
-/// The oracle.
+/// The lease checker.
 #[derive(Clone, Debug)]
 pub struct Leases {
     config: LeaseConfig,
     leases: BTreeMap<LeaseId, Lease>,
-    /// Grants without a wished id that may have made a lease nobody knows of.
+    /// Grants with a server-chosen ID whose outcome is not known. Each may have created a lease unknown to the checker.
     anonymous: u32,
-    /// The last leader change or end of a fault; none while faults are on.
+    /// When the leader last changed or the last fault ended. `None` while a fault is active.
     quiet: Option<Moment>,
-    /// The newest entry that ended a lease: other members apply it later, when the id may have been granted again.
+    /// The newest entry that revoked a lease. Other members apply it later, when the ID may have been granted again.
     ended: Index,
     lists: Lists,
     renewals: Renewals,
@@ -107,31 +114,31 @@ fn fail(at: Moment, lease: LeaseId, message: String) -> Box<Violation> {
 }
 
 impl Leases {
-    /// No leases, no faults.
+    /// Creates the checker, with no leases and no active fault.
     pub fn new(config: LeaseConfig) -> Self {
         let quiet = Some(Moment::default());
         let (leases, lists, renewals) = Default::default();
         Leases { config, leases, anonymous: 0, quiet, ended: Index(0), lists, renewals }
     }
 
-    /// A fault begins.
+    /// Records that a fault has begun.
     pub fn disturbed(&mut self) {
         self.quiet = None;
     }
 
-    /// Faults are healed.
+    /// Records that all faults are healed.
     pub fn calm(&mut self, at: Moment) {
         self.quiet = Some(at);
     }
 
-    /// A new leader: it gives every lease its full time again.
+    /// Records the election of a new leader, which resets every lease to its full TTL.
     pub fn elected(&mut self, at: Moment) {
         if let Some(quiet) = &mut self.quiet {
             *quiet = at;
         }
     }
 
-    /// A client calls.
+    /// Records a client request.
     pub fn call(&mut self, call: &LeaseCall) {
         match call {
             LeaseCall::Grant(LeaseId::NONE, _) => self.anonymous += 1,
@@ -158,7 +165,7 @@ impl Leases {
         }
     }
 
-    /// The client learns how it ended.
+    /// Checks the outcome of a request that was sent at `called`.
     pub fn returned(
         &mut self,
         at: Moment,
@@ -185,19 +192,19 @@ impl Leases {
                     return Err(fail(
                         at,
                         *id,
-                        format!("was granted for {ttl} s, asked for were {lease} and {wanted} s"),
+                        format!("was granted for {ttl} s, but the request was for {lease} and {wanted} s"),
                     ));
                 }
                 self.granted(at, called, *id, *ttl, header.revision)
             }
             (LeaseCall::Grant(..), Outcome::DefinitelyNot(Refusal::LeaseExists)) => {
-                self.alive(at, called, lease, "was refused as existing")
+                self.alive(at, called, lease, "was reported as already existing")
             }
             (LeaseCall::KeepAlive(_), Outcome::Ok(_, Body::LeaseKeepAlive { ttl })) if *ttl <= 0 => {
-                self.gone(at, called, lease, "answers a keep-alive with no TTL")
+                self.gone(at, called, lease, "was reported as gone by a keep-alive")
             }
             (LeaseCall::KeepAlive(_), Outcome::Ok(_, Body::LeaseKeepAlive { ttl })) => {
-                self.alive(at, called, lease, "was kept alive")?;
+                self.alive(at, called, lease, "was renewed")?;
                 self.kept_alive(at, called, lease, *ttl)
             }
             (LeaseCall::KeepAlive(_), _) => {
@@ -206,7 +213,7 @@ impl Leases {
             }
             (LeaseCall::Attach(_), Outcome::Ok(..)) => self.alive(at, called, lease, "had a key attached"),
             (LeaseCall::Attach(_) | LeaseCall::Revoke(_), Outcome::DefinitelyNot(Refusal::LeaseNotFound)) => {
-                self.gone(at, called, lease, "was answered as not found")
+                self.gone(at, called, lease, "was reported as not found")
             }
             (LeaseCall::Revoke(_), Outcome::Ok(header, _)) => {
                 self.gone(at, called, lease, "was revoked")?;
@@ -218,10 +225,11 @@ impl Leases {
             }
             (LeaseCall::TimeToLive(_, asked), Outcome::Ok(header, Body::LeaseTimeToLive { ttl, granted, keys })) => {
                 if *granted == 0 {
-                    let message = "has no time to live, but something of it";
+                    let message =
+                        "was reported with a granted TTL of 0, but the response has keys or a TTL other than -1";
                     let nothing = *ttl == -1 && keys.is_empty();
                     let earlier = self.earlier(called);
-                    let gone = self.gone(at, earlier, lease, "has no time to live");
+                    let gone = self.gone(at, earlier, lease, "was reported as gone by LeaseTimeToLive");
                     return if nothing { gone } else { Err(fail(at, lease, message.to_owned())) };
                 }
                 self.time_to_live(at, called, lease, (*ttl, *granted))?;
@@ -235,13 +243,15 @@ impl Leases {
             }
             (LeaseCall::Read, Outcome::Ok(_, Body::Range(reply))) => {
                 let attached = reply.kvs.iter().filter(|kv| kv.lease != LeaseId::NONE);
-                attached.map(|kv| kv.lease).try_for_each(|lease| self.alive(at, called, lease, "holds a key"))
+                attached
+                    .map(|kv| kv.lease)
+                    .try_for_each(|lease| self.alive(at, called, lease, "was seen attached to a key"))
             }
             _ => Ok(()),
         }
     }
 
-    /// One call less is under way.
+    /// Records that a request is no longer in flight.
     fn closed(&mut self, at: Moment, call: &LeaseCall, outcome: &Outcome) {
         let known = !matches!(outcome, Outcome::Unknown(_));
         match call {
@@ -259,7 +269,7 @@ impl Leases {
     }
 
     fn granted(&mut self, at: Moment, called: Moment, id: LeaseId, ttl: i64, revision: Revision) -> Verdict {
-        // What was seen alive by a call since may be this grant's lease.
+        // If a later request saw the lease alive, it may have seen the lease that this grant created.
         if self.leases.get(&id).is_none_or(|lease| lease.confirmed < called) {
             self.gone(at, called, id, "was granted again")?;
         }
@@ -289,16 +299,16 @@ impl Leases {
                 let mut attached = call::attached(txn, reply).into_iter();
                 attached.try_for_each(|lease| self.alive(at, called, lease, "had a key attached"))
             }
-            // Of several it may be any.
+            // If the transaction names several leases, the error does not say which one is missing.
             Outcome::DefinitelyNot(Refusal::LeaseNotFound) => match call::named(txn)[..] {
-                [lease] => self.gone(at, called, lease, "was answered as not found"),
+                [lease] => self.gone(at, called, lease, "was reported as not found"),
                 _ => Ok(()),
             },
             _ => Ok(()),
         }
     }
 
-    /// A member applied the end of a lease (white box), with the entry at this position.
+    /// Checks a revocation that a member applied at log index `index` (white-box).
     pub fn ended(&mut self, at: Moment, index: Index, lease: LeaseId) -> Verdict {
         if index <= self.ended {
             return Ok(());
@@ -306,28 +316,28 @@ impl Leases {
         self.ended = index;
         self.renewals_void(lease);
         self.leases.entry(lease).or_default().ended = Some(at);
-        self.gone(at, at, lease, "was ended by the server")
+        self.gone(at, at, lease, "was revoked by the server")
     }
 
-    /// Checks lists as far as the truth reaches.
+    /// Checks the pending lists of keys and leases whose revisions the reference model has reached.
     pub fn settle(&mut self, at: Moment, truth: &Linearizable) -> Verdict {
         self.lists.settle(truth.model(), false).map_or(Ok(()), |(lease, message)| Err(fail(at, lease, message)))
     }
 
-    /// When each lease that nobody revokes must be gone, if it is not yet.
+    /// Returns the expiry deadline of each live lease that no client has tried to revoke (white-box only).
     fn deadlines(&self) -> impl Iterator<Item = (LeaseId, u64)> {
         let lives = |lease: &Lease| lease.gone.is_none() && !lease.unsure && !lease.revoke_asked;
         let left = self.leases.iter().filter(move |(_, lease)| self.config.white_box && lives(lease));
         left.filter_map(|(id, lease)| Some((*id, self.deadline(lease)?)))
     }
 
-    /// From when on [`Leases::finish`] can say of every lease whether it ends, if all is quiet until then; at the
-    /// latest by `latest`. None when no lease ends by then.
+    /// Returns the time from which [`Leases::finish`] can check the expiry of every lease that is due by `latest`,
+    /// assuming that no fault occurs. Returns `None` if no lease is due by then.
     pub fn judged_from(&self, latest: u64) -> Option<u64> {
         self.deadlines().map(|(_, deadline)| deadline + 1).filter(|deadline| *deadline <= latest).max()
     }
 
-    /// The run is over.
+    /// Runs the final checks at the end of the run.
     pub fn finish(&mut self, at: Moment, truth: &Linearizable) -> Verdict {
         if let Some((lease, message)) = self.lists.settle(truth.model(), true) {
             return Err(fail(at, lease, message));
@@ -335,7 +345,7 @@ impl Leases {
         for (id, deadline) in self.deadlines() {
             if deadline < at.nanos {
                 let seconds = deadline / NANOS_PER_SECOND;
-                return Err(fail(at, id, format!("lives on, although it should have ended by {seconds} s")));
+                return Err(fail(at, id, format!("still exists, but it should have expired by {seconds} s")));
             }
         }
         Ok(())
@@ -347,19 +357,19 @@ impl Leases {
         }
     }
 
-    /// Before this it does not end by itself.
+    /// Returns the earliest time at which the lease may expire if it was renewed at `since`.
     fn shortest(&self, lease: &Lease, since: Moment) -> u64 {
         let ttl = lease.shortest.max(0) as u64 * NANOS_PER_SECOND;
         since.nanos.saturating_add(ttl.saturating_sub(share(ttl, self.config.fast_ppm)))
     }
 
-    /// As if called that much earlier: a deposed leader may answer.
+    /// Moves a call back in time, to allow for a stale response from a deposed leader.
     fn earlier(&self, called: Moment) -> Moment {
         let earlier = called.nanos.saturating_sub(self.config.stale_leader_nanos);
         Moment::new(earlier, if earlier == called.nanos { called.seq } else { 0 })
     }
 
-    /// When it must be gone, if that can be said now.
+    /// Returns the time by which the lease must be gone, if that is known yet.
     fn deadline(&self, lease: &Lease) -> Option<u64> {
         if lease.granted.is_none() || lease.renewals_open > 0 || lease.grants_open > 0 {
             return None;
@@ -374,14 +384,15 @@ impl Leases {
 
     fn kept_alive(&mut self, at: Moment, called: Moment, id: LeaseId, ttl: i64) -> Verdict {
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
-        self.granted_so(at, called, id, ttl, "was kept alive")?;
+        self.granted_so(at, called, id, ttl, "was renewed")?;
         let early = |gone: Moment| gone.nanos < self.shortest(lease, called);
         if let Some(gone) = lease.gone.filter(|gone| early(*gone))
             && !lease.revoke_asked
             && lease.grants_open == 0
         {
-            // Renewed inside the call, so before it was seen gone.
-            let message = format!("was seen gone at {gone}, but a keep-alive called at {called} renewed it");
+            // The renewal happened during the call, so it preceded the moment at which the lease was seen gone.
+            let message =
+                format!("was seen gone at {gone}, but a keep-alive sent at {called} renewed it beyond that time");
             return Err(fail(at, id, message));
         }
         self.with(id, |lease| {
@@ -391,28 +402,30 @@ impl Leases {
         Ok(())
     }
 
-    /// A time that it is said to have been granted for, by a call of then.
+    /// Checks the granted TTL that a response reports, for a request sent at `called`.
     fn granted_so(&self, at: Moment, called: Moment, id: LeaseId, ttl: i64, how: &str) -> Verdict {
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
         let known = lease.grants_open == 0 && lease.granted.is_some_and(|granted| granted < called);
         if !known || (lease.shortest..=lease.longest).contains(&ttl) {
             return Ok(());
         }
-        Err(fail(at, id, format!("{how} for {ttl} s, but was granted for {} s", lease.longest)))
+        Err(fail(at, id, format!("{how} with a TTL of {ttl} s, but it was granted for {} s", lease.longest)))
     }
 
     fn gone(&mut self, at: Moment, called: Moment, id: LeaseId, how: &str) -> Verdict {
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
-        // An answer to a call from before the grant says nothing about it.
+        // A request that was sent before the grant returned says nothing about this lease.
         if lease.gone.is_some() || lease.granted.is_none_or(|granted| called < granted) {
             return Ok(());
         }
-        // While it may be granted again, what was seen alive by a later call may be another lease than the one that is gone.
+        // While another grant is in flight, a later request may have seen a new lease with the same ID alive.
         let is_same = lease.grants_open == 0 || lease.confirmed < called;
         let early = !lease.revoke_asked && at.nanos < self.shortest(lease, lease.confirmed);
         if is_same && early {
             let (ttl, confirmed) = (lease.shortest, lease.confirmed);
-            let message = format!("{how} although its TTL of {ttl} s counts from {confirmed} on and nobody revoked it");
+            let message = format!(
+                "{how}, but its TTL of {ttl} s, counted from {confirmed}, had not elapsed and no client revoked it"
+            );
             return Err(fail(at, id, message).with([Related::Moment(confirmed)]));
         }
         self.with(id, |lease| lease.gone = Some(at));
@@ -424,39 +437,43 @@ impl Leases {
             if self.anonymous > 0 {
                 return Ok(());
             }
-            return Err(fail(at, id, format!("{how}, but nobody asked for such a lease")));
+            return Err(fail(at, id, format!("{how}, but no client requested this lease")));
         };
         if let Some(gone) = lease.gone
             && lease.grants_open == 0
             && gone < called
         {
-            let message = format!("{how} by a call of {called}, although it was gone at {gone}");
+            let message = format!("{how} after {called}, but it was already gone at {gone}");
             return Err(fail(at, id, message).with([Related::Moment(gone)]));
         }
         match self.deadline(lease) {
             Some(deadline) if deadline < called.nanos => {
-                let message = format!("{how} by a call of {called}, after it should have ended");
+                let message = format!("{how} after {called}, but it should have expired by then");
                 Err(fail(at, id, message).with([Related::Moment(lease.renewed)]))
             }
             _ => Ok(()),
         }
     }
 
-    /// What a lease is said to have left, in seconds, and to have been granted for.
+    /// Checks the remaining and the granted TTL, in seconds, of a `LeaseTimeToLive` response.
     fn time_to_live(&self, at: Moment, called: Moment, id: LeaseId, (left, granted): (i64, i64)) -> Verdict {
         let called = self.earlier(called);
-        self.alive(at, called, id, "has time to live")?;
-        self.granted_so(at, called, id, granted, "has time to live")?;
+        self.alive(at, called, id, "was reported as alive")?;
+        self.granted_so(at, called, id, granted, "was reported as granted")?;
         let Some(lease) = self.leases.get(&id) else { return Ok(()) };
         let end = |seconds: i64| called.nanos.saturating_add(seconds.max(0) as u64 * NANOS_PER_SECOND);
         if self.deadline(lease).is_some_and(|deadline| deadline < end(left)) {
-            return Err(fail(at, id, format!("is said to have {left} s left, which is past its end")));
+            return Err(fail(at, id, format!("was reported to have {left} s left, but it must expire sooner")));
         }
-        // Whole seconds, rounded down, and counted from some moment of the call.
+        // The remaining TTL is rounded down to whole seconds, and is measured at some moment during the call.
         let settled = !lease.revoke_asked && lease.granted.is_some_and(|granted| granted < called);
         let least = self.shortest(lease, lease.confirmed).saturating_sub(at.nanos) / NANOS_PER_SECOND;
         if settled && lease.grants_open == 0 && lease.renewed < called && left.saturating_add(1) < least as i64 {
-            return Err(fail(at, id, format!("is said to have {left} s left, which should be {least} s at least")));
+            return Err(fail(
+                at,
+                id,
+                format!("was reported to have {left} s left, but it must have at least {least} s"),
+            ));
         }
         Ok(())
     }
@@ -465,21 +482,25 @@ impl Leases {
         let mut keys = keys.to_vec();
         keys.sort_unstable();
         let low = truth.newest_seen_at(self.earlier(called));
-        // Without members' word, the leader may have seen what nobody else has.
+        // Without white-box reports, the leader may have reached a revision that the checker has not seen.
         let high = self.config.white_box.then(|| truth.newest_seen().max(header.revision));
         self.lists.keys.push_back(lists::Keys { lease, keys, low, high });
     }
 
-    /// A member lists all leases it knows of at this revision.
+    /// Checks a `LeaseLeases` response at `revision`.
     fn all(&mut self, at: Moment, called: Moment, revision: Revision, listed: &[LeaseId]) -> Verdict {
         let leases: BTreeSet<LeaseId> = listed.iter().copied().collect();
         for id in &leases {
             let lease = self.leases.get(id).filter(|lease| 0 < lease.grants);
             if lease.is_none() && self.anonymous == 0 {
-                return Err(fail(at, *id, "is listed, but nobody asked for such a lease".to_owned()));
+                return Err(fail(at, *id, "is listed by LeaseLeases, but no client requested this lease".to_owned()));
             }
             if let Some(revoked) = lease.and_then(|lease| lease.revoked_at).filter(|revoked| *revoked < revision) {
-                return Err(fail(at, *id, format!("is listed at {revision}, but was revoked by {revoked}")));
+                return Err(fail(
+                    at,
+                    *id,
+                    format!("is listed by LeaseLeases at {revision}, but it was revoked at {revoked}"),
+                ));
             }
         }
         for (id, lease) in &self.leases {
@@ -489,12 +510,19 @@ impl Leases {
                 return Err(fail(
                     at,
                     *id,
-                    format!("lives and was granted by {}, but is not listed at {revision}", lease.granted_at),
+                    format!(
+                        "was granted at {} and is still alive, but LeaseLeases omits it at {revision}",
+                        lease.granted_at
+                    ),
                 ));
             }
         }
         if leases.len() < listed.len() || leases.contains(&LeaseId::NONE) {
-            return Err(fail(at, LeaseId::NONE, "is listed, or another one twice".to_owned()));
+            return Err(fail(
+                at,
+                LeaseId::NONE,
+                "(an invalid ID) is listed by LeaseLeases, or another lease is listed twice".to_owned(),
+            ));
         }
         self.lists.all.push_back(lists::All { leases, revision });
         Ok(())

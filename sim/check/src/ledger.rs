@@ -1,20 +1,19 @@
-//! The durability ledger: a promise is sent only after its bytes are durable.
+//! Checks durability: a member sends a message only after the state that the message depends on is on disk.
 //!
-//! The simulated disk says what is durable, the network says what leaves. The first promise without its bytes is the
-//! violation; no crash is needed to see it.
+//! The simulated disk reports what has become durable, and the network reports what a member sends. The checker flags
+//! the first message that is sent too early, so it finds the bug without a crash.
 //!
-//! | Promise | Needs on the member's disk |
-//! |---|---|
-//! | append accepted up to `i` | every entry up to `i` as the log has it (or had it in that term, or what a newer leader put in its place), and the term |
-//! | vote granted | term and vote |
-//! | any other message of a term | the term |
-//! | an answer to a client at revision `r`, read or write | on a majority of the voters: the entry that made `r` |
+//! - To acknowledge entries up to index `i`, a member needs the term and every entry up to `i` on its disk. The entries
+//!   may be those now in its log, those that it had in that term, or those with which a newer leader replaced them.
+//! - To grant a vote, it needs the term and the vote on its disk.
+//! - To send any other Raft message, it needs the message's term on its disk.
+//! - To respond to a client at revision `r`, the entry that created `r` must be durable on a quorum. This also applies
+//!   to reads, which must not expose data that could still be lost.
+//! - To commit a configuration change, its entry must be durable on a quorum of the new configuration (both halves of a
+//!   joint one) or of the previous configuration.
 //!
-//! And nobody takes a change of who takes part for committed before it is durable on those who decide about it: a
-//! majority of its own configuration (both halves of a joint one), or of the one before.
-//!
-//! After a start the member must find all that was durable, unless it has reported that its disk corrupted the newest entries. Reads count too: what is not yet durable must not be
-//! shown.
+//! After a restart, a member must recover everything that was durable, unless it has reported that its disk corrupted
+//! the newest entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -24,30 +23,31 @@ use crate::observation::{Applied, Booted, Promise, Stored};
 use crate::tail::{POSITIONS_KEPT, Tail};
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "ledger";
 
-/// One member's log and what its disk holds of it.
+/// One member's Raft log, in memory and on disk.
 #[derive(Clone, Debug, Default)]
 struct Book {
     /// The log in memory.
     placed: Tail<Term>,
     /// The log on the disk.
     durable: Tail<Term>,
-    /// The term of the last forgotten entry of that.
+    /// The term of the last entry that was discarded from the start of `durable`.
     forgotten: Term,
-    /// A durable snapshot or checkpoint stands for everything up to here.
+    /// A durable Raft snapshot or checkpoint covers all entries up to this index.
     snapshot: u64,
-    /// Memory and disk agree up to here.
+    /// The logs in memory and on disk match up to this index.
     agreed: u64,
-    /// The lowest term of an entry that was ever durable at a position.
+    /// For each index, the lowest term of any entry that was durable there.
     lowest: BTreeMap<u64, Term>,
     term: Term,
     /// Durable votes by term.
     votes: BTreeMap<Term, Option<MemberId>>,
-    /// The next start may lack the newest entries.
+    /// Whether the newest entries may be missing after the next start, because the disk corrupted them.
     may_lose_tail: bool,
-    /// Entries that were durable and were lost that way. A leader may still count the member's acknowledgement of them.
+    /// Durable entries that were lost to such corruption. A leader may still count the member's acknowledgement of
+    /// them.
     lost: BTreeSet<(u64, Term)>,
 }
 
@@ -61,25 +61,28 @@ impl Book {
         }
     }
 
-    /// Whether it may say in `term` that it has everything up to `matched`. A newer leader may have replaced entries
-    /// in memory while that was on its way to the disk, or a snapshot may have replaced all of them: what it says of the
-    /// older term is then true of what it had.
+    /// Returns whether the member may acknowledge all entries up to `matched` in `term`.
+    ///
+    /// While the acknowledgement waited for the disk, a newer leader may have replaced entries in memory, or a snapshot
+    /// may have replaced the whole log. The acknowledgement then refers to the entries that the member had in the older
+    /// term.
     fn vouches(&self, term: Term, matched: u64) -> bool {
         let overtaken = self.placed.get(self.placed.last()).is_some_and(|newest| term < newest);
         let swallowed = matched <= self.placed.base();
         let had = |index| self.lowest.get(&index).is_some_and(|lowest| *lowest <= term);
-        // A newer term is on the disk, and an entry of a newer leader. Had the rest been written before that, nobody
-        // could tell the difference now.
+        // A newer term and an entry from a newer leader are on disk. The disk would look the same now if the
+        // acknowledged entries had been written first.
         let replaced = term < self.term && self.placed.get(self.agreed).is_some_and(|durable| term < durable);
         matched <= self.agreed || replaced || ((overtaken || swallowed) && (self.agreed + 1..=matched).all(had))
     }
 
-    /// What is written here comes from a newer leader than all that is forgotten, and so replaces it and what followed.
+    /// Returns whether a write at a discarded index comes from a newer leader than all discarded entries. Such a write
+    /// replaces the entry at that index and all later ones.
     fn replaces_forgotten(&self, index: u64, term: Term) -> bool {
         index <= self.durable.base() && self.forgotten < term
     }
 
-    /// The log on the disk goes on after this entry, and nothing is known of what precedes it.
+    /// Resets the durable log to end with this entry. The entries before it are unknown.
     fn restart_durable(&mut self, index: u64, term: Term) {
         self.durable.restart(index);
         self.forgotten = term;
@@ -92,18 +95,18 @@ impl Book {
     }
 }
 
-/// The oracle.
+/// The durability checker.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     configurations: Configurations,
     books: BTreeMap<MemberId, Book>,
-    /// The entry that made each revision, from revision `2 + shown` on.
+    /// The entry that created each revision, starting at revision `2 + shown`.
     makers: VecDeque<Option<(Index, Term)>>,
-    /// So many revisions are older than what was found safe.
+    /// The number of revisions that were dropped from the front of `makers` because they are known to be durable.
     shown: usize,
-    /// A majority has been seen to hold the log up to here.
+    /// The log is known to have been durable on a quorum up to this index.
     safe: Index,
-    /// Some member has taken its log for committed up to here.
+    /// The highest commit index that any member has reported.
     committed: Index,
 }
 
@@ -112,7 +115,7 @@ fn fail(at: Moment, member: MemberId, message: String) -> Box<Violation> {
 }
 
 impl Ledger {
-    /// For so many voting members at first.
+    /// Creates the checker for a cluster with this many initial voters.
     pub fn new(voters: usize) -> Self {
         let configurations = Configurations::new(Configuration::founded(voters));
         let (safe, committed) = (Index(0), Index(0));
@@ -123,39 +126,40 @@ impl Ledger {
         self.books.entry(member).or_default()
     }
 
-    /// A configuration was put into some member's log.
+    /// Records that a member appended a configuration entry to its log.
     pub fn configured(&mut self, index: Index, term: Term, configuration: Configuration) {
         self.configurations.appended(index, term, configuration);
     }
 
-    /// The member's disk is empty and it comes back as somebody else: what it held is lost, what it promised is void.
-    /// What a majority held until now was decided all the same: it may be shown with a copy less.
+    /// Records that the member lost its disk and returns with a new identity, which has no entries and no votes.
+    /// Entries that were durable on a quorum until now remain committed, and may be returned to clients with one
+    /// replica fewer.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
-        // Nobody may have applied it yet.
+        // An entry can be durable on a quorum before any member has applied it.
         let last = self.books.values().map(|book| book.durable.last()).max().unwrap_or(0);
         let terms = |index| self.books.values().filter_map(move |book| book.durable.get(index));
         let held = |index: &u64| terms(*index).any(|term| self.is_held(Index(*index), term));
         if let Some(index) = (self.safe.0 + 1..=last).rev().find(held) {
             self.safe = Index(index);
         }
-        // What it acknowledged before counts as long as it is asked for.
+        // Acknowledgements from the old identity count as long as a configuration includes it.
         if let Some(book) = self.books.remove(&member) {
             self.books.insert(gone, book);
         }
         self.configurations.replaced(member, gone);
     }
 
-    /// The member has noticed that its disk corrupted the end of its log.
+    /// Records that the member has detected corruption at the end of its WAL.
     pub fn tail_lost(&mut self, member: MemberId) {
         self.book(member).may_lose_tail = true;
     }
 
-    /// What the machine has stored so far belonged to an ID that never became a member.
+    /// Forgets the machine's stored data, which belonged to an ID that never became a member.
     pub fn discarded(&mut self, member: MemberId) {
         self.books.remove(&member);
     }
 
-    /// The member takes its log for committed up to here: were those asked who decide about a change of who takes part?
+    /// Checks that every configuration change up to the member's new commit index is durable on the required quorum.
     pub fn committed(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
         let from = self.committed.0 + 1;
         self.committed = self.committed.max(index);
@@ -166,29 +170,31 @@ impl Ledger {
             let Some((own, before)) = decided_by else { continue };
             let holds = |member| self.holds(member, index, term);
             if !own.is_decided(before, holds) {
-                let message =
-                    format!("commits a change of who takes part at {index} without those who decide about it");
+                let message = format!(
+                    "commits the configuration change at {index}, \
+                     but the entry is not durable on a quorum of the new or the old configuration"
+                );
                 return Err(fail(at, member, message).with([Related::Index(index)]));
             }
         }
         Ok(())
     }
 
-    /// An entry was put into the member's log, in memory.
+    /// Records that the member appended an entry to its log in memory.
     pub fn placed(&mut self, member: MemberId, index: Index, term: Term) {
         let book = self.book(member);
         if index.0 <= book.placed.base() {
-            book.placed.restart(index.0 - 1); // it replaces what was found there at the last start
+            book.placed.restart(index.0 - 1); // The entry replaces one that was recovered at the last start.
         }
         if !book.placed.put(index.0, term) {
-            return; // a hole: the raft oracle says so
+            return; // The entry would leave a gap, which the Raft checker reports.
         }
         book.agreed = book.agreed.min(index.0 - 1);
         book.agree();
         book.placed.forget();
     }
 
-    /// A snapshot replaced the member's log, in memory.
+    /// Records that a Raft snapshot replaced the member's log in memory.
     pub fn snapshot_installed(&mut self, member: MemberId, index: Index) {
         let book = self.book(member);
         book.placed.restart(index.0);
@@ -196,18 +202,26 @@ impl Ledger {
         book.agree();
     }
 
-    /// The member's disk made something durable.
+    /// Checks and records a write that became durable on the member's disk.
     pub fn durable(&mut self, at: Moment, member: MemberId, stored: Stored) -> Verdict {
         let book = self.book(member);
         match stored {
             Stored::HardState { term, vote } => {
                 if term < book.term {
-                    return Err(fail(at, member, format!("overwrites its durable {} with {term}", book.term)));
+                    return Err(fail(
+                        at,
+                        member,
+                        format!("overwrites its durable term {} with the older term {term}", book.term),
+                    ));
                 }
                 if let Some(Some(known)) = book.votes.get(&term)
                     && vote != Some(*known)
                 {
-                    return Err(fail(at, member, format!("overwrites its vote for {known} in {term} with {vote:?}")));
+                    return Err(fail(
+                        at,
+                        member,
+                        format!("overwrites its durable vote for {known} in {term} with {vote:?}"),
+                    ));
                 }
                 book.term = term;
                 book.votes.insert(term, vote);
@@ -219,13 +233,16 @@ impl Ledger {
                     book.lowest.pop_first();
                 }
                 if book.durable.get(index.0) == Some(term) {
-                    return Ok(()); // written again
+                    return Ok(()); // The same entry was written again.
                 }
                 if book.replaces_forgotten(index.0, term) {
                     book.durable.restart(index.0 - 1);
                 }
                 if !book.durable.put(index.0, term) && book.durable.base() < index.0 {
-                    let message = format!("writes {index} behind a durable log that ends at {}", book.durable.last());
+                    let message = format!(
+                        "writes entry {index} to disk, but its durable log ends at index {}",
+                        book.durable.last()
+                    );
                     return Err(fail(at, member, message).with([Related::Index(index)]));
                 }
                 book.agreed = book.agreed.min(index.0.saturating_sub(1)).max(book.durable.base());
@@ -246,7 +263,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// The member applied an entry: which one made a revision?
+    /// Records which entry created a revision, when a member applies that entry.
     pub fn applied(&mut self, applied: &Applied) {
         self.configurations.applied(applied.index, applied.term);
         let Some(place) = self.place(applied.revision) else { return };
@@ -256,14 +273,16 @@ impl Ledger {
         }
     }
 
-    /// A promise leaves the member.
+    /// Checks that the state behind an outgoing message or response is durable.
     pub fn outgoing(&mut self, at: Moment, member: MemberId, promise: Promise) -> Verdict {
         let book = self.books.entry(member).or_default();
         match promise {
             Promise::AppendAccepted { matched, term } => {
                 if !book.vouches(term, matched.0) {
-                    let message =
-                        format!("accepts entries up to {matched}, but only {} are durable", Index(book.agreed));
+                    let message = format!(
+                        "acknowledges entries up to {matched}, but its log is durable only up to {}",
+                        Index(book.agreed)
+                    );
                     return Err(fail(at, member, message).with([Related::Index(matched)]));
                 }
                 durable_term(book, at, member, term)
@@ -273,7 +292,8 @@ impl Ledger {
                 // With a newer term on disk it can never vote in this one again.
                 _ if term < book.term => Ok(()),
                 durable => {
-                    let message = format!("gives its vote of {term} to {to}, but the durable vote is {durable:?}");
+                    let message =
+                        format!("votes for {to} in {term}, but its durable vote for that term is {durable:?}");
                     Err(fail(at, member, message).with([Related::Member(to)]))
                 }
             },
@@ -290,7 +310,7 @@ impl Ledger {
         }
         if self.is_held(index, term) {
             self.safe = index;
-            // Older revisions were made by older entries: they are safe as well, and nobody asks again.
+            // Older revisions come from older entries, so they are durable too and need no further checks.
             self.makers.drain(..place);
             self.shown += place;
             return Ok(());
@@ -298,13 +318,14 @@ impl Ledger {
         let voters = &self.configurations.settled().voters;
         let holders = voters.iter().filter(|member| self.holds(**member, index, term)).count();
         let message = format!(
-            "shows {revision}, but its entry {index} of {term} is durable on {holders} of {} voters only",
+            "returns {revision} to a client, \
+             but the entry that created it ({index} of {term}) is durable on only {holders} of {} voters",
             voters.len()
         );
         Err(fail(at, member, message).with([Related::Revision(revision), Related::Index(index)]))
     }
 
-    /// Where the maker of a revision stands, unless it is known to be safe.
+    /// Returns the revision's position in `makers`, or `None` if it is already known to be durable.
     fn place(&self, revision: Revision) -> Option<usize> {
         usize::try_from(revision.0 - 2).ok()?.checked_sub(self.shown)
     }
@@ -313,23 +334,30 @@ impl Ledger {
         self.books.get(&member).is_some_and(|book| book.holds(index.0, term))
     }
 
-    /// A majority has the entry on disk.
+    /// Returns whether the entry is durable on a quorum.
     fn is_held(&self, index: Index, term: Term) -> bool {
         let holds = |member| self.holds(member, index, term);
         self.configurations.of(index).any(|configuration| configuration.is_quorum(holds))
     }
 
-    /// The member's process starts: it must find what was durable.
+    /// Checks that a starting member has recovered everything that was durable.
     pub fn booted(&mut self, at: Moment, member: MemberId, found: Booted) -> Verdict {
         let book = self.book(member);
         if found.term < book.term {
-            return Err(fail(at, member, format!("starts in {}, but {} was durable", found.term, book.term)));
+            return Err(fail(
+                at,
+                member,
+                format!("restarts in term {}, but term {} was durable", found.term, book.term),
+            ));
         }
         if found.term == book.term
             && let Some(Some(vote)) = book.votes.get(&book.term)
             && found.vote != Some(*vote)
         {
-            let message = format!("starts with the vote {:?} in {}, but {vote} was durable", found.vote, found.term);
+            let message = format!(
+                "restarts with the vote {:?} in {}, but its vote for {vote} was durable",
+                found.vote, found.term
+            );
             return Err(fail(at, member, message));
         }
         let (end, end_term) = (found.last_index.0, found.last_term);
@@ -341,29 +369,32 @@ impl Ledger {
             book.agreed = end;
         }
         if book.durable.get(end).is_some_and(|durable| durable != end_term) && book.placed.get(end) == Some(end_term) {
-            // What it wrote over durable entries survived, although nobody saw it synced.
+            // A write that replaced durable entries survived the crash, although it was never reported as synced.
             let _ = book.durable.put(end, end_term);
         }
         if book.placed.base() == end && book.durable.get(end).is_some_and(|durable| durable != end_term) {
-            // The checkpoint of a snapshot was stored, and power lost before the log said so: the log stands for nothing.
+            // The snapshot's checkpoint was stored, but power was lost before the WAL recorded the snapshot. The old
+            // log is obsolete.
             book.restart_durable(end, end_term);
         }
         let (last, durable) = (found.last_index.0, Index(book.durable.last()));
         if last < durable.0 {
-            let message = format!("starts with a log up to {}, but {durable} was durable", found.last_index);
+            let message =
+                format!("restarts with a log that ends at {}, but entry {durable} was durable", found.last_index);
             return Err(fail(at, member, message).with([Related::Index(durable)]));
         }
         if let Some(durable) = book.durable.get(found.last_index.0)
             && durable != found.last_term
         {
             let message = format!(
-                "starts with {} of {} at the end of its log, but {durable} was durable there",
+                "restarts with entry {} of {} at the end of its log, \
+                 but an entry of {durable} was durable at that index",
                 found.last_index, found.last_term
             );
             return Err(fail(at, member, message).with([Related::Index(found.last_index)]));
         }
-        // From here on memory is what was found. A known entry at its end fixes all before it; with another entry there,
-        // or none, what it found survived by luck: it wrote over it, or was writing it, when the power went.
+        // The log in memory is now the recovered log. If it ends with a known entry, that entry determines all earlier
+        // ones. Otherwise the last entry survived by chance: it was being written or overwritten when power was lost.
         let known = book.placed.base() == last || book.placed.get(last) == Some(found.last_term);
         if known {
             book.placed.truncate(last);
@@ -381,5 +412,5 @@ fn durable_term(book: &Book, at: Moment, member: MemberId, term: Term) -> Verdic
     if term <= book.term {
         return Ok(());
     }
-    Err(fail(at, member, format!("speaks in {term}, but only {} is durable", book.term)))
+    Err(fail(at, member, format!("sends a message in {term}, but its durable term is {}", book.term)))
 }

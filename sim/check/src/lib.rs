@@ -1,28 +1,32 @@
-//! Oracles: what a run of the cluster must never show, checked while it goes on.
+//! Checkers that verify the safety and liveness of a cluster while a test run is in progress.
 //!
-//! The simulator reports everything that happens as [`Observation`]s, in the order of simulated time; [`Oracles`]
-//! answers with [`Violation`]s. Clients' operations are judged by their answers alone ([`linearizable`], [`watch`],
-//! [`lease`], [`availability`], [`headers`], [`hash_kv`]); members are judged by what they do inside ([`raft`], [`state_hash`], [`ledger`]).
-//! The second kind is the *white box*; it can be switched off, and then only what a client can see counts.
+//! The simulator reports every event as an [`Observation`], in the order of simulated time. [`Oracles`] passes the
+//! observations to the checkers and collects their [`Violation`]s. (In identifiers, *oracle* means checker.)
 //!
-//! Everything here is pure: no clock, no chance, no I/O, no hashing with random state. Equal observations give equal
-//! verdicts. Memory grows with the writes that nothing has compacted, about 200 bytes each; nothing else makes it grow.
+//! *Black-box* observations are those that clients and the test environment can make, such as requests and responses.
+//! *White-box* observations are reports from inside a member, on which [`raft`], [`state_hash`] and [`ledger`] depend.
+//! White-box checking can be switched off with [`Config::black_box_only`].
 //!
-//! | Module | Promise it guards |
+//! The crate is deterministic. It uses no clock, randomness, I/O or randomly seeded hashing, so the same observations
+//! always give the same result. Memory use is dominated by the writes that have not been compacted, about 200 bytes
+//! each.
+//!
+//! | Module | Property that it checks |
 //! |---|---|
-//! | [`linearizable`] | strict serializability in the order the revisions give |
-//! | [`watch`] | ordered, unique, atomic, reliable, resumable, bookmarkable, and live |
-//! | [`lease`] | neither early nor late, keys go with it |
-//! | [`access`] | users get what they were allowed at that revision, and no less |
-//! | [`backup`] | a restored cluster holds what the old one held |
-//! | [`raft`] | one leader per term, log matching, committed stays committed |
-//! | [`state_hash`] | equal state at equal applied index |
-//! | [`headers`] | a member signs with its own id, and its term never goes back |
-//! | [`hash_kv`] | equal HashKV of equal histories |
-//! | [`ledger`] | a promise is sent only after its bytes are durable |
-//! | [`availability`] | a healed majority serves again, soon |
-//! | [`configurations`] | (who votes, for the others) |
-//! | [`wgl`] | a general search that cross-checks [`linearizable`] in tests |
+//! | [`linearizable`] | Operations are strictly serializable, in revision order. |
+//! | [`watch`] | Watches are ordered, unique, atomic, reliable, resumable, bookmarkable and live. |
+//! | [`lease`] | A lease expires neither early nor late, and its keys are deleted with it. |
+//! | [`access`] | A request succeeds or is denied according to the user's permissions at that revision. |
+//! | [`backup`] | A cluster restored from a backup has the same data as the original. |
+//! | [`raft`] | Raft's safety properties hold, such as election safety, log matching and leader completeness. |
+//! | [`state_hash`] | All members have the same state at the same applied index. |
+//! | [`headers`] | Response headers carry the member's own ID and a term that does not decrease. |
+//! | [`hash_kv`] | All members return the same HashKV result for the same revision history. |
+//! | [`ledger`] | A member sends a vote, acknowledgement or response only after the state behind it is durable. |
+//! | [`availability`] | The cluster serves requests again within a bounded time after all faults are healed. |
+//!
+//! [`configurations`] tracks cluster membership for the checkers that need it. [`wgl`] is a general linearizability
+//! checker against which the tests cross-check [`linearizable`].
 
 pub mod access;
 pub mod availability;

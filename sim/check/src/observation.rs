@@ -1,62 +1,65 @@
-//! Everything the simulator reports: the closed list.
+//! All events that the simulator reports to the checkers.
 //!
-//! Observations come in the order of their moments. The first group is what clients and the environment see; the
-//! second is the white box, and is ignored in black-box mode. Reports of the white box are made *at the point where
-//! the thing happens*, before anything that follows from it leaves the member: `Applied` before the answer,
-//! `Durable` when the disk really made the bytes durable, `Promised` when the message leaves.
+//! Observations arrive in time order. Black-box observations are those that clients and the test environment can make.
+//! White-box observations come from inside a member and are ignored in black-box mode.
+//!
+//! A white-box event must be reported *at the moment it happens*, before any of its consequences leave the member:
+//! `Applied` before the response is sent, `Durable` when the disk has actually made the data durable, and `Promised`
+//! when the message is sent.
 
 use crate::configurations::Configuration;
 use crate::history::*;
 use crate::ids::*;
 use crate::model::Write;
 
-/// Why a revision or an entry came to be, as far as the reporter knows.
+/// The origin of an entry or revision, as far as the reporting member knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cause {
-    /// Not known; the writes tell.
+    /// The origin is unknown. The checker infers it from the writes.
     #[default]
     Unknown,
     /// This client operation.
     Operation(OpId),
-    /// A lease ended, by a client's wish or by the server's.
+    /// A lease was revoked by a client or expired.
     LeaseRevoked(LeaseId),
 }
 
 /// One entry applied by one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// The entry's position.
+    /// The entry's log index.
     pub index: Index,
     /// The entry's term.
     pub term: Term,
     /// The store's revision afterwards.
     pub revision: Revision,
-    /// Hash of the whole state afterwards.
+    /// The hash of the member's whole state afterwards.
     pub hash: Option<u64>,
-    /// Who asked for it.
+    /// The origin of the entry.
     pub cause: Cause,
-    /// What it changed, in order; `None`: not reported. Needed once per revision at most, from any member.
+    /// The entry's writes in order, or `None` if they are not reported. One report per revision, from any member, is
+    /// enough.
     pub writes: Option<Vec<Write>>,
 }
 
-/// What lies on a disk.
+/// Raft state that a member has written to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stored {
     /// Term and vote.
     HardState {
         /// The newest term seen.
         term: Term,
-        /// Whom the member voted for in it.
+        /// The candidate that the member voted for in that term.
         vote: Option<MemberId>,
     },
-    /// One log entry. A different term at a durable position replaces it and all that follows.
+    /// One log entry. If a durable entry at this index has a different term, it and all later entries are replaced.
     Entry {
-        /// Its position.
+        /// The entry's log index.
         index: Index,
-        /// Its term.
+        /// The entry's term.
         term: Term,
     },
-    /// A snapshot that stands for every entry up to `index`.
+    /// A snapshot that covers every entry up to `index`.
     Snapshot {
         /// The last entry it contains.
         index: Index,
@@ -65,87 +68,89 @@ pub enum Stored {
     },
 }
 
-/// What a member tells others, and must be able to keep after a power loss.
+/// An outgoing message that requires durability: what it states must still be true after a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promise {
-    /// "I have every entry up to `matched`", said in `term`.
+    /// An acknowledgement that the member has every entry up to `matched`.
     AppendAccepted {
-        /// The last entry it vouches for.
+        /// The last acknowledged entry.
         matched: Index,
         /// The message's term.
         term: Term,
     },
-    /// "You have my vote in `term`." A candidate's vote for itself counts when its requests leave.
+    /// A vote. A candidate's vote for itself counts when it sends its vote requests.
     VoteGranted {
         /// The message's term.
         term: Term,
-        /// Who got it.
+        /// The candidate that receives the vote.
         to: MemberId,
     },
-    /// Any other message of this term (pre-votes excepted: they promise nothing).
+    /// Any other Raft message. Pre-vote messages are excluded, because they need no durable state.
     Message {
         /// The message's term.
         term: Term,
     },
-    /// An answer to a client, read or write, that shows this revision.
+    /// A response to a client's read or write.
     Answer {
         /// The revision of its header.
         revision: Revision,
     },
 }
 
-/// What a member finds on its disk when it starts.
+/// The Raft state that a member recovers from its disk when it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Booted {
     /// Its term.
     pub term: Term,
     /// Its vote in that term.
     pub vote: Option<MemberId>,
-    /// The end of its log.
+    /// The index of its last log entry.
     pub last_index: Index,
-    /// The term there.
+    /// The term of that entry.
     pub last_term: Term,
 }
 
-/// Something happened.
+/// An event in a run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Observation {
     /// A client sends a request to a member.
     Call {
         /// The operation.
         op: OpId,
-        /// Who.
+        /// The client that sends the request.
         client: ClientId,
-        /// To whom.
+        /// The member that it is sent to.
         member: MemberId,
-        /// What.
+        /// The request.
         request: Request,
     },
-    /// The client learns how it ended, or gives up.
+    /// The client receives a response or gives up.
     Return {
         /// The operation.
         op: OpId,
-        /// How it ended.
+        /// The outcome.
         outcome: Outcome,
     },
-    /// A client asks for a watch.
+    /// A client sends a request to create a watch.
     WatchOpen {
         /// The watch.
         watch: WatchKey,
-        /// On this stream.
+        /// The stream on which the request is sent.
         stream: StreamId,
-        /// To this member.
+        /// The member that it is sent to.
         member: MemberId,
-        /// What.
+        /// The request.
         request: WatchRequest,
-        /// The watch it continues, which has ended; none after a cancel for compaction, which loses history.
+        /// The ended watch that this one resumes. It is `None` after a cancellation due to compaction, because events
+        /// may have been lost.
         resumes: Option<WatchKey>,
     },
-    /// The server says `created` (and does not refuse in the same breath: that is [`Observation::WatchCanceled`]).
+    /// The server responds with `created`. A response that also sets `canceled` is reported as
+    /// [`Observation::WatchCanceled`] instead.
     WatchCreated {
         /// The watch.
         watch: WatchKey,
-        /// The id the server gave it.
+        /// The ID that the server assigned to the watch.
         watch_id: i64,
         /// The header.
         header: Header,
@@ -158,16 +163,16 @@ pub enum Observation {
         header: Header,
         /// The events.
         events: Vec<Event>,
-        /// More of this response follows.
+        /// Whether more fragments of this response follow.
         fragment: bool,
     },
-    /// A bookmark arrives.
+    /// A progress notification arrives.
     WatchProgress {
         /// The stream.
         stream: StreamId,
-        /// The watch; `None` for all of the stream (`watch_id` -1).
+        /// The watch, or `None` for all watches of the stream (`watch_id` -1).
         watch: Option<WatchKey>,
-        /// The header; its revision is the bookmark.
+        /// The header. All events up to its revision have been delivered.
         header: Header,
     },
     /// The client asks the server to cancel the watch.
@@ -175,13 +180,13 @@ pub enum Observation {
         /// The watch.
         watch: WatchKey,
     },
-    /// The server says `canceled`.
+    /// The server responds with `canceled`.
     WatchCanceled {
         /// The watch.
         watch: WatchKey,
-        /// Not 0: history below this is gone.
+        /// The compact revision if the watch was cancelled due to compaction, otherwise 0.
         compact_revision: Revision,
-        /// The server's words.
+        /// The server's `cancel_reason`.
         reason: String,
     },
     /// The stream of this watch ended, or the client dropped it.
@@ -189,38 +194,39 @@ pub enum Observation {
         /// The watch.
         watch: WatchKey,
     },
-    /// Something comes on a stream of watches for a watch that its client never had.
+    /// A response arrives on a watch stream for a watch that the client never opened.
     WatchStray {
         /// The stream.
         stream: StreamId,
-        /// Whose it is.
+        /// The member that serves the stream.
         member: MemberId,
-        /// What the server calls the watch.
+        /// The watch ID in the response.
         watch_id: i64,
-        /// What came.
+        /// The kind of response.
         what: &'static str,
     },
-    /// Something about users.
+    /// An authentication or authorization event.
     Users(Box<crate::access::Told>),
     /// A backup was restored into a new cluster.
     Restored {
-        /// Who gave it.
+        /// The member from which the backup was taken.
         member: MemberId,
-        /// What the new cluster shows, or why there is none.
+        /// The data of the new cluster, or the reason why the restore failed.
         found: Result<Vec<crate::backup::Shown>, String>,
     },
-    /// A fault begins: nothing is promised about progress until [`Observation::Calm`].
+    /// A fault begins. Liveness is not checked until the next [`Observation::Calm`].
     Disturbed,
-    /// All faults are healed: every running member can reach every other, and a majority runs.
+    /// All faults are healed: a quorum is running, and every running member can reach every other.
     Calm,
-    /// A member's process starts, having read its disk.
+    /// A member's process has started and read its disk.
     Booted {
         /// The member.
         member: MemberId,
-        /// What it found.
+        /// The state that it recovered.
         found: Booted,
     },
-    /// A member's process is asked to end: nobody counts on it any more, but it may lead until it has handed that over.
+    /// A member begins a graceful shutdown. It is no longer expected to serve, but it may remain the leader until it
+    /// has transferred leadership.
     Stopping {
         /// The member.
         member: MemberId,
@@ -231,64 +237,65 @@ pub enum Observation {
         member: MemberId,
     },
 
-    /// White box: the member's term grew; reported before anything the new term brings.
+    /// White-box: the member's term increased. This is reported before any other event of the new term.
     Term {
         /// The member.
         member: MemberId,
         /// Its term now.
         term: Term,
     },
-    /// White box: the member won an election.
+    /// White-box: the member won an election.
     Elected {
         /// The member.
         member: MemberId,
-        /// The term it leads.
+        /// The term in which it is the leader.
         term: Term,
     },
-    /// White box: the member no longer leads.
+    /// White-box: the member is no longer the leader.
     SteppedDown {
         /// The member.
         member: MemberId,
     },
-    /// White box: an entry was put into the member's log, in memory; one at an old position replaces the tail.
+    /// White-box: the member appended an entry to its log in memory. An entry at an existing index replaces the entry
+    /// there and all later ones.
     Appended {
         /// The member.
         member: MemberId,
-        /// Its position.
+        /// The entry's log index.
         index: Index,
-        /// Its term.
+        /// The entry's term.
         term: Term,
         /// A hash of its payload.
         payload: u64,
     },
-    /// White box: an entry with a configuration was put into some member's log.
+    /// White-box: a member appended a configuration entry to its log.
     Configured {
-        /// Its position.
+        /// The entry's log index.
         index: Index,
-        /// Its term.
+        /// The entry's term.
         term: Term,
-        /// Who takes part from there on.
+        /// The configuration that takes effect with this entry.
         configuration: Configuration,
     },
-    /// White box: a member that lost its disk has come back under a new identity, which is told apart from the old one
-    /// by nothing but this. What it promised before does not bind it.
+    /// White-box: a member that lost its disk has returned with a new identity. Later observations use the same
+    /// [`MemberId`], but the member is not bound by its earlier votes and acknowledgements.
     Replaced {
         /// The member.
         member: MemberId,
     },
-    /// White box: the member's disk has corrupted the end of its log, and the member has noticed. Its next start may lack entries
-    /// that were durable, but neither its term nor its vote.
+    /// White-box: the member has detected corruption at the end of its WAL. After its next start it may lack entries
+    /// that were durable, but it must still have its term and vote.
     TailLost {
         /// The member.
         member: MemberId,
     },
-    /// White box: the machine's data directory was removed because it belonged to an ID that never became a member. The
+    /// White-box: the machine's data directory was removed because it belonged to an ID that never became a member. The
     /// machine has already been added again, which [`Observation::Replaced`] has reported.
     Discarded {
         /// The member.
         member: MemberId,
     },
-    /// White box: a snapshot replaced the member's log; its state follows ([`Observation::StateReplaced`]).
+    /// White-box: a Raft snapshot replaced the member's log. [`Observation::StateReplaced`] follows.
     SnapshotInstalled {
         /// The member.
         member: MemberId,
@@ -297,87 +304,87 @@ pub enum Observation {
         /// That entry's term.
         term: Term,
     },
-    /// White box: a snapshot's state took the place of the member's.
+    /// White-box: the state in a Raft snapshot replaced the member's state.
     StateReplaced {
         /// The member.
         member: MemberId,
         /// The last entry it contains.
         index: Index,
     },
-    /// White box: a member has come to its state by something else than applying entries: it was read from the disk, or sent.
+    /// White-box: the member loaded its state from disk or from a Raft snapshot, instead of applying entries.
     StateFound {
         /// The member.
         member: MemberId,
-        /// The last entry in it.
+        /// The last entry that the state includes.
         index: Index,
         /// Its revision.
         revision: Revision,
         /// Its hash.
         hash: u64,
     },
-    /// The member is about to propose a compaction that no client asked for. Clients see what comes of it, so they cannot be
-    /// judged without.
+    /// The member is about to propose an auto-compaction. This is also reported in black-box mode, because clients see
+    /// the effects and their results cannot be checked without it.
     Compacting {
         /// The member.
         member: MemberId,
-        /// History before this goes.
+        /// The new compact revision.
         revision: Revision,
-        /// By the member's clock, all of it is at least this old.
+        /// The minimum age of the compacted history, by the member's clock.
         age_nanos: u64,
     },
-    /// White box: the member, as leader, was asked to renew a lease.
+    /// White-box: the member, as leader, received a keep-alive.
     RenewalAsked {
         /// The member.
         member: MemberId,
         /// The lease.
         lease: LeaseId,
     },
-    /// White box: it has answered, or nobody waits for that any more.
+    /// White-box: the keep-alive has completed or was abandoned.
     RenewalAnswered {
         /// The member.
         member: MemberId,
         /// The lease.
         lease: LeaseId,
     },
-    /// White box: the member, as leader, takes a lease for expired.
+    /// White-box: the member, as leader, declares a lease expired.
     LeaseExpired {
         /// The member.
         member: MemberId,
         /// The lease.
         lease: LeaseId,
     },
-    /// White box: the member's commit index grew.
+    /// White-box: the member's commit index increased.
     Committed {
         /// The member.
         member: MemberId,
         /// Its commit index now.
         index: Index,
     },
-    /// White box: the member applied an entry, an empty one included.
+    /// White-box: the member applied an entry. Empty entries are reported too.
     Applied {
         /// The member.
         member: MemberId,
-        /// What and with which result.
+        /// The entry and its result.
         applied: Applied,
     },
-    /// White box: the member's disk made this durable.
+    /// White-box: a write became durable on the member's disk.
     Durable {
         /// The member.
         member: MemberId,
-        /// What.
+        /// The data that was written.
         stored: Stored,
     },
-    /// White box: a promise leaves the member.
+    /// White-box: the member sends a message that requires durability.
     Promised {
         /// The member.
         member: MemberId,
-        /// The promise.
+        /// The message.
         promise: Promise,
     },
 }
 
 impl Observation {
-    /// Whether a client or the environment can see it.
+    /// Returns whether the observation is used in black-box mode.
     pub fn is_black_box(&self) -> bool {
         use Observation::*;
         !matches!(

@@ -1,11 +1,16 @@
-//! Raft's invariants, from what members report about themselves.
+//! Checks Raft's safety properties, using the events that members report about themselves.
 //!
-//! One leader per term, and a voter; a member votes once per term, across restarts; terms, commit and applied never go back within
-//! a process life; two logs that agree at a position agree before it (an entry fixes its predecessor's term); what is
-//! committed anywhere stays, and every later leader has it; nobody gives up what it has acknowledged to the leader of
-//! its current term. A leader moves the commit index to entries of its own term only (Raft paper, 5.4.2), and changes who
-//! takes part only when an entry of its term and the configuration before are committed. Everything is checked at the
-//! report that breaks it, though nobody may ever lose anything by it.
+//! - Election safety: each term has at most one leader, and the leader is a voter.
+//! - A member votes for at most one candidate per term, even across restarts.
+//! - The term, the commit index and the applied index never decrease within a process incarnation.
+//! - Log matching: entries with the same index and term have the same payload and follow entries of the same term.
+//! - Leader completeness: a committed entry is never replaced, and every later leader has it.
+//! - A member never overwrites an entry that it has acknowledged to the leader of its current term.
+//! - A leader advances the commit index only to entries of its own term (Raft paper, section 5.4.2).
+//! - A leader changes the configuration only after an entry of its own term and the previous configuration are
+//!   committed.
+//!
+//! A violation is reported at the event that breaks a rule, even if it would never have led to data loss.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,25 +20,25 @@ use crate::observation::{Booted, Promise};
 use crate::tail::{POSITIONS_KEPT, Tail};
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "raft";
 
 type Slot = (Term, u64);
 
-/// One process life of a member, and its log.
+/// A member's Raft log and the state of its current process incarnation.
 #[derive(Clone, Debug, Default)]
 struct Life {
     term: Term,
     log: Tail<Slot>,
-    /// Term of the last position the log has forgotten.
+    /// The term of the last entry that was discarded from the start of `log`.
     base_term: Term,
     commit: Index,
     applied: Option<Index>,
-    /// The furthest acknowledgement, and the term it was given in.
+    /// The highest index that the member has acknowledged, and the term in which it did so.
     acked: (Term, Index),
-    /// The term it leads.
+    /// The term in which the member is the leader, if it is.
     leads: Option<Term>,
-    /// The configurations it made as a leader, until it is certain what it had committed then.
+    /// The indexes of configuration changes that it appended as leader and that `Raft::changes` has not checked yet.
     made: Vec<Index>,
 }
 
@@ -43,21 +48,21 @@ impl Life {
     }
 }
 
-/// The oracle.
+/// The Raft checker.
 #[derive(Clone, Debug)]
 pub struct Raft {
     configurations: Configurations,
     members: BTreeMap<MemberId, Life>,
     leaders: BTreeMap<Term, MemberId>,
     votes: BTreeMap<(MemberId, Term), MemberId>,
-    /// Per position the entries ever seen there: term, payload, predecessor's term if known. The newest
-    /// [`POSITIONS_KEPT`] of them, after `entries_base`.
+    /// Every entry seen at each index, as its term, its payload hash and the previous entry's term, if known. Covers
+    /// the newest [`POSITIONS_KEPT`] indexes, starting after `entries_base`.
     entries: VecDeque<Vec<(Term, u64, Option<Term>)>>,
     entries_base: u64,
     committed: Tail<Slot>,
-    /// What was committed up to here is forgotten.
+    /// Committed entries up to this index have been discarded.
     settled: u64,
-    /// Where entries with configurations were ever seen.
+    /// The index and term of every configuration entry seen so far.
     configured: BTreeSet<(Index, Term)>,
 }
 
@@ -66,7 +71,7 @@ fn fail(at: Moment, member: MemberId, message: String) -> Box<Violation> {
 }
 
 impl Raft {
-    /// For so many voting members at first.
+    /// Creates the checker for a cluster with this many initial voters.
     pub fn new(voters: usize) -> Raft {
         Raft {
             configurations: Configurations::new(Configuration::founded(voters)),
@@ -81,10 +86,10 @@ impl Raft {
         }
     }
 
-    /// A configuration was put into some member's log.
+    /// Records that a member appended a configuration entry to its log.
     pub fn configured(&mut self, index: Index, term: Term, configuration: Configuration) {
         self.configurations.appended(index, term, configuration);
-        // Whoever leads the term reports it first.
+        // The leader of the term is the first to report the entry.
         if self.configured.insert((index, term))
             && let Some(life) = self.leaders.get(&term).and_then(|leader| self.members.get_mut(leader))
             && life.leads == Some(term)
@@ -93,41 +98,46 @@ impl Raft {
         }
     }
 
-    /// The member no longer leads.
+    /// Records that the member is no longer the leader.
     pub fn stepped_down(&mut self, member: MemberId) {
         let life = self.life(member);
         life.leads = None;
         life.made.clear();
     }
 
-    /// Whether it was time for the changes the member made as a leader. Asked when it next says something: it reports
-    /// what it appends before what it commits at the same time.
+    /// Checks that the leader was allowed to make its recent configuration changes. This is deferred until the leader
+    /// next sends a message, because a member reports appended entries before a commit index that advanced in the same
+    /// step.
     fn changes(&mut self, at: Moment, member: MemberId) -> Verdict {
         let Some(life) = self.members.get_mut(&member) else { return Ok(()) };
         let Some(leads) = life.leads else { return Ok(()) };
         for index in std::mem::take(&mut life.made) {
             let fail = |message| Err(fail(at, member, message).with([Related::Index(index)]));
             if life.term_at(life.commit.0) != Some(leads) {
-                return fail(format!("changes the configuration at {index} before an entry of {leads} is committed"));
+                return fail(format!(
+                    "changes the configuration at {index} before an entry of its own term {leads} is committed"
+                ));
             }
             let mut before = self.configured.range(..(index, Term(0))).rev();
             let before = before.find(|(place, term)| life.log.get(place.0).is_some_and(|(has, _)| has == *term));
             if let Some((before, _)) = before
                 && life.commit < *before
             {
-                return fail(format!("changes the configuration at {index} before the one at {before} is committed"));
+                return fail(format!(
+                    "changes the configuration at {index} before the previous change at {before} is committed"
+                ));
             }
         }
         Ok(())
     }
 
-    /// The member's disk is empty and it comes back as somebody else; the old one is `gone`.
+    /// Records that the member lost its disk and returns with a new identity. `gone` stands for the old identity.
     pub fn replaced(&mut self, member: MemberId, gone: MemberId) {
         self.configurations.replaced(member, gone);
         self.discarded(member);
     }
 
-    /// What the machine has stored so far belonged to another ID.
+    /// Forgets the member's log and votes, which belonged to a different member ID.
     pub fn discarded(&mut self, member: MemberId) {
         self.members.remove(&member);
         self.votes.retain(|(voter, _), _| *voter != member);
@@ -137,7 +147,7 @@ impl Raft {
         self.members.entry(member).or_default()
     }
 
-    /// The member's process starts.
+    /// Records that the member's process started and recovered `found` from its disk.
     pub fn booted(&mut self, member: MemberId, found: Booted) {
         let life = self.life(member);
         let last = found.last_index.0;
@@ -149,8 +159,8 @@ impl Raft {
             if let Some(term) = life.term_at(last)
                 && term != found.last_term
             {
-                // What it wrote there last was lost with the power, and what that was to replace is back. Whether it
-                // had been promised is for the ledger to say.
+                // A power loss undid the last write at this index, and the entry that it was replacing is back. The
+                // durability checker verifies that the lost entry had not been acknowledged.
                 life.log.restart(last);
                 life.base_term = found.last_term;
             }
@@ -162,29 +172,30 @@ impl Raft {
         (life.leads, life.made) = (None, Vec::new());
     }
 
-    /// The member's term grew.
+    /// Checks a change of the member's term.
     pub fn term(&mut self, at: Moment, member: MemberId, term: Term) -> Verdict {
         let life = self.life(member);
         if term < life.term {
-            return Err(fail(at, member, format!("went back from {} to {term}", life.term)));
+            return Err(fail(at, member, format!("decreases its term from {} to {term}", life.term)));
         }
         life.term = term;
         life.leads = life.leads.filter(|leads| *leads == term);
         Ok(())
     }
 
-    /// The member won an election.
+    /// Checks that the member was allowed to win an election.
     pub fn elected(&mut self, at: Moment, member: MemberId, term: Term) -> Verdict {
         if let Some(other) = self.leaders.insert(term, member)
             && other != member
         {
-            let message = format!("leads {term}, which {other} leads");
+            let message = format!("is elected leader in {term}, but {other} was already elected in that term");
             return Err(fail(at, member, message).with([Related::Member(other)]));
         }
-        // Who does not know that its removal is committed, as after a restart, may still campaign (dissertation 4.2.2).
+        // A member that does not know that its removal is committed, for example after a restart, may still campaign
+        // (Raft dissertation, section 4.2.2).
         let undecided = Index(self.life(member).commit.0 + 1);
         if !self.configurations.of(undecided).any(|configuration| configuration.is_voter(member)) {
-            return Err(fail(at, member, format!("leads {term} without being a voter")));
+            return Err(fail(at, member, format!("is elected leader in {term}, but it is not a voter")));
         }
         let top = self.committed.last();
         let committed = self.committed.get(top);
@@ -197,35 +208,40 @@ impl Raft {
             && life.term_at(top) != Some(committed_term)
         {
             let has = life.term_at(top);
-            let message =
-                format!("leads {term} without the committed {} of {committed_term}: it has {has:?}", Index(top));
+            let message = format!(
+                "is elected leader in {term}, \
+                 but its log lacks the committed entry {} of {committed_term} (its term at that index: {has:?})",
+                Index(top)
+            );
             return Err(fail(at, member, message).with([Related::Index(Index(top))]));
         }
         Ok(())
     }
 
-    /// The member puts an entry into its log.
+    /// Checks an entry that the member appended to its log.
     pub fn appended(&mut self, at: Moment, member: MemberId, index: Index, term: Term, payload: u64) -> Verdict {
         let life = self.members.entry(member).or_default();
         let related = [Related::Index(index)];
         if index <= life.commit {
-            let message = format!("rewrites {index}, which it knows to be committed (up to {})", life.commit);
+            let message = format!("overwrites entry {index}, but its commit index is {}", life.commit);
             return Err(fail(at, member, message).with(related));
         }
         if index <= life.acked.1 && life.acked.0 == life.term && index.0 <= life.log.last() {
-            let message =
-                format!("rewrites {index}, although it acknowledged up to {} in {}", life.acked.1, life.acked.0);
+            let message = format!(
+                "overwrites entry {index}, but it acknowledged entries up to {} in its current term {}",
+                life.acked.1, life.acked.0
+            );
             return Err(fail(at, member, message).with(related));
         }
         if index.0 <= life.log.base() {
-            // What was found there at the last start is replaced; what lies before it is not known.
+            // The entry replaces one that was recovered at the last start. The entries before it are unknown.
             life.log.restart(index.0);
             life.base_term = term;
             return Ok(());
         }
         let before = life.term_at(index.0 - 1);
         if !life.log.put(index.0, (term, payload)) {
-            let message = format!("appends {index} behind a log that ends at {}", life.log.last());
+            let message = format!("appends entry {index}, but its log ends at index {}", life.log.last());
             return Err(fail(at, member, message).with(related));
         }
         if let Some((term, _)) = life.log.forget() {
@@ -246,30 +262,38 @@ impl Raft {
             return Ok(());
         };
         if known.1 != payload {
-            let message = format!("holds another entry at {index} of {term} than others do");
+            let message = format!(
+                "appends entry {index} of {term}, \
+                 but an entry with that index and term was seen with a different payload"
+            );
             return Err(fail(at, member, message).with(related));
         }
         if let (Some(before), Some(other)) = (before, known.2)
             && before != other
         {
-            let message = format!("agrees with others at {index} of {term} but has {before} before it, not {other}");
+            let message = format!(
+                "appends entry {index} of {term} after an entry of {before}, \
+                 but in another log it follows an entry of {other}"
+            );
             return Err(fail(at, member, message).with(related));
         }
         known.2 = known.2.or(before);
         Ok(())
     }
 
-    /// A snapshot replaced the member's log.
+    /// Checks a Raft snapshot that replaced the member's log.
     pub fn snapshot_installed(&mut self, at: Moment, member: MemberId, index: Index, term: Term) -> Verdict {
         if let Some((committed, _)) = self.committed.get(index.0)
             && committed != term
         {
-            let message = format!("installs a snapshot at {index} of {term}, but {committed} is committed there");
+            let message = format!(
+                "installs a snapshot at {index} of {term}, but the committed entry at that index is of {committed}"
+            );
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
         let life = self.life(member);
         if index < life.commit {
-            let message = format!("installs a snapshot at {index}, behind its commit index {}", life.commit);
+            let message = format!("installs a snapshot at {index}, but its commit index is already {}", life.commit);
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
         life.log.restart(index.0);
@@ -278,47 +302,57 @@ impl Raft {
         Ok(())
     }
 
-    /// A snapshot's state took the place of the member's. What was committed before the snapshot came may have been
-    /// applied in between.
+    /// Checks that a Raft snapshot replaced the member's state with one that is not older. The member may have applied
+    /// earlier committed entries between receiving the snapshot and this point.
     pub fn state_replaced(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
         let life = self.life(member);
         if let Some(applied) = life.applied.filter(|applied| index < *applied) {
-            let message = format!("replaces its state at {applied} by an older one at {index}");
+            let message = format!(
+                "has applied entries up to {applied}, but it replaces its state with an older snapshot at {index}"
+            );
             return Err(fail(at, member, message).with([Related::Index(index)]));
         }
         life.applied = Some(index);
         Ok(())
     }
 
-    /// The member's commit index grew.
+    /// Checks a change of the member's commit index.
     pub fn committed(&mut self, at: Moment, member: MemberId, index: Index) -> Verdict {
         let life = self.members.entry(member).or_default();
         let related = [Related::Index(index)];
         if index < life.commit {
-            let message = format!("takes its commit index back from {} to {index}", life.commit);
+            let message = format!("decreases its commit index from {} to {index}", life.commit);
             return Err(fail(at, member, message).with(related));
         }
         if life.log.last() < index.0 {
-            let message = format!("commits up to {index} with a log that ends at {}", life.log.last());
+            let message =
+                format!("advances its commit index to {index}, but its log ends at index {}", life.log.last());
             return Err(fail(at, member, message).with(related));
         }
         if let Some(leads) = life.leads
             && let Some(term) = life.term_at(index.0)
             && term != leads
         {
-            let message = format!("leads {leads} and commits {index} of {term} by counting its copies");
+            let message = format!(
+                "is the leader in {leads} and commits entry {index} of the earlier term {term} by counting replicas"
+            );
             return Err(fail(at, member, message).with(related));
         }
         for position in life.commit.0.max(self.settled) + 1..=index.0 {
             let Some(entry) = life.log.get(position) else { continue };
             match self.committed.get(position) {
                 Some(known) if known != entry => {
-                    let message =
-                        format!("commits {} of {}, where {} was committed before", Index(position), entry.0, known.0);
+                    let message = format!(
+                        "commits entry {} of {}, but a different entry of {} was already committed at that index",
+                        Index(position),
+                        entry.0,
+                        known.0
+                    );
                     return Err(fail(at, member, message).with([Related::Index(Index(position))]));
                 }
                 Some(_) => {}
-                // Whoever commits first has the whole log; a hole means its head was forgotten before we looked.
+                // The first member to commit an entry has all earlier entries. A gap means that the checker had already
+                // discarded the start of that member's log.
                 None if self.committed.put(position, entry) => {}
                 None => {
                     self.committed.restart(position - 1);
@@ -333,7 +367,7 @@ impl Raft {
         Ok(())
     }
 
-    /// The member applied an entry.
+    /// Checks an entry that the member applied.
     pub fn applied(&mut self, at: Moment, member: MemberId, index: Index, term: Term) -> Verdict {
         self.configurations.applied(index, term);
         let (known, last) = (self.committed.get(index.0), self.committed.last());
@@ -342,28 +376,35 @@ impl Raft {
         if let Some(applied) = life.applied
             && index.0 != applied.0 + 1
         {
-            return Err(fail(at, member, format!("applies {index} after {applied}")).with(related));
+            return Err(fail(
+                at,
+                member,
+                format!("applies entry {index}, but the last entry that it applied was {applied}"),
+            )
+            .with(related));
         }
         life.applied = Some(index);
         match known {
-            Some((committed, _)) if committed != term => {
-                Err(fail(at, member, format!("applies {index} of {term}, but {committed} is committed there"))
-                    .with(related))
-            }
+            Some((committed, _)) if committed != term => Err(fail(
+                at,
+                member,
+                format!("applies entry {index} of {term}, but the committed entry at that index is of {committed}"),
+            )
+            .with(related)),
             None if last < index.0 => {
-                Err(fail(at, member, format!("applies {index}, which nobody has committed")).with(related))
+                Err(fail(at, member, format!("applies entry {index}, but no member has committed it")).with(related))
             }
             _ => Ok(()),
         }
     }
 
-    /// A promise leaves the member.
+    /// Checks a message that the member sends, and records its votes and acknowledgements.
     pub fn promised(&mut self, at: Moment, member: MemberId, promise: Promise) -> Verdict {
         self.changes(at, member)?;
         match promise {
             Promise::VoteGranted { term, to } => match self.votes.insert((member, term), to) {
                 Some(other) if other != to => {
-                    let message = format!("votes for {to} in {term}, after it voted for {other}");
+                    let message = format!("votes for {to} in {term}, but it already voted for {other} in that term");
                     Err(fail(at, member, message).with([Related::Member(to), Related::Member(other)]))
                 }
                 _ => Ok(()),

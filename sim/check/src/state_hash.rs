@@ -1,22 +1,24 @@
-//! Equal state at equal applied index: members that applied the same log hold the same bytes.
+//! Checks state machine safety: all members have the same state at the same applied index.
 //!
-//! Every member reports a hash of its whole state after each entry, and whenever it got a state in another way: from its disk
-//! at a start, or from another member. The first report for an index is compared with all later ones at once, so a divergence
-//! shows at the entry, the checkpoint or the snapshot that caused it. Memory is bounded: only the newest [`WINDOW_ENTRIES`]
-//! indexes are kept. What a member applies that late is not compared.
+//! A member reports a hash of its whole state after it applies an entry, after it loads its state from disk, and after
+//! it installs a Raft snapshot. Each report is compared immediately with the first report for the same index, so a
+//! divergence is detected at the entry, checkpoint or snapshot that caused it.
+//!
+//! To bound memory, the checker keeps only the newest [`WINDOW_ENTRIES`] indexes. Reports for older indexes are
+//! ignored.
 
 use std::collections::VecDeque;
 
 use crate::ids::*;
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "state-hash";
 
-/// How many of the newest indexes are remembered.
+/// The number of recent indexes whose hashes are kept.
 pub const WINDOW_ENTRIES: usize = 1 << 16;
 
-/// What the first member that applied an entry came to.
+/// The first report for an index.
 #[derive(Clone, Copy, Debug)]
 struct First {
     hash: u64,
@@ -25,16 +27,16 @@ struct First {
     at: Moment,
 }
 
-/// The oracle.
+/// The state hash checker.
 #[derive(Clone, Debug, Default)]
 pub struct StateHash {
-    /// The index of the first remembered entry.
+    /// The index that the first element of `seen` belongs to.
     first: u64,
     seen: VecDeque<Option<First>>,
 }
 
 impl StateHash {
-    /// After entry `index` the state of a member hashes to `hash`.
+    /// Checks the hash of a member's state after entry `index` against the first report for that index.
     pub fn holds(&mut self, at: Moment, member: MemberId, index: Index, revision: Revision, hash: u64) -> Verdict {
         if self.seen.is_empty() {
             self.first = index.0;
@@ -45,7 +47,7 @@ impl StateHash {
         let place = (index.0 - self.first) as usize;
         let new = First { hash, revision, member, at };
         if WINDOW_ENTRIES <= place.saturating_sub(self.seen.len()) {
-            // A jump past the whole window: nothing remembered is comparable any more.
+            // The index has jumped past the whole window, so all stored hashes are out of date.
             self.seen.clear();
             self.first = index.0;
             self.seen.push_back(Some(new));
@@ -58,9 +60,14 @@ impl StateHash {
         match slot {
             Some(first) if first.hash != hash => {
                 let First { hash: other, revision: known, member: by, at: then } = *first;
-                let whose = if by == member { format!("it was, at {then},") } else { format!("that of {by} was") };
+                let whose = if by == member {
+                    format!("its own state at {then} was")
+                } else {
+                    format!("the state of {by} was")
+                };
                 let message = format!(
-                    "after {index} the state of {member} is {revision} ({hash:016x}), but {whose} {known} ({other:016x})"
+                    "after {index} the state of {member} is {revision} (hash {hash:016x}), \
+                     but {whose} {known} (hash {other:016x})"
                 );
                 let related = [Related::Member(member), Related::Member(by), Related::Index(index)];
                 return Err(Violation::new(NAME, at, message).with(related));

@@ -1,8 +1,9 @@
-//! All oracles behind one feed.
+//! The suite that runs all checkers on one stream of observations.
 //!
-//! [`Oracles::observe`] takes what happened, in order; [`Oracles::violations`] grows. An oracle that has found
-//! something is not asked again (its picture may be off from there); the others go on. Oracles can be switched off by
-//! name; in black-box mode only what clients and the environment see is used.
+//! [`Oracles::observe`] accepts observations in order, and [`Oracles::violations`] returns the violations found so far.
+//! A checker that has reported a violation is not consulted again, because its state may be wrong from then on; the
+//! other checkers continue. Checkers can be disabled by name. In black-box mode the suite uses only what clients and
+//! the test environment can observe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,7 @@ use crate::state_hash::{self, StateHash};
 use crate::violation::{Related, Verdict, Violation};
 use crate::watch::{self, WatchConfig, Watches};
 
-/// Every oracle by name.
+/// The names of all checkers.
 pub const NAMES: [&str; 11] = [
     linearizable::NAME,
     watch::NAME,
@@ -37,30 +38,31 @@ pub const NAMES: [&str; 11] = [
     backup::NAME,
 ];
 
-/// What the oracles must know about the cluster and the run.
+/// Parameters of the cluster and the run that the checkers depend on.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Voting members at first: numbers 1 to this.
+    /// The initial number of voters. They are numbered from 1.
     pub voters: usize,
     /// The configured election timeout.
     pub election_timeout_nanos: u64,
-    /// How much too fast a clock may run, in parts per million: what is timed by it may come so much early.
+    /// How much too fast a clock may run, in parts per million. Timers may fire early by this much.
     pub fast_ppm: u64,
-    /// How much too slow, less than a million: what is timed by it may come late.
+    /// How much too slow a clock may run, in parts per million (less than a million). Timers may fire late by this
+    /// much.
     pub slow_ppm: u64,
-    /// What a lease may outlive its time by, elections apart.
+    /// How long a lease may outlive its TTL, not counting the time for an election.
     pub lease_slack_nanos: u64,
-    /// How long a deposed leader may go on answering time-to-live.
+    /// How long a deposed leader may continue to serve `LeaseTimeToLive`.
     pub stale_leader_nanos: u64,
-    /// In quiet, an event reaches every open watch within this.
+    /// The time within which an event must reach every open watch while no fault is active.
     pub watch_delivery_nanos: u64,
-    /// A watch's reader may be late by so much in all, by pauses of its own.
+    /// The total additional delay that a watch client may cause by pausing its reads.
     pub watch_reader_nanos: u64,
-    /// The server's watch progress interval; 0: bookmarks are not expected.
+    /// The server's progress notification interval for watches. If it is 0, no periodic notifications are expected.
     pub watch_progress_nanos: u64,
-    /// Use only what clients and the environment see.
+    /// Whether to ignore white-box observations.
     pub black_box_only: bool,
-    /// Oracles to leave out, by name.
+    /// The names of the checkers to disable.
     pub off: Vec<String>,
 }
 
@@ -82,40 +84,40 @@ impl Default for Config {
     }
 }
 
-/// The end of the run.
+/// The inputs of the final checks at the end of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Finish {
-    /// A read of the whole key space on each member, called after everything else had ended.
+    /// A read of the whole key space from each member, issued after all other operations have ended.
     pub reads: Vec<FinalRead>,
-    /// Each member's HashKV, likewise.
+    /// Each member's HashKV result, also requested after all other operations have ended.
     pub hashes: Vec<HashKv>,
-    /// No client waits longer than this for an answer, whatever happens. `None`: some may.
+    /// The longest time that any client waits for a response. `None` means that some clients have no timeout.
     pub patience_nanos: Option<u64>,
 }
 
-/// What the suite remembers of an open call.
+/// An operation in flight.
 #[derive(Clone, Debug)]
 struct Called {
     at: Moment,
     client: ClientId,
     member: MemberId,
     asked: Option<Asked>,
-    /// Its answer's header names a revision that was read or made.
+    /// Whether the response header carries a revision that the operation read or created.
     shows: bool,
     lease: LeaseCall,
 }
 
-/// The suite.
+/// The suite of all checkers.
 #[derive(Clone, Debug)]
 pub struct Oracles {
     black_box_only: bool,
     off: BTreeSet<&'static str>,
-    /// Oracles that have found something.
+    /// The checkers that have found a violation.
     spoken: BTreeSet<&'static str>,
     violations: Vec<Violation>,
     calls: BTreeMap<OpId, Called>,
     calm: Option<Moment>,
-    /// The newest term that an answer named.
+    /// The highest term seen in a response.
     told_term: Term,
     settled: Revision,
     linearizable: Linearizable,
@@ -131,13 +133,13 @@ pub struct Oracles {
 }
 
 impl Oracles {
-    /// Oracles for a new cluster with an empty store. `Err`: an unknown name in `config.off`.
+    /// Creates the checkers for a new cluster with an empty store. Fails if `config.off` contains an unknown name.
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut off = BTreeSet::new();
         for name in &config.off {
             match NAMES.iter().find(|known| *known == name) {
                 Some(known) => off.insert(*known),
-                None => return Err(format!("no oracle is called {name:?}; there are {}", NAMES.join(", "))),
+                None => return Err(format!("unknown checker {name:?}; the checkers are {}", NAMES.join(", "))),
             };
         }
         let white_box = !config.black_box_only;
@@ -177,12 +179,12 @@ impl Oracles {
         })
     }
 
-    /// What was broken so far, earliest first.
+    /// Returns the violations found so far, earliest first.
     pub fn violations(&self) -> &[Violation] {
         &self.violations
     }
 
-    /// Something happened. Moments must not go back.
+    /// Passes an observation to the checkers. `at` must not decrease from one call to the next.
     pub fn observe(&mut self, at: Moment, observation: Observation) {
         if self.black_box_only && !observation.is_black_box() {
             return;
@@ -192,15 +194,16 @@ impl Oracles {
         self.ask(availability::NAME, |all| all.availability.advance(at));
     }
 
-    /// From when on, without more load or faults, it can be said of every open watch whether it caught up, and of every
-    /// lease that has to end by `latest` whether it did.
+    /// Returns the time until which the run must continue, without further load or faults, for the final liveness
+    /// checks to be decisive: whether every open watch has caught up, and whether every lease that must expire by
+    /// `latest` has expired. Returns `None` if a fault is active or there is nothing to wait for.
     pub fn judged_from(&self, latest: u64) -> Option<u64> {
         let calm = self.calm?;
         let watches = self.watches.judged_from(calm, &self.linearizable);
         watches.max(self.leases.judged_from(latest))
     }
 
-    /// The run is over: what was broken, earliest first.
+    /// Runs the final checks and returns all violations, earliest first.
     pub fn finish(&mut self, at: Moment, finish: &Finish) -> Vec<Violation> {
         self.ask(linearizable::NAME, |all| all.linearizable.finish(at, &finish.reads));
         self.ask(backup::NAME, |all| all.backups.finish(at, all.linearizable.model()));
@@ -214,19 +217,19 @@ impl Oracles {
         self.violations.clone()
     }
 
-    /// Every operation was answered or given up, as long as there was time for that.
+    /// Checks that no operation has been in flight for longer than the client timeout.
     fn nobody_waits(&self, at: Moment, patience: u64) -> Verdict {
         let Some((op, called)) = self.calls.iter().find(|(_, called)| called.at.nanos + patience < at.nanos) else {
             return Ok(());
         };
         let Called { at: since, client, member, .. } = called;
-        let message = format!("{op} of {client}, sent to {member} at {since}, was neither answered nor given up");
+        let message = format!("{op} of {client}, sent to {member} at {since}, has neither completed nor timed out");
         Err(Violation::new(availability::NAME, at, message).with([Related::Op(*op)]))
     }
 
-    /// Asks one oracle, unless it is off or has spoken.
+    /// Runs one check, unless its checker is disabled or has already found a violation.
     fn ask(&mut self, name: &'static str, question: impl FnOnce(&mut Self) -> Verdict) {
-        // The truth is replayed even when nobody wants its verdict: others compare with it.
+        // The linearizability checker runs even when it is disabled, because other checkers need its reference model.
         let muted = self.off.contains(name);
         if (muted && name != linearizable::NAME) || self.spoken.contains(name) {
             return;
@@ -239,7 +242,7 @@ impl Oracles {
         }
     }
 
-    /// Oracles that wait for the truth go on as far as it reaches.
+    /// Runs the checks that were waiting for the reference model to reach a revision.
     fn settle(&mut self, at: Moment) {
         self.ask(watch::NAME, |all| all.watches.settle(at, &all.linearizable));
         let head = self.linearizable.model().head();
@@ -325,7 +328,7 @@ impl Oracles {
                 self.ask(state_hash::NAME, |all| all.state_hash.holds(at, member, index, revision, hash));
             }
             Compacting { member, revision, age_nanos } => {
-                // From outside nobody knows how old a revision is, only since when it was seen.
+                // A black-box observer knows only when a revision was first seen, not how old it is.
                 let age_nanos = if self.black_box_only { 0 } else { age_nanos };
                 self.ask(linearizable::NAME, |all| all.linearizable.compacting(at, member, revision, age_nanos));
             }
@@ -366,7 +369,8 @@ impl Oracles {
             && self.told_term < header.term
         {
             self.told_term = header.term;
-            // All that clients see of an election, however long there was no leader before it.
+            // A higher term is the only sign of an election that clients see, no matter how long the cluster was
+            // without a leader.
             if self.black_box_only {
                 self.leases.elected(at);
             }
@@ -435,7 +439,7 @@ impl Oracles {
                 }
                 WatchClosed { watch } => watches.closed(at, watch),
                 WatchStray { stream, member, watch_id, what } => Err(watch::stray(at, stream, member, watch_id, what)),
-                other => unreachable!("{other:?} is no watch observation"),
+                other => unreachable!("{other:?} is not a watch observation"),
             }
         });
         let shown = self.watches.take_shown();
@@ -448,7 +452,7 @@ impl Oracles {
     }
 }
 
-/// What an interval may be on a clock that runs slow.
+/// Returns the longest real duration of an interval that is measured by a slow clock.
 pub(crate) fn slowest(nanos: u64, slow_ppm: u64) -> u64 {
     const WHOLE: u64 = 1_000_000;
     let rate = WHOLE.saturating_sub(slow_ppm).max(1);

@@ -1,12 +1,12 @@
-//! A log whose head may be gone: positions 1, 2, 3 …, of which a prefix is known only to exist.
+//! The most recent part of a log. Positions start at 1, and the items at the oldest positions may have been discarded.
 
 use std::collections::VecDeque;
 
-/// So many of the newest positions of a log are remembered: a run that goes on for ever needs no more memory for it. What
-/// a member says about older ones is believed.
+/// The number of recent log positions that are kept, which bounds memory use in long runs. A member's reports about
+/// older positions are not checked.
 pub(crate) const POSITIONS_KEPT: usize = 1 << 15;
 
-/// Items by position, those up to `base` forgotten.
+/// Items by position. The items up to and including `base` have been discarded.
 #[derive(Clone, Debug)]
 pub(crate) struct Tail<T> {
     base: u64,
@@ -25,17 +25,18 @@ impl<T: Copy> Tail<T> {
         self.base + self.items.len() as u64
     }
 
-    /// The last forgotten position.
+    /// The last discarded position.
     pub fn base(&self) -> u64 {
         self.base
     }
 
-    /// The item, unless forgotten or past the end.
+    /// Returns the item, unless it was discarded or lies past the end.
     pub fn get(&self, position: u64) -> Option<T> {
         self.items.get(position.checked_sub(self.base + 1)? as usize).copied()
     }
 
-    /// Puts an item at `position` and drops what came after. `false`: that would leave a hole or touch the forgotten.
+    /// Puts an item at `position` and drops all later items. Returns `false`, and changes nothing, if that would leave
+    /// a gap or if the position has been discarded.
     #[must_use]
     pub fn put(&mut self, position: u64, item: T) -> bool {
         if position <= self.base || self.last() + 1 < position {
@@ -51,13 +52,13 @@ impl<T: Copy> Tail<T> {
         self.items.truncate(position.saturating_sub(self.base) as usize);
     }
 
-    /// Forgets everything and goes on after `base`.
+    /// Discards all items. The next item goes at `base + 1`.
     pub fn restart(&mut self, base: u64) {
         self.base = base;
         self.items.clear();
     }
 
-    /// Forgets the oldest item when there are more than [`POSITIONS_KEPT`]: what it was.
+    /// Discards and returns the oldest item if there are more than [`POSITIONS_KEPT`].
     pub fn forget(&mut self) -> Option<T> {
         if self.items.len() <= POSITIONS_KEPT {
             return None;

@@ -1,10 +1,10 @@
-//! What an oracle says when a promise was broken.
+//! The report that a checker produces when a property is violated.
 
 use std::fmt;
 
 use crate::ids::*;
 
-/// Something the reader of a violation wants to look at.
+/// An operation, member or other object that helps to explain a violation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Related {
     /// A client operation.
@@ -17,7 +17,7 @@ pub enum Related {
     Lease(LeaseId),
     /// A store revision.
     Revision(Revision),
-    /// A log position.
+    /// A Raft log index.
     Index(Index),
     /// Another moment of the run.
     Moment(Moment),
@@ -37,38 +37,38 @@ impl fmt::Display for Related {
     }
 }
 
-/// A broken promise.
+/// A violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The oracle that noticed.
+    /// The name of the checker that found the violation.
     pub oracle: &'static str,
-    /// When it could be noticed first.
+    /// The earliest moment at which the checker could detect it.
     pub at: Moment,
-    /// One sentence for a reader.
+    /// A one-sentence description. `sim explain` splits a message of the form "X, but Y" into two conflicting facts.
     pub message: String,
     /// The operations, members and revisions that explain it.
     pub related: Vec<Related>,
-    /// The oracle could not decide. Counts as a failure of the testbed, never as a pass.
+    /// Whether the checker was unable to decide. This counts as a failure of the test harness, never as a pass.
     pub inconclusive: bool,
 }
 
-/// Nothing, or the first broken promise. An oracle that has answered `Err` is not asked again.
+/// The result of a check. A checker that has returned `Err` is not consulted again.
 pub type Verdict<T = ()> = Result<T, Box<Violation>>;
 
 impl Violation {
-    /// A violation as an error value.
+    /// Creates a violation, boxed for use as the error of a [`Verdict`].
     pub fn new(oracle: &'static str, at: Moment, message: String) -> Box<Violation> {
         Box::new(Violation { oracle, at, message, related: Vec::new(), inconclusive: false })
     }
 
-    /// Adds what to look at.
+    /// Adds related objects.
     #[must_use]
     pub fn with(mut self: Box<Self>, related: impl IntoIterator<Item = Related>) -> Box<Self> {
         self.related.extend(related);
         self
     }
 
-    /// Says that the oracle gave up.
+    /// Marks the result as inconclusive.
     #[must_use]
     pub fn inconclusive(mut self: Box<Self>) -> Box<Self> {
         self.inconclusive = true;

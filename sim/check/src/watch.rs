@@ -1,21 +1,26 @@
-//! Watches: every promise etcd makes about a stream of events, per watch and along a client's chain of watches.
+//! Checks etcd's watch guarantees, for each watch and across a client's sequence of resumed watches.
 //!
-//! What the order of arrival alone shows is checked at once; what needs the truth (the replayed writes of
-//! [`crate::linearizable`]) waits until the model has reached that revision.
+//! Properties that depend only on the order of arrival are checked immediately. Comparisons with the actual writes wait
+//! until the reference model of [`crate::linearizable`] has reached the revision. In identifiers, a *bookmark* is a
+//! progress notification.
 //!
-//! | Check | Where |
-//! |---|---|
-//! | filter and range, reliable (nothing between the first expected and the last seen is missing or invented), sub order, atomic (a revision is never split unless fragmented), prev_kv, create flags | `truth.rs` |
-//! | revisions never go back, no event twice, bookmarks never go back and are never overtaken by older events, nothing below the start, header not below the last event, answering member | [`Watches::events`], [`Watches::progress`] |
-//! | a bookmark promises that everything up to it was delivered | `truth.rs` |
-//! | cancelled unasked only as compacted, or with a reason that the request gives | [`Watches::canceled`] |
-//! | nothing comes for a watch that the stream does not have | the suite |
-//! | cancelled as compacted only when something wanted is gone, and only if somebody compacted | [`Watches::canceled`] |
-//! | resumed watches join without gap or repeat | [`Watches::open`] |
-//! | `watch_id` unique among the live watches of a stream | [`Watches::created`] |
-//! | who asks for the end of a watch is told `canceled`, and then nothing more | [`Watches::canceled`], [`Watches::finish`] |
-//! | after quiet every open watch reaches the head or is cancelled | [`Watches::finish`] |
-//! | in quiet, idle watches get their bookmark without asking | [`Watches::idle`], [`Watches::finish`] |
+//! - `truth.rs` compares events with the model. A watch receives exactly the events that match its range and filters,
+//!   in the order of the writes within each revision, and with the right fields and `prev_kv`. A revision is split
+//!   across responses only by fragmentation. A progress notification comes after all events up to its revision.
+//! - [`Watches::events`] and [`Watches::progress`] check that revisions never decrease, that no event is repeated or
+//!   lies below the start revision, and that no event follows a progress notification that covered it. The header must
+//!   name the right member and a revision not below that of the last event.
+//! - [`Watches::open`] checks that a resumed watch continues without a gap or a duplicate.
+//! - [`Watches::created`] checks that each `watch_id` is unique among the live watches of a stream.
+//! - [`Watches::canceled`] checks that the server cancels a watch on its own only because of compaction, the watcher
+//!   limit or an invalid request. Compaction is a valid reason only if it was requested and covers a revision that the
+//!   watch still needs. No message may follow the cancellation.
+//! - [`Watches::finish`] checks that, after a fault-free period, every open watch has caught up or was cancelled, and
+//!   that every cancel request was confirmed.
+//! - [`Watches::idle`] and [`Watches::finish`] check that idle watches receive periodic progress notifications while no
+//!   fault is active.
+//!
+//! The suite also reports any response for a watch that does not exist on its stream.
 
 mod truth;
 
@@ -26,26 +31,26 @@ use crate::ids::*;
 use crate::linearizable::{Cover, Linearizable};
 use crate::violation::{Related, Verdict, Violation};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "watch";
 
-/// How patient the liveness checks are.
+/// The time limits of the liveness checks.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchConfig {
-    /// In quiet, an event reaches every open watch within this.
+    /// The time within which an event must reach every open watch while no fault is active.
     pub delivery_nanos: u64,
-    /// Its reader may be late by so much in all.
+    /// The total additional delay that the client may cause by pausing its reads.
     pub reader_nanos: u64,
-    /// The server's progress notification interval; 0: bookmarks are not expected.
+    /// The server's progress notification interval. If it is 0, no periodic notifications are expected.
     pub progress_interval_nanos: u64,
 }
 
-/// What waits for the truth.
+/// A response that is waiting to be compared with the reference model.
 #[derive(Clone, Debug)]
 enum Claim {
-    /// These are all wanted events up to the last one's revision.
+    /// These must be all matching events up to the last event's revision.
     Events(Vec<Event>),
-    /// All wanted events up to here were delivered.
+    /// All matching events up to this revision must have been delivered.
     Bookmark(Revision),
 }
 
@@ -60,11 +65,11 @@ impl Claim {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Asked for.
+    /// The client has sent the create request.
     Opening,
-    /// The server said `created`.
+    /// The server has responded with `created`.
     Created,
-    /// The server said `canceled`, or the stream ended.
+    /// The server has responded with `canceled`, or the stream has ended.
     Over,
 }
 
@@ -75,53 +80,54 @@ struct Watch {
     member: MemberId,
     state: State,
     watch_id: Option<i64>,
-    /// History certainly gone when the watch was asked for.
+    /// The history below this revision was certainly compacted when the watch was requested.
     compacted_at_open: Revision,
     cancel_asked: Option<Moment>,
-    /// The first revision not promised to have been delivered; 0 before `created` says what "now" is.
+    /// The first revision that the responses have not covered yet. For a watch without a start revision, it is 0 until
+    /// the `created` response gives the current revision.
     next: Revision,
-    /// The first revision not checked against the truth.
+    /// The first revision that has not been compared with the reference model.
     checked: Revision,
-    /// Parts of a fragmented response.
+    /// The events received so far of a fragmented response.
     partial: Vec<Event>,
-    /// The revision that their headers name.
+    /// The header revision of those fragments.
     partial_at: Revision,
     claims: VecDeque<Claim>,
     opened: Moment,
-    /// The last event or bookmark for this watch alone, or when it was first known that its start had come: bookmarks
-    /// that the stream asked for are no substitute for those that come by themselves.
+    /// When this watch last received an event or a progress notification of its own, or else when its start revision
+    /// was first known to exist. Requested notifications for the whole stream do not replace periodic ones.
     idle_since: Option<Moment>,
 }
 
-/// The oracle.
+/// The watch checker.
 #[derive(Clone, Debug)]
 pub struct Watches {
     config: WatchConfig,
     watches: BTreeMap<WatchKey, Watch>,
     /// Live watches per stream.
     streams: BTreeMap<StreamId, BTreeSet<WatchKey>>,
-    /// First pending claim per watch, by the revision it waits for.
+    /// The first pending claim of each watch, ordered by the revision that it is waiting for.
     waiting: BTreeSet<(Revision, WatchKey)>,
-    /// Watches that are over, in the order of their ends: of so many the last ones are remembered.
+    /// Ended watches, in the order in which they ended. Only about the last [`OVER_KEPT`] are kept.
     over: VecDeque<WatchKey>,
-    /// The newest that is not.
+    /// The highest key of an ended watch that has been discarded.
     forgotten: Option<WatchKey>,
-    /// What has been shown in full since it was asked for the last time.
+    /// The revision ranges that watches have delivered completely since the last call of `take_shown`.
     shown: Vec<(Cover, Vec<Event>)>,
 }
 
-/// Watches that are over and remembered: what continues one of them is compared with it. Clients that have watched much more
-/// since are not asked where they stopped.
+/// The number of ended watches that are kept, so that a watch that resumes one of them can be checked. The start
+/// revision of a watch that resumes an older one is not checked.
 const OVER_KEPT: usize = 1 << 14;
 
-/// What a member says when it ends a watch that nobody can have.
+/// The cancel reason for a watch with an empty key range.
 const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
-/// And when it was asked for history before the first revision.
+/// The cancel reason for a watch with a negative start revision.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
-/// And when it has no room for more.
+/// The cancel reason when the member has reached its watcher limit.
 const TOO_MANY: &str = "evenkeel: too many watchers";
 
-/// Whether a watch with this request may be ended with these words, by no wish of its client's.
+/// Returns whether the server may cancel a watch with this request for this reason, without a cancel request.
 fn may_end(request: &WatchRequest, reason: &str) -> bool {
     let KeyRange { key, end } = &request.keys;
     match reason {
@@ -132,7 +138,7 @@ fn may_end(request: &WatchRequest, reason: &str) -> bool {
     }
 }
 
-/// A message for a watch that its client never had.
+/// Returns the violation for a response to a watch that the client never opened.
 pub(crate) fn stray(at: Moment, stream: StreamId, member: MemberId, watch_id: i64, what: &str) -> Box<Violation> {
     let message = format!("{member} sent {what} for watch_id {watch_id} on {stream}, which has no such watch");
     Violation::new(NAME, at, message).with([Related::Member(member)])
@@ -143,7 +149,7 @@ fn fail(at: Moment, watch: WatchKey, message: String) -> Box<Violation> {
 }
 
 impl Watches {
-    /// No watches.
+    /// Creates the checker, with no watches.
     pub fn new(config: WatchConfig) -> Self {
         Watches {
             config,
@@ -156,7 +162,7 @@ impl Watches {
         }
     }
 
-    /// A client asks for a watch.
+    /// Records a client's create request, and checks its start revision if it resumes another watch.
     #[allow(clippy::too_many_arguments)]
     pub fn open(
         &mut self,
@@ -170,10 +176,11 @@ impl Watches {
     ) -> Verdict {
         if let Some(before) = resumes.and_then(|before| self.watches.get(&before)) {
             if before.state != State::Over {
-                return Err(fail(at, key, format!("resumes {resumes:?}, which has not ended")));
+                return Err(fail(at, key, format!("resumes {resumes:?}, but that watch has not ended")));
             }
             if before.next.0 != 0 && before.next != request.start {
-                let message = format!("starts at {} but what it resumes had got up to {}", request.start, before.next);
+                let message =
+                    format!("starts at {}, but the watch that it resumes needed {} next", request.start, before.next);
                 return Err(fail(at, key, message));
             }
         }
@@ -196,11 +203,11 @@ impl Watches {
         };
         match self.watches.insert(key, watch) {
             None => Ok(()),
-            Some(_) => Err(fail(at, key, "testbed: was opened twice".to_string())),
+            Some(_) => Err(fail(at, key, "was opened twice (a bug in the test harness)".to_string())),
         }
     }
 
-    /// The server says `created`.
+    /// Checks a `created` response.
     pub fn created(&mut self, at: Moment, key: WatchKey, watch_id: i64, header: Header) -> Verdict {
         let watch = live(&mut self.watches, at, key)?;
         if watch.state != State::Opening {
@@ -221,11 +228,15 @@ impl Watches {
         let twin = siblings.iter().find(|other| **other != key && self.watches[other].watch_id == Some(watch_id));
         match twin {
             None => Ok(()),
-            Some(twin) => Err(fail(at, key, format!("got watch_id {watch_id}, which {twin} on the same stream has"))),
+            Some(twin) => Err(fail(
+                at,
+                key,
+                format!("was assigned watch_id {watch_id}, but {twin} on the same stream already has that ID"),
+            )),
         }
     }
 
-    /// Events arrive; the truth is known up to `head`.
+    /// Checks a response with events. `head` is the newest revision of the reference model.
     #[allow(clippy::too_many_arguments)]
     pub fn events(
         &mut self,
@@ -239,35 +250,50 @@ impl Watches {
         let watch = created(&mut self.watches, at, key)?;
         answered_by(watch, at, key, header)?;
         if fragment && !watch.request.fragment {
-            return Err(fail(at, key, "got a fragment without having asked for it".to_string()));
+            return Err(fail(at, key, "received a fragment, but it did not enable fragmentation".to_string()));
         }
         if !watch.partial.is_empty() && header.revision != watch.partial_at {
-            let message = format!("got parts of one response at {} and at {}", watch.partial_at, header.revision);
+            let message = format!(
+                "received fragments of one response with different header revisions, {} and {}",
+                watch.partial_at, header.revision
+            );
             return Err(fail(at, key, message));
         }
         watch.partial_at = header.revision;
         if events.is_empty() && fragment {
-            return Err(fail(at, key, "got a fragment without events".to_string()));
+            return Err(fail(at, key, "received a fragment without events".to_string()));
         }
         if events.is_empty() && watch.partial.is_empty() {
-            return Err(fail(at, key, "got a response without events that is no bookmark".to_string()));
+            return Err(fail(
+                at,
+                key,
+                "received a response that has no events and is not a progress notification".to_string(),
+            ));
         }
         let mut last = watch.partial.last().map(|event| event.kv.modified);
         for event in &events {
             let revision = event.kv.modified;
             if revision < watch.next {
-                let what = if revision < watch.request.start { "below its start" } else { "again or too late" };
-                let message = format!("got {:?} at {revision} {what}: it is past {}", event.kv.key, watch.next.prev());
+                let what =
+                    if revision < watch.request.start { "below its start revision" } else { "twice or out of order" };
+                let message = format!(
+                    "received {:?} at {revision} {what}: it expects only revisions after {}",
+                    event.kv.key,
+                    watch.next.prev()
+                );
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             if last.is_some_and(|last| revision < last) {
-                let message = format!("got {revision} after {:?} in one response", last.unwrap_or_default());
+                let message = format!(
+                    "received an event at {revision} after one at {:?} in the same response",
+                    last.unwrap_or_default()
+                );
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             last = Some(revision);
         }
         if last.is_some_and(|last| header.revision < last) {
-            let message = format!("got events up to {last:?} under a header at {}", header.revision);
+            let message = format!("received events up to {last:?}, but the header revision is {}", header.revision);
             return Err(fail(at, key, message));
         }
         watch.idle_since = Some(at);
@@ -285,7 +311,8 @@ impl Watches {
         Ok(())
     }
 
-    /// A bookmark arrives, for one watch or for all of the stream; the truth is known up to `head`.
+    /// Checks a progress notification for one watch or, if `one` is `None`, for all watches of the stream. `head` is
+    /// the newest revision of the reference model.
     pub fn progress(
         &mut self,
         at: Moment,
@@ -307,10 +334,18 @@ impl Watches {
                 None => {}
             }
             if !watch.partial.is_empty() {
-                return Err(fail(at, key, "got a bookmark in the middle of a fragmented response".to_string()));
+                return Err(fail(
+                    at,
+                    key,
+                    "received a progress notification in the middle of a fragmented response".to_string(),
+                ));
             }
             if header.revision < watch.next.prev() {
-                let message = format!("got bookmark {} but is already past {}", header.revision, watch.next.prev());
+                let message = format!(
+                    "received a progress notification for {}, but it had already reached {}",
+                    header.revision,
+                    watch.next.prev()
+                );
                 return Err(fail(at, key, message).with([Related::Revision(header.revision)]));
             }
             if head < header.revision {
@@ -322,15 +357,16 @@ impl Watches {
         Ok(())
     }
 
-    /// The stream is alive, in quiet since `calm`: what should have told its progress by now?
+    /// Checks that no watch of the stream is overdue for a periodic progress notification. No fault has been active
+    /// since `calm`.
     pub fn idle(&self, at: Moment, stream: StreamId, calm: Moment, truth: &Linearizable) -> Verdict {
         let keys = self.streams.get(&stream).into_iter().flatten();
         let idle = |key: WatchKey| self.watches[&key].idle(at, key, calm, &self.config);
         keys.copied().try_for_each(idle).or_else(|late| self.unless_behind(at, stream, truth, late))
     }
 
-    /// One of the stream's watches has not been shown what it should have by now, as when it began with a long history:
-    /// what stands behind that in the stream comes later still, and that is no promise broken.
+    /// Returns the violation `late`, unless a watch on the same stream is still catching up, for example because it
+    /// started at an old revision. Notifications queue behind that watch's events, so their delay is not a violation.
     fn unless_behind(&self, at: Moment, stream: StreamId, truth: &Linearizable, late: Box<Violation>) -> Verdict {
         let late_now = |revision| truth.first_seen(revision).nanos + self.config.delivery_nanos <= at.nanos;
         let watches = self.streams.get(&stream).into_iter().flatten().filter_map(|key| self.watches.get(key));
@@ -338,13 +374,13 @@ impl Watches {
         if created.any(|watch| watch.first_missing(truth, late_now).is_some()) { Ok(()) } else { Err(late) }
     }
 
-    /// The client asks for the end.
+    /// Records a client's cancel request.
     pub fn cancel(&mut self, at: Moment, key: WatchKey) -> Verdict {
         live(&mut self.watches, at, key)?.cancel_asked = Some(at);
         Ok(())
     }
 
-    /// The server says `canceled`.
+    /// Checks a `canceled` response.
     pub fn canceled(
         &mut self,
         at: Moment,
@@ -358,22 +394,32 @@ impl Watches {
         if compact_revision.0 != 0 {
             if compact_revision <= watch.next {
                 let next = watch.next;
-                let message = format!("was cancelled as compacted to {compact_revision}, but it wanted {next} next");
+                let message = format!(
+                    "was cancelled with compact revision {compact_revision}, \
+                     but the next revision that it needed, {next}, is not below that"
+                );
                 return Err(fail(at, key, message).with([Related::Revision(compact_revision)]));
             }
             let possible = truth.possibly_compacted();
             if possible < compact_revision {
-                let message = format!("was cancelled as compacted to {compact_revision}, which nobody asked for");
+                let message = format!(
+                    "was cancelled with compact revision {compact_revision}, \
+                     but no compaction up to that revision was requested"
+                );
                 return Err(fail(at, key, message).with([Related::Revision(compact_revision)]));
             }
         } else if watch.cancel_asked.is_none() && !may_end(&watch.request, reason) {
-            let why = if reason.is_empty() { "no reason is given".into() } else { format!("{reason:?} is none") };
-            return Err(fail(at, key, format!("was cancelled although nobody asked and {why}")));
+            let why = if reason.is_empty() {
+                "the server gave no reason".into()
+            } else {
+                format!("the reason {reason:?} does not apply")
+            };
+            return Err(fail(at, key, format!("was cancelled, but its client did not request that and {why}")));
         }
         Ok(())
     }
 
-    /// The stream ended.
+    /// Records that the watch's stream has ended.
     pub fn closed(&mut self, at: Moment, key: WatchKey) -> Verdict {
         if self.watches.contains_key(&key) {
             self.ended(key).partial.clear();
@@ -381,13 +427,14 @@ impl Watches {
         }
         match self.forgotten {
             Some(newest) if key <= newest => Ok(()),
-            _ => Err(fail(at, key, "testbed: is unknown".to_string())),
+            _ => Err(fail(at, key, "was closed without having been opened (a bug in the test harness)".to_string())),
         }
     }
 
-    /// The watch is over, if it was not. The oldest of too many such is forgotten, once all that it showed is checked.
+    /// Marks the watch as ended. If too many ended watches are kept, discards the oldest one, provided that all its
+    /// responses have been checked.
     fn ended(&mut self, key: WatchKey) -> &mut Watch {
-        let watch = self.watches.get_mut(&key).expect("it is known");
+        let watch = self.watches.get_mut(&key).expect("the caller has checked that the watch exists");
         if watch.state != State::Over {
             watch.state = State::Over;
             if let Some(siblings) = self.streams.get_mut(&watch.stream) {
@@ -398,7 +445,7 @@ impl Watches {
             }
             self.over.push_back(key);
             if OVER_KEPT < self.over.len() {
-                let oldest = self.over.pop_front().expect("there are some");
+                let oldest = self.over.pop_front().expect("the queue of ended watches is not empty");
                 if self.watches[&oldest].claims.is_empty() {
                     self.watches.remove(&oldest);
                     self.forgotten = self.forgotten.max(Some(oldest));
@@ -407,15 +454,15 @@ impl Watches {
                 }
             }
         }
-        self.watches.get_mut(&key).expect("it is not the oldest")
+        self.watches.get_mut(&key).expect("the watch that just ended is not the one that was discarded")
     }
 
-    /// What watches have shown in full since the last time this was asked.
+    /// Returns the revision ranges that watches have delivered completely since the last call, with their events.
     pub fn take_shown(&mut self) -> Vec<(Cover, Vec<Event>)> {
         std::mem::take(&mut self.shown)
     }
 
-    /// Checks claims up to the replayed head.
+    /// Checks the queued responses whose revisions the reference model has reached.
     pub fn settle(&mut self, at: Moment, truth: &Linearizable) -> Verdict {
         let head = truth.model().head();
         while let Some(&(revision, key)) = self.waiting.first() {
@@ -433,8 +480,8 @@ impl Watches {
         Ok(())
     }
 
-    /// From when on [`Watches::finish`] can say of every open watch whether it has what was written until now. None
-    /// when there is no watch.
+    /// Returns the time from which [`Watches::finish`] can check that every open watch has received all writes made so
+    /// far. Returns `None` if no watch is open.
     pub fn judged_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
         let late = self.config.delivery_nanos + self.config.reader_nanos;
         let newest = truth.first_seen(truth.model().head()).nanos;
@@ -442,13 +489,13 @@ impl Watches {
         open.map(|watch| watch.opened.nanos.max(calm.nanos).max(newest) + late).max()
     }
 
-    /// The run is over; it has been calm since `calm`, if at all.
+    /// Runs the final checks. `calm` is when the last fault was healed, or `None` if a fault is still active.
     pub fn finish(&mut self, at: Moment, calm: Option<Moment>, truth: &Linearizable) -> Verdict {
         self.settle(at, truth)?;
         let Some(calm) = calm else { return Ok(()) };
         let patience = self.config.delivery_nanos;
         for (&key, watch) in &self.watches {
-            // A watch opened late, or events made late, have not had their time yet. Answers of other kinds excuse nothing.
+            // Recently opened watches and recent events are not due yet. Other responses do not extend the deadline.
             let late = patience + self.config.reader_nanos;
             if watch.state == State::Over || at.nanos < watch.opened.nanos.max(calm.nanos) + late {
                 continue;
@@ -457,7 +504,11 @@ impl Watches {
                 if at.nanos < asked.nanos.saturating_add(late) {
                     continue;
                 }
-                return Err(fail(at, key, format!("was not cancelled, though its client asked for it at {asked}")));
+                return Err(fail(
+                    at,
+                    key,
+                    format!("was not cancelled, but its client requested cancellation at {asked}"),
+                ));
             }
             if watch.state == State::Opening {
                 return Err(fail(at, key, "was never created".to_string()));
@@ -465,8 +516,9 @@ impl Watches {
             let due = |revision| truth.first_seen(revision).nanos + late <= at.nanos;
             if let Some(write) = watch.first_missing(truth, due) {
                 let (revision, lost) = (write.0, watch.next < watch.compacted_at_open);
-                let end = if lost { " and, being below the compacted history, was not cancelled either" } else { "" };
-                let message = format!("never got {:?} at {revision}{end}", write.1);
+                let end =
+                    if lost { " and was not cancelled either, even though its next revision is compacted" } else { "" };
+                let message = format!("never received {:?} at {revision}{end}", write.1);
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             let stream = watch.stream;
@@ -477,8 +529,9 @@ impl Watches {
 }
 
 impl Watch {
-    /// In quiet a watch that wants bookmarks is told something once in two intervals at the latest. One more is for
-    /// spread and clocks, and its client may be slow to read.
+    /// Checks that a watch with `progress_notify` is not silent for too long while no fault is active. The server must
+    /// send something within two intervals. The check allows a third for jitter and clock drift, plus the delivery
+    /// time.
     fn idle(&self, at: Moment, key: WatchKey, calm: Moment, config: &WatchConfig) -> Verdict {
         let interval = config.progress_interval_nanos;
         let Some(since) = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval) else {
@@ -489,7 +542,7 @@ impl Watch {
         if at.nanos <= due {
             return Ok(());
         }
-        Err(fail(at, key, format!("got no bookmark since {since}, without asking")))
+        Err(fail(at, key, format!("has received no periodic progress notification since {since}")))
     }
 }
 
@@ -504,13 +557,15 @@ fn answered_by(watch: &mut Watch, at: Moment, key: WatchKey, header: Header) -> 
     if header.member == watch.member || watch.member == MemberId::ANY {
         return Ok(());
     }
-    Err(fail(at, key, format!("asked {} and was answered by {}", watch.member, header.member)))
+    Err(fail(at, key, format!("was opened on {}, but the response header names {}", watch.member, header.member)))
 }
 
 fn live(watches: &mut BTreeMap<WatchKey, Watch>, at: Moment, key: WatchKey) -> Verdict<&mut Watch> {
     match watches.get_mut(&key) {
-        None => Err(fail(at, key, "is over for long, or was never asked for, but goes on".to_string())),
-        Some(watch) if watch.state == State::Over => Err(fail(at, key, "is over, but goes on".to_string())),
+        None => Err(fail(at, key, "is unknown or ended long ago, but there is still a message for it".to_string())),
+        Some(watch) if watch.state == State::Over => {
+            Err(fail(at, key, "has ended, but there is still a message for it".to_string()))
+        }
         Some(watch) => Ok(watch),
     }
 }
@@ -519,6 +574,6 @@ fn created(watches: &mut BTreeMap<WatchKey, Watch>, at: Moment, key: WatchKey) -
     let watch = live(watches, at, key)?;
     match watch.state {
         State::Created => Ok(watch),
-        _ => Err(fail(at, key, "speaks before it was created".to_string())),
+        _ => Err(fail(at, key, "received a response before it was created".to_string())),
     }
 }

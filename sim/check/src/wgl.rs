@@ -1,8 +1,8 @@
-//! A general linearizability checker for small histories: Wing and Gong's search with Lowe's memory of failed states.
+//! A general linearizability checker for small histories: Wing and Gong's search, with Lowe's cache of failed states.
 //!
-//! It knows nothing of the order the revisions give: it tries every order that real time allows, and an answer's
-//! revision is just one more field to match. Slow and simple, it keeps [`crate::linearizable`] honest in tests.
-//! Not supported: serializable reads, compaction, and leases that end by themselves.
+//! It does not use revisions to order operations. It tries every order that real time allows, and treats a response's
+//! revision as one more field that must match. It is slow but simple, and the tests use it to cross-check
+//! [`crate::linearizable`]. It does not support serializable reads, compaction or lease expiry.
 
 use std::collections::BTreeSet;
 
@@ -10,34 +10,34 @@ use crate::history::*;
 use crate::ids::*;
 use crate::model::Model;
 
-/// The largest history it takes.
+/// The maximum number of operations in a history.
 pub const OPERATIONS_MAX: usize = 60;
 
-/// An operation; `answer` is missing when its outcome is unknown.
+/// An operation in a history. `answer` is `None` if its outcome is unknown.
 #[derive(Clone, Debug)]
 pub struct Operation {
     /// When it was called.
     pub called: Moment,
-    /// What was asked.
+    /// The request.
     pub request: Request,
-    /// When it returned, with which revision and body.
+    /// When the operation returned, and the revision and body of its response.
     pub answer: Option<(Moment, Revision, Body)>,
 }
 
 struct Search<'a> {
     history: &'a [Operation],
-    /// Operations that must take place.
+    /// A bit set of the operations that have a response and must therefore take effect.
     answered: u64,
     model: Model,
     failed: BTreeSet<(u64, Revision, u64)>,
 }
 
-/// Whether some order of the operations explains all answers, beginning with an empty store.
+/// Returns whether some order of the operations, starting from an empty store, explains all responses.
 ///
 /// # Panics
-/// When the history is longer than [`OPERATIONS_MAX`].
+/// Panics if the history is longer than [`OPERATIONS_MAX`].
 pub fn is_linearizable(history: &[Operation]) -> bool {
-    assert!(history.len() <= OPERATIONS_MAX, "{} operations are too many", history.len());
+    assert!(history.len() <= OPERATIONS_MAX, "a history of {} operations exceeds OPERATIONS_MAX", history.len());
     let answered = history.iter().enumerate().filter(|(_, op)| op.answer.is_some()).map(|(n, _)| 1 << n).sum();
     Search { history, answered, model: Model::default(), failed: BTreeSet::new() }.from(0)
 }

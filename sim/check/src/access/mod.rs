@@ -1,16 +1,19 @@
-//! Users get what they were allowed at that revision, and are refused nothing else.
+//! Checks authentication and RBAC: a request succeeds only if the user was authorized at that revision, and is denied
+//! only if the user was not.
 //!
-//! Changes of users and roles divide a run into *eras*. A change is told when it is first applied, with the revision of that
-//! moment: nobody outside could place one whose answer was lost. An operation is judged by the eras between its call and its
-//! return; what a member may answer locally, by earlier ones too. Lease renewals are not among those: the leader authorizes them.
+//! Changes to users and roles divide a run into *eras*. Each change is reported when a member first applies it,
+//! together with the revision at that moment, because a client cannot tell when a change took effect if its response
+//! was lost. An operation is checked against the eras between its call and its return. A request that a member may
+//! serve from local state is also checked against earlier eras. Keep-alives are not such requests, because the leader
+//! authorizes them.
 //!
-//! | Outcome | Needs |
+//! | Outcome | Requirement |
 //! |---|---|
-//! | answered, or applied | an era with its revision that allows it, and in which its token's password is the user's |
-//! | an event of a watch | an era from its revision on in which the user may read it |
-//! | denied | an era that does not allow it |
-//! | told to log in | a reason: the password has changed, or the member or the token is of another time |
-//! | a login | an era in which the password is right, or wrong, as it was told |
+//! | Succeeded or applied | An era with its revision allows it, and the token's password is current then. |
+//! | Watch event | The user may read the key in some era from the event's revision on. |
+//! | Permission denied | Some era does not allow the request. |
+//! | Unauthenticated | The token is missing or expired, or predates a password change, restart or snapshot. |
+//! | Login | In some era, the password is right if the login succeeded, or wrong if it failed. |
 
 mod rights;
 
@@ -27,32 +30,32 @@ use rights::Rights;
 
 pub use rights::{Change, Right};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "access";
 
-/// A login, and what a token stands for.
+/// An `Authenticate` call, which also identifies the token that it returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
-    /// As whom.
+    /// The user name.
     pub user: String,
-    /// No password is given twice.
+    /// The password. No password is used twice in a run.
     pub password: String,
-    /// From the question to the answer, in nanoseconds of the run.
+    /// The interval from the request to the response, in nanoseconds since the run began.
     pub during: std::ops::Range<u64>,
-    /// Its token does not end by itself before this.
+    /// The token does not expire before this time.
     pub good_until: u64,
 }
 
-/// What is told about users.
+/// An authentication or authorization event that is reported to the checker.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Told {
-    /// A member applied this entry when the store had this revision.
+    /// A member applied a change to users or roles, at this log index and store revision.
     Changed(Index, Revision, Change),
-    /// This operation, just called at this member, is not root's: it has the token of a login, or none.
+    /// A client other than root has just sent this operation to this member, with the token of a login or without one.
     Calls(OpId, MemberId, Request, Option<Login>),
-    /// A login has succeeded, or was told that its password is wrong.
+    /// A login succeeded (`true`) or was rejected because of a wrong password (`false`).
     LoggedIn(Login, bool),
-    /// A watch of this user, or of nobody, has shown a change of this key.
+    /// A watch delivered an event for this key and revision to this user, or to an unauthenticated client.
     Saw(Option<String>, Bytes, Revision),
 }
 
@@ -73,19 +76,20 @@ struct Call {
     revision: Revision,
 }
 
-/// The oracle.
+/// The access control checker.
 #[derive(Clone, Debug)]
 pub struct Access {
     white_box: bool,
     eras: Vec<Era>,
-    /// Those in doubt stay: they may yet be applied.
+    /// Operations in flight. Those with an unknown outcome stay here, because they may still be applied.
     calls: BTreeMap<OpId, Call>,
     applied: Index,
     forgot: BTreeMap<MemberId, u64>,
 }
 
 impl Access {
-    /// Without users. From outside, the keys of leases are known too late, and snapshots not at all: refusals are then believed.
+    /// Creates the checker, with no users. In black-box mode it does not check rejected requests, because it learns the
+    /// keys of leases too late and does not see Raft snapshots at all.
     pub fn new(white_box: bool) -> Access {
         Access {
             white_box,
@@ -96,7 +100,7 @@ impl Access {
         }
     }
 
-    /// Takes what is told.
+    /// Records and checks an event.
     pub fn told(&mut self, at: Moment, told: Told, truth: &Model) -> Verdict {
         let era = self.eras.len() - 1;
         let wrong = match told {
@@ -114,38 +118,38 @@ impl Access {
             Told::LoggedIn(login, succeeded) => {
                 let fits =
                     (self.era_at(login.during.start)..=era).any(|era| self.since(era, &login).is_some() == succeeded);
-                let told = if succeeded { "logs in with a wrong" } else { "is refused with the right" };
-                (!fits).then(|| format!("{} {told} password, {}", login.user, login.password))
+                let told = if succeeded { "was authenticated with a wrong" } else { "was rejected with the correct" };
+                (!fits).then(|| format!("user {} {told} password ({})", login.user, login.password))
             }
             Told::Saw(user, key, revision) => {
                 let (user, key) = (user.unwrap_or_else(|| "nobody".to_owned()), KeyRange::one(key));
                 let eras = &self.eras[self.eras.partition_point(|era| era.revision < revision).saturating_sub(1)..];
                 let may = eras.iter().any(|era| !era.rights.enabled || era.rights.may(&user, Right::Read, &key));
-                (!may).then(|| format!("a watch shows {revision} of {:?} to {user}, who may not read it", key.key))
+                (!may).then(|| format!("a watch sent {revision} of {:?} to {user}, who may not read it", key.key))
             }
         };
         wrong.map_or(Ok(()), |message| Err(Violation::new(NAME, at, message)))
     }
 
-    /// The member has started, or taken a snapshot: it need not know earlier tokens.
+    /// Records that the member has started or installed a Raft snapshot, after which it may reject earlier tokens.
     pub fn forgot(&mut self, at: Moment, member: MemberId) {
         self.forgot.insert(member, at.nanos);
     }
 
-    /// A member applied an entry, whether or not its client ever hears of it.
+    /// Checks that an applied operation was authorized, even if its client never receives a response.
     pub fn applied(&mut self, at: Moment, applied: &Applied, truth: &Model) -> Verdict {
         let is_first = self.applied < applied.index;
         self.applied = self.applied.max(applied.index);
         match applied.cause {
             Cause::Operation(op) if is_first && let Some(call) = self.calls.get(&op) => {
                 let holds = self.allows(self.eras.len() - 1, call, Some(Revision(applied.revision.0 - 1)), truth);
-                call.verdict(at, op, holds, "is applied, and was not allowed")
+                call.verdict(at, op, holds, "was applied, but the user was not authorized")
             }
             _ => Ok(()),
         }
     }
 
-    /// An operation has ended.
+    /// Checks the outcome of an operation.
     pub fn returned(&mut self, at: Moment, op: OpId, outcome: &Outcome, truth: &Model) -> Verdict {
         let is_known = !matches!(outcome, Outcome::Unknown(_));
         let Some(call) = is_known.then(|| self.calls.remove(&op)).flatten() else { return Ok(()) };
@@ -171,7 +175,7 @@ impl Access {
                         && self.allows(era, &call, revision, truth)
                         && shows(&self.eras[era].rights)
                 };
-                (eras.any(fits), "is answered, and was not allowed")
+                (eras.any(fits), "succeeded, but the user was not authorized")
             }
             Outcome::DefinitelyNot(Refusal::Denied) if self.white_box => {
                 let revisions = || (if is_local { truth.oldest() } else { call.revision }.0..=truth.head().0).rev();
@@ -180,10 +184,10 @@ impl Access {
                         self.spans(era, Revision(revision)) && !self.allows(era, &call, Some(Revision(revision)), truth)
                     })
                 };
-                // Nobody says as of which revision the leader has listed the keys of a lease.
+                // The response does not reveal the revision at which the leader read the keys of the lease.
                 (
                     eras.rev().any(denies) || matches!(call.request, Request::LeaseTimeToLive { keys: true, .. }),
-                    "is denied, and was allowed",
+                    "was denied, but the user was authorized",
                 )
             }
             Outcome::DefinitelyNot(Refusal::NotLoggedIn) if self.white_box && !is_local => {
@@ -194,7 +198,10 @@ impl Access {
                             || self.since(era, login).is_none_or(|since| self.era_at(login.during.start) < since)
                     })
                 };
-                (eras.any(|era| self.eras[era].rights.enabled && is_over(era)), "is told to log in for no reason")
+                (
+                    eras.any(|era| self.eras[era].rights.enabled && is_over(era)),
+                    "was rejected as unauthenticated, but its token was valid or authentication was disabled",
+                )
             }
             _ => return Ok(()),
         };
@@ -205,18 +212,19 @@ impl Access {
         self.eras.partition_point(|era| era.since < nanos).saturating_sub(1)
     }
 
-    /// The store had this revision in this era.
+    /// Returns whether the store was at this revision during this era.
     fn spans(&self, era: usize, revision: Revision) -> bool {
         self.eras[era].revision <= revision && self.eras.get(era + 1).is_none_or(|next| revision <= next.revision)
     }
 
-    /// Since which era tokens for this password count; none when it is not the user's.
+    /// Returns the era since which tokens for the login's password are valid, or `None` if it is not the user's
+    /// password in `era`.
     fn since(&self, era: usize, login: &Login) -> Option<usize> {
         let (password, since) = self.eras[era].rights.passwords.get(&login.user)?;
         (*password == login.password).then_some(*since)
     }
 
-    /// With the keys that leases had at `revision`, where that is known.
+    /// Returns whether `era` allows the call, given the keys that were attached to leases at `revision`, if known.
     fn allows(&self, era: usize, call: &Call, revision: Option<Revision>, truth: &Model) -> bool {
         let attached = |lease: Option<LeaseId>| {
             let Some(at) = revision.filter(|it| (truth.oldest()..=truth.head()).contains(it)) else {
@@ -227,7 +235,7 @@ impl Access {
         };
         let counts =
             |login: &Login| self.since(era, login).is_some_and(|since| self.eras[since].since <= login.during.end);
-        // A member that lags may be shown a token of its future.
+        // A lagging member may receive a token that was issued in an era that it has not reached yet.
         let is_early = |login: &Login| era < self.era_at(login.during.end);
         let rights = &self.eras[era].rights;
         !rights.enabled
@@ -245,7 +253,7 @@ impl Call {
         if holds {
             return Ok(());
         }
-        let message = format!("{op} of {} {what}: {}", self.user(), self.request);
+        let message = format!("{op} of user {} {what}: {}", self.user(), self.request);
         Err(Violation::new(NAME, at, message).with([Related::Op(op), Related::Member(self.member)]))
     }
 }

@@ -1,4 +1,5 @@
-//! The reference authoriser: users and roles as plain lists, and a look at every key where a permission could end.
+//! The reference model of RBAC. It keeps users and roles in plain collections, and authorizes a key range by testing
+//! every key at which a permission could end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +8,9 @@ use bytes::Bytes;
 use crate::history::{KeyRange, Put, Request, Txn, TxnOp};
 use crate::ids::LeaseId;
 
-/// What a permission is for.
+/// A permission type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the names say it")]
+#[expect(missing_docs, reason = "the variant names are self-explanatory")]
 pub enum Right {
     Read,
     Write,
@@ -17,11 +18,11 @@ pub enum Right {
 
 /// A change of users or roles that took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "each is named after its call")]
+#[expect(missing_docs, reason = "each variant is named after the corresponding Auth RPC")]
 pub enum Change {
     Enable,
     Disable,
-    /// Of a new user, too.
+    /// Sets a user's password, and creates the user if necessary.
     Password {
         user: String,
         password: String,
@@ -37,7 +38,7 @@ pub enum Change {
     DeleteRole {
         role: String,
     },
-    /// Without rights it is revoked.
+    /// Sets a role's permission for a key range. Empty `rights` revoke it.
     Permission {
         role: String,
         keys: KeyRange,
@@ -45,17 +46,17 @@ pub enum Change {
     },
 }
 
-/// Users and roles at one moment. Root is not among those who are asked about.
+/// The users and roles at one moment. Requests by root are never checked against them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rights {
     pub enabled: bool,
-    /// Each with the number of the last change that ended its tokens.
+    /// Each user's password, and the number of the last change that invalidated the user's tokens.
     pub passwords: BTreeMap<String, (String, usize)>,
     roles: BTreeSet<(String, String)>,
     permissions: BTreeMap<(String, KeyRange), Vec<Right>>,
 }
 
-/// The keys of a lease, or of all.
+/// A function that returns the keys attached to one lease or, for `None`, to any lease.
 pub(super) type Attached<'a> = &'a dyn Fn(Option<LeaseId>) -> Vec<Bytes>;
 
 impl Rights {
@@ -81,7 +82,8 @@ impl Rights {
         }
     }
 
-    /// A gap in what is granted begins where the range does, or where a permission ends.
+    /// Returns whether the user's permissions cover the whole range. A gap can begin only at the start of the range or
+    /// at the end of a permission, so only those keys are tested.
     pub fn may(&self, user: &str, right: Right, keys: &KeyRange) -> bool {
         let holds = |role: &String| self.roles.iter().any(|(holder, held)| holder == user && held == role);
         let granted = self.permissions.iter().filter(|((role, _), rights)| rights.contains(&right) && holds(role));

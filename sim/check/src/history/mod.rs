@@ -1,8 +1,8 @@
-//! Operations as the client saw them: what was asked, what came back, or that nothing is known.
+//! Operations as clients observe them: requests, responses and unknown outcomes.
 //!
-//! The shapes follow etcd's messages with the fields that matter to a checker. Nested headers are left out: only the
-//! top-level header carries a promise. Every value put is unique in the run (`client:sequence`), which names the
-//! writer of whatever is read later.
+//! The types mirror etcd's messages, reduced to the fields that the checkers need. Nested headers are omitted, because
+//! only the top-level header carries a guarantee. Every value that is put is unique in the run (`client:sequence`), so
+//! a value that is read identifies the operation that wrote it.
 
 mod reply;
 mod request;
@@ -15,7 +15,8 @@ use crate::ids::*;
 pub use reply::*;
 pub use request::*;
 
-/// Keys in etcd's convention: no end is one key, an end of one zero byte is everything from `key` on.
+/// A key range in etcd's convention. An empty `end` selects one key, and a single zero byte selects all keys from `key`
+/// on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     /// The first key.
@@ -50,55 +51,55 @@ impl KeyRange {
     }
 }
 
-/// A key and what is stored under it.
+/// A key with its value and metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyValue {
     /// The key.
     pub key: Bytes,
     /// The value.
     pub value: Bytes,
-    /// Revision of the put that created this generation of the key.
+    /// etcd's `create_revision`: the revision of the put that created this generation of the key.
     pub created: Revision,
-    /// Revision of the newest put.
+    /// etcd's `mod_revision`: the revision of the newest put.
     pub modified: Revision,
-    /// Puts in this generation.
+    /// The number of puts in this generation of the key.
     pub version: i64,
     /// The attached lease.
     pub lease: LeaseId,
 }
-/// Which events a watch leaves out.
+/// The event types that a watch filters out.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WatchFilters {
-    /// No puts.
+    /// Whether put events are omitted.
     pub no_put: bool,
-    /// No deletes.
+    /// Whether delete events are omitted.
     pub no_delete: bool,
 }
 
 /// A request to create a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// Which keys.
+    /// The keys to watch.
     pub keys: KeyRange,
-    /// First wanted revision; 0 is "after now".
+    /// The start revision. 0 means the revision after the current one.
     pub start: Revision,
-    /// Which events to leave out.
+    /// The event types to filter out.
     pub filters: WatchFilters,
-    /// Events carry what was there before.
+    /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
-    /// Send bookmarks when idle.
+    /// Whether the server sends periodic progress notifications while the watch is idle.
     pub progress_notify: bool,
-    /// Large responses may be split.
+    /// Whether large responses may be split into fragments.
     pub fragment: bool,
 }
 
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// A delete; otherwise a put.
+    /// Whether the event is a delete rather than a put.
     pub deleted: bool,
-    /// The new state; for a delete only key and `modified`.
+    /// The new key-value pair. For a delete, only `key` and `modified` are set.
     pub kv: KeyValue,
-    /// The state before, if asked for and not compacted.
+    /// The previous key-value pair, if it was requested and has not been compacted.
     pub prev_kv: Option<KeyValue>,
 }

@@ -1,37 +1,37 @@
-//! What comes back.
+//! Responses and other outcomes of client requests.
 
 use super::KeyValue;
 use crate::ids::*;
 use bytes::Bytes;
 
-/// The answer to a put.
+/// The response to a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutReply {
-    /// What was there before, if asked for.
+    /// The previous key-value pair, if it was requested.
     pub prev_kv: Option<KeyValue>,
 }
 
-/// The answer to a range read.
+/// The response to a range request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeReply {
-    /// The rows.
+    /// The key-value pairs.
     pub kvs: Vec<KeyValue>,
-    /// The limit cut rows off.
+    /// Whether the limit cut off further pairs.
     pub more: bool,
-    /// Keys in the range, whatever limit and filters say.
+    /// The number of keys in the range, regardless of the limit and the filters.
     pub count: i64,
 }
 
-/// The answer to a delete.
+/// The response to a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteReply {
-    /// Keys deleted.
+    /// The number of deleted keys.
     pub deleted: i64,
-    /// What was deleted, if asked for.
+    /// The deleted key-value pairs, if they were requested.
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// The answer to one operation inside a transaction.
+/// The response to one operation inside a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TxnOpReply {
     /// A put.
@@ -44,17 +44,17 @@ pub enum TxnOpReply {
     Txn(TxnReply),
 }
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnReply {
-    /// Which branch ran.
+    /// Whether the `success` branch ran.
     pub succeeded: bool,
-    /// One answer per operation of that branch.
+    /// One response for each operation of the branch that ran.
     pub replies: Vec<TxnOpReply>,
 }
 
 impl TxnReply {
-    /// Whether the answers say that some key changed.
+    /// Returns whether the responses show that a key changed.
     pub fn wrote(&self) -> bool {
         self.replies.iter().any(|reply| match reply {
             TxnOpReply::Put(_) => true,
@@ -65,115 +65,116 @@ impl TxnReply {
     }
 }
 
-/// The body of a successful answer.
+/// The body of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body {
-    /// To a put.
+    /// The response to a put.
     Put(PutReply),
-    /// To a range read.
+    /// The response to a range request.
     Range(RangeReply),
-    /// To a delete.
+    /// The response to a delete.
     DeleteRange(DeleteReply),
-    /// To a transaction.
+    /// The response to a transaction.
     Txn(TxnReply),
-    /// To a compaction.
+    /// The response to a compaction.
     Compact,
-    /// To a grant.
+    /// The response to a lease grant.
     LeaseGrant {
         /// The lease.
         lease: LeaseId,
-        /// Granted seconds.
+        /// The granted TTL, in seconds.
         ttl: i64,
     },
-    /// To a revoke.
+    /// The response to a lease revocation.
     LeaseRevoke,
-    /// To a keep-alive; a TTL of 0 or less means there is no such lease.
+    /// The response to a keep-alive. A TTL of 0 or less means that the lease does not exist.
     LeaseKeepAlive {
-        /// Seconds.
+        /// The new TTL, in seconds.
         ttl: i64,
     },
-    /// To a time-to-live; a TTL below 0 means there is no such lease.
+    /// The response to `LeaseTimeToLive`. A TTL below 0 means that the lease does not exist.
     LeaseTimeToLive {
-        /// Seconds left.
+        /// The remaining TTL, in seconds.
         ttl: i64,
-        /// Granted seconds.
+        /// The granted TTL, in seconds.
         granted: i64,
-        /// The attached keys, if asked for.
+        /// The attached keys, if they were requested.
         keys: Vec<Bytes>,
     },
-    /// To a list of all leases: those that the answering member knows of, which may lag.
+    /// The response to `LeaseLeases`. It reflects the responding member's local state, which may be stale.
     LeaseLeases {
         /// The leases.
         leases: Vec<LeaseId>,
     },
 }
 
-/// The header of a successful answer.
+/// The header of a successful response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// The member that answered.
+    /// The member that responded.
     pub member: MemberId,
-    /// The id that it calls itself by.
+    /// The member ID in the header.
     pub id: u64,
-    /// The store revision it saw.
+    /// The store revision in the header.
     pub revision: Revision,
-    /// The term it was in.
+    /// The member's Raft term.
     pub term: Term,
 }
 
-/// Why a request certainly had no effect. Keep this list tiny: an operation wrongly put here hides bugs.
+/// An error that guarantees that the request had no effect. Keep this list short: classifying an error here by mistake
+/// hides bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Refusal {
-    /// A wanted revision is compacted.
+    /// A requested revision has been compacted.
     Compacted,
-    /// A wanted revision lies above the head.
+    /// A requested revision is higher than the current one.
     FutureRevision,
     /// The lease to attach to or revoke does not exist.
     LeaseNotFound,
-    /// The lease to grant exists.
+    /// A lease with the requested ID already exists.
     LeaseExists,
-    /// The request is malformed, too large, or breaks a rule of its kind.
+    /// The request is malformed, too large or otherwise invalid.
     Invalid,
-    /// A learner does not answer this.
+    /// The member is a learner and does not serve this request.
     NotAllowed,
-    /// The user may not.
+    /// The user lacks a required permission.
     Denied,
-    /// There is no token, or one that does not count.
+    /// The auth token is missing or invalid.
     NotLoggedIn,
-    /// The API layer is busy.
+    /// The API layer is overloaded.
     Overloaded,
-    /// The client's library says that no member has taken it.
+    /// The client library reports that no member accepted the request.
     NotTaken,
-    /// The store has used up its space.
+    /// The store has reached its space quota.
     NoSpace,
 }
 
-/// Why nothing is known about an outcome.
+/// The reason why the outcome of a request is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Doubt {
-    /// No answer in time.
+    /// The request timed out.
     Timeout,
-    /// `Unavailable`, no leader included.
+    /// The status was `Unavailable`, which includes "no leader".
     Unavailable,
     /// The connection broke.
     ConnectionReset,
-    /// The leader changed meanwhile.
+    /// The leader changed while the request was in flight.
     LeaderChanged,
     /// The server was stopping.
     Stopped,
     /// The client gave up.
     Cancelled,
-    /// Any answer nobody expects.
+    /// The error was unexpected.
     Other,
 }
 
 /// How an operation ended for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Answered.
+    /// The operation succeeded.
     Ok(Header, Body),
-    /// May or may not have taken effect, now or later.
+    /// The operation may have taken effect, or may still do so later.
     Unknown(Doubt),
-    /// Certainly had no effect.
+    /// The operation was rejected and certainly had no effect.
     DefinitelyNot(Refusal),
 }

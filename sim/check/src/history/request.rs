@@ -1,4 +1,4 @@
-//! What clients ask.
+//! Client requests.
 
 use super::{KeyRange, TxnOpReply, TxnReply};
 use crate::ids::*;
@@ -7,13 +7,13 @@ use bytes::Bytes;
 /// A put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Put {
-    /// Where.
+    /// The key.
     pub key: Bytes,
-    /// What; unique in the run.
+    /// The value, which is unique in the run.
     pub value: Bytes,
-    /// Attach to this lease.
+    /// The lease to attach the key to.
     pub lease: LeaseId,
-    /// Answer with what was there before.
+    /// Whether to return the previous key-value pair.
     pub prev_kv: bool,
 }
 
@@ -23,54 +23,54 @@ pub enum SortTarget {
     /// The key.
     #[default]
     Key,
-    /// Puts in this generation.
+    /// The number of puts in this generation of the key.
     Version,
-    /// Revision of creation.
+    /// The create revision.
     Created,
-    /// Revision of the newest put.
+    /// The modification revision.
     Modified,
     /// The value.
     Value,
 }
 
-/// In which direction.
+/// The sort direction of a range request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// The store's own order by key; ascending for every other target.
+    /// No explicit order. The results are in ascending order of the sort target.
     #[default]
     None,
-    /// Small to large.
+    /// Ascending order.
     Ascend,
-    /// Large to small.
+    /// Descending order.
     Descend,
 }
 
 /// A range read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
-    /// Which keys.
+    /// The keys to read.
     pub keys: KeyRange,
-    /// At most so many rows; 0 is no limit.
+    /// The maximum number of results. 0 means no limit.
     pub limit: i64,
-    /// At this revision; 0 is the newest.
+    /// The revision to read at. 0 means the newest.
     pub revision: Revision,
-    /// Order of rows.
+    /// The sort direction.
     pub sort_order: SortOrder,
-    /// Sorted by.
+    /// The field to sort by.
     pub sort_target: SortTarget,
-    /// May be answered from a member's local state.
+    /// Whether a member may serve the request from its local state.
     pub serializable: bool,
-    /// Leave values out.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// Answer with the count only.
+    /// Whether to return only the count.
     pub count_only: bool,
-    /// Rows modified at or after this; 0 is off.
+    /// The lowest modification revision to return. 0 disables the filter.
     pub min_modified: Revision,
-    /// Rows modified at or before this; 0 is off.
+    /// The highest modification revision to return. 0 disables the filter.
     pub max_modified: Revision,
-    /// Rows created at or after this; 0 is off.
+    /// The lowest create revision to return. 0 disables the filter.
     pub min_created: Revision,
-    /// Rows created at or before this; 0 is off.
+    /// The highest create revision to return. 0 disables the filter.
     pub max_created: Revision,
 }
 
@@ -84,49 +84,49 @@ impl Range {
 /// A delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteRange {
-    /// Which keys.
+    /// The keys to delete.
     pub keys: KeyRange,
-    /// Answer with what was deleted.
+    /// Whether to return the deleted key-value pairs.
     pub prev_kv: bool,
 }
 
-/// What a comparison looks at, and what it is compared with.
+/// The field that a comparison tests, and the value that it is compared with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// Puts in this generation; 0 for a missing key.
+    /// The key's version, which is 0 for a missing key.
     Version(i64),
-    /// Revision of creation; 0 for a missing key.
+    /// The create revision, which is 0 for a missing key.
     Created(Revision),
-    /// Revision of the newest put; 0 for a missing key.
+    /// The modification revision, which is 0 for a missing key.
     Modified(Revision),
-    /// The value; false for a missing key.
+    /// The value. The comparison is false for a missing key.
     Value(Bytes),
-    /// The lease; 0 for a missing key.
+    /// The lease ID, which is 0 for a missing key.
     Lease(LeaseId),
 }
 
-/// How a comparison compares: "the stored one is ... than the given one".
+/// A comparison operator. The stored value is its left operand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Relation {
-    /// The same.
+    /// The stored value equals the given one.
     #[default]
     Equal,
-    /// Larger.
+    /// The stored value is greater than the given one.
     Greater,
-    /// Smaller.
+    /// The stored value is less than the given one.
     Less,
-    /// Not the same.
+    /// The stored value differs from the given one.
     NotEqual,
 }
 
-/// One guard of a transaction; holds when all keys of its range satisfy it.
+/// One comparison of a transaction. It is true if all keys in its range satisfy it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// Which keys.
+    /// The keys to test.
     pub keys: KeyRange,
-    /// Stored against given.
+    /// The operator.
     pub relation: Relation,
-    /// What is looked at.
+    /// The field to test and the value to compare it with.
     pub target: Target,
 }
 
@@ -143,19 +143,20 @@ pub enum TxnOp {
     Txn(Box<Txn>),
 }
 
-/// A transaction: guards, then one of two branches.
+/// A transaction: comparisons that select one of two branches.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// All must hold for `success`.
+    /// The comparisons.
     pub compares: Vec<Compare>,
-    /// Runs when all guards hold.
+    /// The operations that run if all comparisons are true.
     pub success: Vec<TxnOp>,
-    /// Runs otherwise.
+    /// The operations that run otherwise.
     pub failure: Vec<TxnOp>,
 }
 
 impl Txn {
-    /// The oldest revision that the branch which ran read at, nested ones included; none when all was at the newest.
+    /// Returns the oldest explicit revision that the executed branch read at, including nested transactions. Returns
+    /// `None` if all reads were at the newest revision.
     pub fn oldest_read(&self, reply: &TxnReply) -> Option<Revision> {
         let ran = if reply.succeeded { &self.success } else { &self.failure };
         let read = |(op, reply): (&TxnOp, &TxnOpReply)| match (op, reply) {
@@ -166,7 +167,7 @@ impl Txn {
         ran.iter().zip(&reply.replies).filter_map(read).min()
     }
 
-    /// Every operation of both branches, nested ones included.
+    /// Calls `visitor` for every operation in both branches, including nested ones.
     pub fn visit<'a>(&'a self, visitor: &mut dyn FnMut(&'a TxnOp)) {
         for op in self.success.iter().chain(&self.failure) {
             visitor(op);
@@ -177,7 +178,7 @@ impl Txn {
     }
 }
 
-/// What a client asked for.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     /// A put.
@@ -188,40 +189,40 @@ pub enum Request {
     DeleteRange(DeleteRange),
     /// A transaction.
     Txn(Txn),
-    /// Forget history below this revision.
+    /// A compaction, which discards the history below a revision.
     Compact {
         /// The oldest revision that stays readable.
         revision: Revision,
     },
-    /// A new lease.
+    /// A lease grant.
     LeaseGrant {
-        /// The wished id; 0 lets the server pick.
+        /// The requested ID. With 0, the server chooses the ID.
         lease: LeaseId,
-        /// Seconds to live.
+        /// The TTL, in seconds.
         ttl: i64,
     },
-    /// End a lease and delete its keys.
+    /// A lease revocation, which also deletes the attached keys.
     LeaseRevoke {
         /// The lease.
         lease: LeaseId,
     },
-    /// Keep a lease alive.
+    /// A keep-alive, which renews a lease.
     LeaseKeepAlive {
         /// The lease.
         lease: LeaseId,
     },
-    /// How long a lease still has.
+    /// A query for the remaining TTL of a lease.
     LeaseTimeToLive {
         /// The lease.
         lease: LeaseId,
-        /// Answer with the attached keys.
+        /// Whether to return the attached keys.
         keys: bool,
     },
-    /// Which leases there are.
+    /// A request to list all leases.
     LeaseLeases,
 }
 
-/// What a member cannot do alone.
+/// The kinds of request that the availability checker tracks. Both need a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asked {
     /// A put.
@@ -231,10 +232,10 @@ pub enum Asked {
 }
 
 impl Asked {
-    /// Both.
+    /// All kinds.
     pub const ALL: [Asked; 2] = [Asked::Put, Asked::Read];
 
-    /// The word for it.
+    /// Returns the name of the kind, for use in messages.
     pub fn word(self) -> &'static str {
         match self {
             Asked::Put => "put",
@@ -244,7 +245,7 @@ impl Asked {
 }
 
 impl Request {
-    /// Whether it could change a key.
+    /// Returns whether the request could change a key.
     pub fn may_write(&self) -> bool {
         match self {
             Request::Put(_) | Request::DeleteRange(_) | Request::LeaseRevoke { .. } => true,
@@ -257,7 +258,7 @@ impl Request {
         }
     }
 
-    /// Whether any member may answer it from its own, possibly old, state.
+    /// Returns whether any member may serve the request from its local, possibly stale, state.
     pub fn is_serializable(&self) -> bool {
         match self {
             Request::Range(range) => range.serializable,
@@ -270,7 +271,7 @@ impl Request {
         }
     }
 
-    /// What of a majority this asks for, if it is one of the plain cases: what only a majority can give.
+    /// Returns the kind of the request if it is a put or a linearizable read of the newest revision.
     pub fn asks(&self) -> Option<Asked> {
         match self {
             Request::Put(_) => Some(Asked::Put),
@@ -279,7 +280,7 @@ impl Request {
         }
     }
 
-    /// Calls back for every put, nested ones included.
+    /// Calls `visitor` for every put, including those nested in transactions.
     pub fn visit_puts<'a>(&'a self, visitor: &mut dyn FnMut(&'a Put)) {
         match self {
             Request::Put(put) => visitor(put),
@@ -292,7 +293,7 @@ impl Request {
         }
     }
 
-    /// Calls back for every range read, nested ones included.
+    /// Calls `visitor` for every range request, including those nested in transactions.
     pub fn visit_ranges<'a>(&'a self, visitor: &mut dyn FnMut(&'a Range)) {
         match self {
             Request::Range(range) => visitor(range),

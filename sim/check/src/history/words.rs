@@ -1,4 +1,4 @@
-//! Requests in words, as a person would say them to another.
+//! Formats requests as short, readable text for violation messages and reports.
 
 use std::fmt;
 use std::fmt::Write as _;
@@ -6,12 +6,12 @@ use std::fmt::Write as _;
 use super::*;
 use crate::ids::LeaseId;
 
-/// Of a longer list only so many are told.
+/// The maximum number of list items that are printed.
 const LIST_MAX: usize = 4;
-/// Of a longer text only so many characters.
+/// The maximum number of characters of a key or value that are printed.
 const TEXT_MAX: usize = 40;
 
-/// A key or a value. The padding of values is left out.
+/// Formats a key or a value, without the dots that pad values.
 pub fn bytes(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let text = text.trim_end_matches('.');
@@ -22,7 +22,7 @@ pub fn bytes(bytes: &[u8]) -> String {
     }
 }
 
-/// The first of some things, and how many more there are.
+/// Formats the first few items of a list, followed by the number of omitted items.
 pub fn list<T>(items: &[T], each: impl Fn(&T) -> String) -> String {
     let mut text = items.iter().take(LIST_MAX).map(each).collect::<Vec<_>>().join(", ");
     if LIST_MAX < items.len() {
@@ -31,7 +31,7 @@ pub fn list<T>(items: &[T], each: impl Fn(&T) -> String) -> String {
     text
 }
 
-/// A key, a range, or all keys.
+/// Formats a single key, a key range, or the range of all keys.
 pub fn keys(range: &KeyRange) -> String {
     match (range.key.as_ref(), range.end.as_ref()) {
         (key, b"") => bytes(key),

@@ -1,33 +1,33 @@
-//! What clients' requests have to do with leases.
+//! Classifies client requests by their relevance to the lease checker.
 
 use crate::history::*;
 use crate::ids::*;
 
-/// What a request has to do with leases.
+/// The part of a request that is relevant to the lease checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseCall {
-    /// A grant; id 0 lets the server choose.
+    /// A grant, with its ID and TTL. With ID 0, the server chooses the ID.
     Grant(LeaseId, i64),
     /// A revoke.
     Revoke(LeaseId),
     /// A keep-alive.
     KeepAlive(LeaseId),
-    /// A time-to-live, and whether it asks for the keys.
+    /// A `LeaseTimeToLive` request, and whether it asks for the attached keys.
     TimeToLive(LeaseId, bool),
-    /// A list of all leases.
+    /// A `LeaseLeases` request, which lists all leases.
     Leases,
-    /// A put that attaches.
+    /// A put that attaches its key to a lease.
     Attach(LeaseId),
-    /// A transaction with puts that attach.
+    /// A transaction that contains puts with leases.
     Txn(Box<Txn>),
     /// A linearizable read of the newest state.
     Read,
-    /// Nothing.
+    /// A request that is irrelevant to the lease checker.
     Other,
 }
 
 impl LeaseCall {
-    /// What this request has to do with leases.
+    /// Classifies a request.
     pub fn of(request: &Request) -> Self {
         match request {
             Request::LeaseGrant { lease, ttl } => LeaseCall::Grant(*lease, *ttl),
@@ -43,7 +43,7 @@ impl LeaseCall {
     }
 }
 
-/// The leases that puts of a transaction name, in either branch.
+/// Returns the leases that the puts in either branch of a transaction refer to.
 pub(super) fn named(txn: &Txn) -> Vec<LeaseId> {
     let mut leases = Vec::new();
     txn.visit(&mut |op| match op {
@@ -55,7 +55,7 @@ pub(super) fn named(txn: &Txn) -> Vec<LeaseId> {
     leases
 }
 
-/// The leases that the transaction attached keys to, by its answer.
+/// Returns the leases to which the transaction attached keys, according to its response.
 pub(super) fn attached(txn: &Txn, reply: &TxnReply) -> Vec<LeaseId> {
     let branch = if reply.succeeded { &txn.success } else { &txn.failure };
     let each = branch.iter().zip(&reply.replies).flat_map(|both| match both {

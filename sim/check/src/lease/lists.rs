@@ -1,5 +1,5 @@
-//! Lists that members give: the keys of a lease, and all leases. Both are compared with the replayed truth, which may
-//! come later.
+//! Checks the keys that `LeaseTimeToLive` lists and the leases that `LeaseLeases` lists. Each list is queued until the
+//! reference model reaches its revision.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -8,14 +8,14 @@ use bytes::Bytes;
 use crate::ids::*;
 use crate::model::Model;
 
-/// The keys that a lease was said to have.
+/// The keys that a `LeaseTimeToLive` response listed.
 #[derive(Clone, Debug)]
 pub(super) struct Keys {
     pub lease: LeaseId,
     pub keys: Vec<Bytes>,
-    /// They were its keys at some revision from here …
+    /// The lowest revision at which the list may have been read.
     pub low: Revision,
-    /// … to here; if nothing limits it, at any later one.
+    /// The highest such revision, or `None` if there is no upper bound.
     pub high: Option<Revision>,
 }
 
@@ -24,21 +24,26 @@ impl Keys {
         self.high.unwrap_or(model.head())
     }
 
-    /// Why they are none, if they are none.
+    /// Describes the violation if the lease did not have exactly these keys at any possible revision.
     fn wrong(&self, model: &Model) -> Option<(LeaseId, String)> {
         let (low, high) = (self.low, self.upto(model));
         if low < model.oldest() {
-            return None; // Forgotten: it is believed.
+            return None; // The model has discarded these revisions, so the list cannot be checked.
         }
         let mut revisions = (low.0..=high.0).rev().map(Revision);
         let right = revisions.any(|revision| model.attached(self.lease, revision).eq(self.keys.iter()));
-        let told =
-            || format!("lists the keys {:?}, which were not its keys at any revision of {low}..={high}", self.keys);
+        let told = || {
+            format!(
+                "was reported with the keys {:?}, \
+                 but it did not have exactly these keys at any revision in {low}..={high}",
+                self.keys
+            )
+        };
         (!right).then(|| (self.lease, told()))
     }
 }
 
-/// The leases that a member said there are, and the revision it said so at.
+/// The leases that a `LeaseLeases` response listed, and its revision.
 #[derive(Clone, Debug)]
 pub(super) struct All {
     pub leases: BTreeSet<LeaseId>,
@@ -46,17 +51,17 @@ pub(super) struct All {
 }
 
 impl All {
-    /// A lease that holds keys there, but is not listed.
+    /// Describes the violation if a lease has keys at this revision but is not listed.
     fn wrong(&self, model: &Model) -> Option<(LeaseId, String)> {
         if self.revision < model.oldest() {
             return None;
         }
         let missing = model.attached_leases(self.revision).find(|lease| !self.leases.contains(lease))?;
-        Some((missing, format!("has keys at {}, but is not in the list of all leases there", self.revision)))
+        Some((missing, format!("has keys at {}, but LeaseLeases omits it at that revision", self.revision)))
     }
 }
 
-/// Lists that wait for the truth.
+/// Lists that are waiting for the reference model.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lists {
     pub keys: VecDeque<Keys>,
@@ -64,7 +69,8 @@ pub(super) struct Lists {
 }
 
 impl Lists {
-    /// What is wrong with a list, as far as the truth reaches. At the end it reaches as far as it ever will.
+    /// Checks the lists whose revisions the model has reached, and returns the first violation. `end` means that the
+    /// run is over and the model will not advance any further.
     pub fn settle(&mut self, model: &Model, end: bool) -> Option<(LeaseId, String)> {
         while let Some(keys) = self.keys.front()
             && (end || keys.high.is_some_and(|high| high <= model.head()))

@@ -1,4 +1,4 @@
-//! Renewals that wait at a leader. What came in time counts, however long the answer takes.
+//! Checks that a leader does not expire a lease while a keep-alive that arrived in time is still pending (rule L8).
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,15 @@ use super::{Leases, fail};
 use crate::ids::{LeaseId, MemberId, Moment};
 use crate::violation::{Related, Verdict};
 
-/// A renewal that came in time holds its lease for so long at least.
+/// How long a pending keep-alive that arrived in time must protect its lease from expiry.
 const HELD_NANOS: u64 = 5_000_000_000;
 
-/// By member and lease, when the first of those came that wait, and how many do.
+/// The pending keep-alives for each member and lease: when the first one arrived, and how many there are.
 #[derive(Clone, Debug, Default)]
 pub struct Renewals(BTreeMap<(MemberId, LeaseId), (Moment, u32)>);
 
 impl Leases {
-    /// A leader is asked to renew a lease. Only those count that come while it lives for certain.
+    /// Records that a leader received a keep-alive. It counts only if the lease is certainly alive at that moment.
     pub fn renewal_asked(&mut self, at: Moment, member: MemberId, id: LeaseId) {
         let lives = |lease: &super::Lease| {
             lease.granted.is_some() && lease.gone.is_none() && at.nanos < self.shortest(lease, lease.confirmed)
@@ -24,7 +24,7 @@ impl Leases {
         }
     }
 
-    /// It was answered, or nobody waits for that any more.
+    /// Records that a keep-alive has completed or was abandoned.
     pub fn renewal_answered(&mut self, member: MemberId, id: LeaseId) {
         if let Some((_, waiting)) = self.renewals.0.get_mut(&(member, id)) {
             *waiting -= 1;
@@ -34,22 +34,24 @@ impl Leases {
         }
     }
 
-    /// The lease has ended. Another one may be granted under its id.
+    /// Drops the pending keep-alives of a lease that has ended, because its ID may be granted again.
     pub fn renewals_void(&mut self, id: LeaseId) {
         self.renewals.0.retain(|(_, other), _| *other != id);
     }
 
-    /// The member begins to lead, or does no more, or stops: what it was asked before binds nobody.
+    /// Drops the member's pending keep-alives when it becomes leader, steps down or stops.
     pub fn renewals_forgotten(&mut self, member: MemberId) {
         self.renewals.0.retain(|(other, _), _| *other != member);
     }
 
-    /// A leader takes a lease for expired.
+    /// Checks that a leader that declares a lease expired has no pending keep-alive for it.
     pub fn taken_for_expired(&mut self, at: Moment, member: MemberId, id: LeaseId) -> Verdict {
         let waiting = self.renewals.0.get(&(member, id));
         let Some((asked, _)) = waiting.filter(|(asked, _)| at.nanos < asked.nanos + HELD_NANOS) else { return Ok(()) };
-        let message =
-            format!("is ended by {member}, which was asked to renew it in time, at {asked}, and has not answered");
+        let message = format!(
+            "was declared expired by {member}, \
+             but a keep-alive that the member received in time, at {asked}, is still pending"
+        );
         Err(fail(at, id, message).with([Related::Moment(*asked), Related::Member(member)]))
     }
 }

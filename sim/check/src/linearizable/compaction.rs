@@ -1,7 +1,8 @@
-//! Compaction has no revision of its own: interval rules stand in.
+//! Checks compactions. A compaction creates no revision, so the rules use the interval from its call to its return.
 //!
-//! A read at `r` that succeeded: no compaction above `r` had *returned* before the read was called. A read at `r`
-//! refused as compacted: some compaction above `r` was *called* before the refusal came.
+//! If a linearizable read at revision `r` succeeds, no compaction above `r` may have *returned* before the read was
+//! called. If a read at `r` is rejected as compacted, some compaction above `r` must have been *called* before the
+//! rejection arrived.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,7 @@ use crate::history::*;
 use crate::ids::*;
 use crate::violation::{Related, Verdict};
 
-/// Which compactions may and must have happened.
+/// The compactions that may have happened and the newest one that certainly has.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Compactions {
     called: BTreeMap<Revision, u32>,
@@ -24,11 +25,11 @@ impl Compactions {
 
     pub fn returned(&mut self, revision: Revision) {
         self.returned = self.returned.max(revision);
-        // Lower ones say nothing any more.
+        // Compactions to lower revisions no longer matter.
         self.called = self.called.split_off(&self.returned);
     }
 
-    /// This one certainly did not happen.
+    /// Records that a compaction was rejected and certainly did not happen.
     pub fn refused(&mut self, revision: Revision) {
         if let Some(count) = self.called.get_mut(&revision) {
             *count -= 1;
@@ -38,28 +39,28 @@ impl Compactions {
         }
     }
 
-    /// History below this is certainly gone.
+    /// Returns the revision below which the history has certainly been compacted.
     pub fn certain(&self) -> Revision {
         self.returned
     }
 
-    /// History below this may be gone.
+    /// Returns the revision below which the history may have been compacted.
     pub fn possible(&self) -> Revision {
         self.called.keys().next_back().copied().unwrap_or_default()
     }
 }
 
 impl Linearizable {
-    /// A member compacts unasked what it says is this old.
+    /// Records an auto-compaction, and checks that `revision` is at least `age_nanos` old, as the member claims.
     pub fn compacting(&mut self, at: Moment, member: MemberId, revision: Revision, age_nanos: u64) -> Verdict {
         self.compactions.called(revision);
         let first = self.sightings.first(revision);
-        // A clock that runs fast makes everything older.
+        // A fast clock overestimates the age.
         let least = u128::from(age_nanos) * 1_000_000 / u128::from(1_000_000 + self.fast_ppm);
         if 0 < least && self.model.oldest() < revision && u128::from(at.nanos) < u128::from(first.nanos) + least {
             let age = at.nanos.saturating_sub(first.nanos) / 1_000_000;
             let message = format!(
-                "{member} compacts to {revision}, which is {age} ms old, although history is kept for {} ms",
+                "{member} compacts to {revision}, which is {age} ms old, but the retention period is {} ms",
                 age_nanos / 1_000_000
             );
             return Err(fail(at, message).with([Related::Revision(revision), Related::Member(member)]));
@@ -75,7 +76,8 @@ impl Linearizable {
             _ => None,
         };
         let Some(revision) = oldest.filter(|revision| 0 < revision.0 && *revision < floor) else { return Ok(()) };
-        let message = format!("{id} read at {revision}, although a compaction to {floor} had returned before");
+        let message =
+            format!("{id} read at {revision}, but a compaction to {floor} had completed before the request was sent");
         Err(fail(done.returned, message).with([Related::Op(id)]))
     }
 
@@ -83,11 +85,14 @@ impl Linearizable {
         let (id, at) = (done.op.id, done.returned);
         if wanted <= done.op.compacted {
             let floor = done.op.compacted;
-            let message = format!("{id} compacted to {wanted}, although a compaction to {floor} had returned before");
+            let message = format!(
+                "{id} compacted to {wanted}, but a compaction to {floor} had completed before the request was sent"
+            );
             return Err(fail(at, message).with([Related::Op(id)]));
         }
         if done.revision < wanted {
-            let message = format!("{id} compacted to {wanted}, above the head it answers, {}", done.revision);
+            let message =
+                format!("{id} compacted to {wanted}, but its response has the lower revision {}", done.revision);
             return Err(fail(at, message).with([Related::Op(id)]));
         }
         self.compactions.returned(wanted);
@@ -109,16 +114,19 @@ impl Linearizable {
         let compact = matches!(op.request, Request::Compact { .. });
         match (refusal, low, high) {
             (Refusal::Compacted, None, _) => {
-                return Err(fail(at, format!("{id} was refused as compacted but names no revision")));
+                return Err(fail(at, format!("{id} was rejected as compacted, but the request specifies no revision")));
             }
             (Refusal::Compacted, Some(low), _) if possible < low || (possible == low && !compact) => {
-                let message = format!("{id} at {low} was refused as compacted, but nobody asked to compact beyond it");
+                let message = format!(
+                    "{id} at {low} was rejected as compacted, but no compaction beyond that revision was requested"
+                );
                 return Err(fail(at, message).with([Related::Op(id)]));
             }
             (Refusal::FutureRevision, _, high) if !serializable => {
                 let head = op.floor.position.0;
                 if high.is_none_or(|high| high <= head) {
-                    let message = format!("{id} was refused as a future revision, but {head} had been seen before");
+                    let message =
+                        format!("{id} was rejected as requesting a future revision, but {head} had already been seen");
                     return Err(fail(at, message).with([Related::Op(id)]));
                 }
             }
@@ -150,7 +158,7 @@ mod tests {
         assert_eq!((compact(2_000_000, 5), compact(2_000_000, 4)), (Ok(()), Ok(())));
         let refused = compact(1_999_999, 5).expect_err("too young");
         assert!(
-            refused.contains("n1 compacts to r5, which is 0 ms old, although history is kept for 1 ms"),
+            refused.contains("n1 compacts to r5, which is 0 ms old, but the retention period is 1 ms"),
             "{refused}"
         );
         assert!(compact(9_000_000, 6).is_err(), "nobody has seen that");

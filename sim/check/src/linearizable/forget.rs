@@ -1,19 +1,19 @@
-//! What nobody asks about any more is let go, so that a run may go on for ever.
+//! Discards old history, so that memory use stays bounded in long runs.
 //!
-//! Two things make history old: it was compacted for certain, so that no member may show it; and it is [`KEPT`] revisions
-//! behind, so that no answer under way, no member that lags and no watch still speaks of it. An answer that does, all the
-//! same, is believed. Without compactions nothing is ever forgotten.
+//! A revision is discarded when two conditions hold. It has certainly been compacted, so no member may return it. It is
+//! also [`KEPT`] revisions behind the head, so no in-flight response, lagging member or watch is expected to refer to
+//! it. A response that refers to it nevertheless is not checked. Without compaction, nothing is discarded.
 
 use super::Linearizable;
 use crate::ids::*;
 
-/// So many of the newest revisions are always remembered.
+/// The number of recent revisions that are always kept.
 pub const KEPT: i64 = 1 << 14;
-/// So many are forgotten at a time: each time looks at many versions.
+/// The minimum number of revisions to discard at once, because each pass scans many key versions.
 const AT_ONCE: i64 = KEPT / 4;
 
 impl Linearizable {
-    /// Forgets, if there is enough to forget.
+    /// Discards old history if enough of it has accumulated.
     pub(super) fn forget(&mut self) {
         let oldest = self.certainly_compacted().min(Revision(self.model.head().0 - KEPT));
         if oldest.0 - self.model.oldest().0 < AT_ONCE {
@@ -29,7 +29,7 @@ impl Linearizable {
         }
     }
 
-    /// The place of a revision in what is remembered of the past.
+    /// Returns the position of a revision in `past`, or `None` if it has been discarded.
     pub(super) fn place(&self, revision: Revision) -> Option<usize> {
         usize::try_from(revision.0 - self.model.oldest().0 - 1).ok()
     }
@@ -60,7 +60,8 @@ mod tests {
             format!("k{}", revision % 16)
         }
 
-        /// Revisions 2 to `last`, one put each, and a compaction to shortly before the head for every `compact_every` of them.
+        /// Writes revisions 2 to `last`, one put each, and compacts to just below the head every `compact_every`
+        /// revisions.
         fn writing(last: i64, compact_every: i64) -> Client {
             let mut client = Client { truth: Linearizable::new(0), operations: 0 };
             for revision in 2..=last {

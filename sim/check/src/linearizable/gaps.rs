@@ -1,9 +1,12 @@
-//! Who made the revisions that nobody claims.
+//! Finds the owners of *gaps*, the revisions that no response accounts for.
 //!
-//! Candidates for a gap are the operations with unknown outcome that would change something there, and the ends of
-//! leases. They are complete once everything called before the gap was first seen has returned: the gap is *settled*.
-//! When its writes are known but consist of deletes only, the state is exact whoever did it; what remains is to give
-//! every such gap an operation of its own. That is a bipartite matching, solved by augmenting paths, not a search.
+//! The candidates for a gap are lease expiries and the operations with an unknown outcome that would change a key at
+//! that point. The set of candidates is complete, and the gap is *settled*, once every write that was called before the
+//! gap was first seen has returned.
+//!
+//! If a gap's writes are known and are all deletes, the resulting state does not depend on the owner. It is then enough
+//! to assign a distinct operation to each such gap. This is a bipartite matching problem, which is solved with
+//! augmenting paths instead of a search.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,11 +21,11 @@ use crate::ids::*;
 use crate::model::Write;
 use crate::violation::{Related, Verdict};
 
-/// Replayed gaps with deletes only, and the operations matched with them so far.
+/// Replayed gaps that contain only deletes, and the operations matched with them so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unattributed {
     waiting: BTreeSet<Revision>,
-    /// Settled gaps and who could have made them.
+    /// The possible owners of each settled gap.
     candidates: BTreeMap<Revision, Vec<OpId>>,
     matched: BTreeMap<OpId, Revision>,
 }
@@ -32,21 +35,21 @@ impl Unattributed {
         self.waiting.insert(revision);
     }
 
-    /// The owner has answered.
+    /// Removes a gap whose owner has received its response.
     pub fn remove(&mut self, revision: Revision) {
         self.waiting.remove(&revision);
         self.candidates.remove(&revision);
         self.matched.retain(|_, matched| *matched != revision);
     }
 
-    /// Revisions up to this one are forgotten: what was found for them stands.
+    /// Discards the gaps up to and including `oldest`. Their matches are final.
     pub fn forget(&mut self, oldest: Revision) {
         self.waiting = self.waiting.split_off(&oldest.next());
         self.candidates = self.candidates.split_off(&oldest.next());
         self.matched.retain(|_, matched| oldest < *matched);
     }
 
-    /// Finds an operation for `revision`, moving earlier choices if that helps.
+    /// Finds an operation for `revision`, and reassigns earlier matches if necessary.
     fn augment(&mut self, revision: Revision, visited: &mut BTreeSet<OpId>) -> bool {
         for id in self.candidates.get(&revision).cloned().unwrap_or_default() {
             if !visited.insert(id) {
@@ -65,43 +68,44 @@ impl Unattributed {
     }
 }
 
-/// Revisions a cover may speak of; one that claims more is no evidence but a fault, and is judged elsewhere.
+/// The maximum number of revisions in a cover. A larger cover points to a bug, which other checks report, and is not
+/// used as evidence.
 pub const COVER_REVISIONS_MAX: i64 = 100_000;
 
-/// What a watch has shown in full: the wanted changes of all revisions in `from..=upto`.
+/// A range of revisions, `from..=upto`, for which a watch has delivered all matching events.
 #[derive(Clone, Debug)]
 pub struct Cover {
-    /// Which keys.
+    /// The watched keys.
     pub keys: KeyRange,
-    /// Which changes were left out.
+    /// The event types that the watch filters out.
     pub filters: WatchFilters,
     /// The first revision.
     pub from: Revision,
-    /// The last.
+    /// The last revision.
     pub upto: Revision,
 }
 
 impl Cover {
-    /// Whether the watch shows this change.
+    /// Returns whether the watch delivers an event for this write.
     pub fn wants(&self, write: &Write) -> bool {
         let filtered = if write.live.is_some() { self.filters.no_put } else { self.filters.no_delete };
         !filtered && self.keys.contains(&write.key)
     }
 }
 
-/// A way to fill a gap.
+/// A possible owner of a gap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Candidate {
-    /// An operation without an answer.
+    /// An operation with an unknown outcome.
     Op(OpId),
-    /// A revoke that answered with this revision: the n-th parked there.
+    /// A revoke request that returned this revision, by its position among the revision's parked responses.
     Revoke(usize),
-    /// The server ended a lease.
+    /// The expiry of a lease.
     Ended(LeaseId),
 }
 
 impl Linearizable {
-    /// A put value or a delete was seen in a revision above the head.
+    /// Records that a put or a delete was observed at a revision that the model has not reached yet.
     pub(super) fn witness(&mut self, at: Moment, revision: Revision, key: &Bytes, value: Option<&Bytes>) -> Verdict {
         if revision <= self.model.head() {
             return Ok(());
@@ -115,13 +119,14 @@ impl Linearizable {
         match self.writers.get(value) {
             Some(&id) => self.name(at, revision, id),
             None => {
-                let message = format!("{key:?} at {revision} holds the value {value:?}, which nobody put");
+                let message = format!("{key:?} has the value {value:?} at {revision}, but no client put that value");
                 Err(fail(at, message).with([Related::Revision(revision)]))
             }
         }
     }
 
-    /// A watch has shown all of its changes in some revisions: evidence of what did *not* happen there.
+    /// Records that a watch has delivered all matching events for a range of revisions. This is evidence of what did
+    /// *not* change in them.
     pub fn covered(&mut self, cover: Cover, events: &[Event]) {
         let from = cover.from.max(self.model.head().next());
         if COVER_REVISIONS_MAX < cover.upto.0 - from.0 {
@@ -140,7 +145,7 @@ impl Linearizable {
         }
     }
 
-    /// All rows an answer shows are evidence of who made their revisions.
+    /// Uses the key-value pairs in a response as evidence of which operations created their revisions.
     pub(super) fn witness_body(&mut self, done: &Done) -> Verdict {
         if self.slots.is_empty() && done.revision <= self.model.head() {
             return Ok(());
@@ -165,7 +170,7 @@ impl Linearizable {
         }
     }
 
-    /// This operation must have made this revision.
+    /// Records that operation `id` must have created `revision`.
     pub(super) fn name(&mut self, at: Moment, revision: Revision, id: OpId) -> Verdict {
         let slot = self.slots.entry(revision).or_default();
         let owner = slot.answered.as_ref().map(|done| done.op.id).or(slot.named);
@@ -177,7 +182,7 @@ impl Linearizable {
         if self.refused.contains(&id) {
             return Err(impossible(at, id, revision));
         }
-        // One that has answered owns its own revision; if that is another one, replay will show the difference.
+        // An operation that has a response owns the revision in it. If that is another one, replay finds the mismatch.
         if self.open.contains_key(&id) || self.unknown.contains_key(&id) {
             slot.named = Some(id);
             self.ambiguous = false;
@@ -185,13 +190,13 @@ impl Linearizable {
         Ok(())
     }
 
-    /// Everyone who may have made this revision has returned.
+    /// Returns whether every operation that could have created this revision has returned.
     fn is_settled(&self, revision: Revision) -> bool {
         let first = self.sightings.first(revision);
         self.open.values().all(|op| first < op.called || !op.request.may_write())
     }
 
-    /// The ways to fill the gap right after the model's head.
+    /// Returns the possible owners of the gap that directly follows the model's head.
     pub(super) fn candidates(&self, revision: Revision, used: &[OpId]) -> Vec<Candidate> {
         let empty = Slot::default();
         let slot = self.slots.get(&revision).unwrap_or(&empty);
@@ -219,7 +224,7 @@ impl Linearizable {
         }
         let seen = self.sightings.first(revision).nanos;
         for lease in self.model.attached_leases(before) {
-            // A lease nobody saw granted (its grant's outcome is unknown) may end at any time.
+            // A lease whose grant was not observed, because its outcome is unknown, may expire at any time.
             let due = self.lease_ends.get(&lease).is_none_or(|end| *end <= seen);
             if due && ends(lease) {
                 found.push(Candidate::Ended(lease));
@@ -228,13 +233,13 @@ impl Linearizable {
         found
     }
 
-    /// Fills the next revision if it is settled and only one way is left. `false`: it is not.
+    /// Fills the next revision if it is settled and has exactly one candidate. Returns whether it did.
     pub(super) fn fill_only_candidate(&mut self, at: Moment, revision: Revision) -> Verdict<bool> {
         if !self.is_settled(revision) {
             return Ok(false);
         }
         match self.candidates(revision, &[])[..] {
-            [] => Err(fail(at, format!("{revision} exists, but nothing that was asked for explains it"))
+            [] => Err(fail(at, format!("{revision} exists, but no request or lease expiry can have created it"))
                 .with([Related::Revision(revision), Related::Moment(self.sightings.first(revision))])),
             [candidate] => {
                 let (writes, past) = self.fill(revision, candidate);
@@ -248,7 +253,7 @@ impl Linearizable {
         }
     }
 
-    /// What a candidate of `candidates` writes.
+    /// Returns the writes and the owner of `revision` for one of the results of `candidates`.
     pub(super) fn fill(&self, revision: Revision, candidate: Candidate) -> (Vec<Write>, Past) {
         let revoke;
         let (request, past) = match candidate {
@@ -266,7 +271,7 @@ impl Linearizable {
         (effect.writes, past)
     }
 
-    /// Gives settled gaps with known deletes an operation each.
+    /// Assigns a distinct operation to each settled gap that contains only deletes, unless a lease expiry explains it.
     pub(super) fn attribute(&mut self, at: Moment, finished: bool) -> Verdict {
         while let Some(&revision) = self.unattributed.waiting.first() {
             if !finished && !self.is_settled(revision) {
@@ -295,7 +300,10 @@ impl Linearizable {
                 .collect();
             self.unattributed.candidates.insert(revision, candidates);
             if !self.unattributed.augment(revision, &mut BTreeSet::new()) {
-                let message = format!("{revision} deletes {:?}, but nobody asked for that", writes[0].key);
+                let message = format!(
+                    "{revision} deletes {:?}, but no request or lease expiry accounts for the deletion",
+                    writes[0].key
+                );
                 return Err(fail(at, message).with([Related::Revision(revision)]));
             }
         }

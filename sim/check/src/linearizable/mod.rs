@@ -1,26 +1,29 @@
-//! Strict serializability, checked in the order the revisions give.
+//! Checks strict serializability (linearizability of whole transactions), using the order that revisions define.
 //!
-//! Every effective write owns a revision, revisions grow by exactly one, and every answer says which revision it saw.
-//! So the order is *given* and checking is verification, not search:
+//! Every write that changes a key creates one revision and is called its *owner*. Revisions increase by exactly one,
+//! and every response carries the revision that it saw. The order of operations is therefore known, and the checker
+//! only has to verify it instead of searching for it:
 //!
-//! 1. **Real time**, at the moment an answer comes: nothing lands below what somebody had already seen when it was
-//!    called (`order.rs`). This alone finds stale reads, lost and reordered writes, and revisions that go back.
-//! 2. **Uniqueness**: two operations never own one revision.
-//! 3. **Replay** (`replay.rs`): the sequential [`Model`] recomputes each answer, field by field. Since the model can
-//!    be read at any past revision, an answer is checked as soon as both it and its revision are known.
-//! 4. **Gaps** (`gaps.rs`): a revision whose owner did not answer belongs to exactly one operation with unknown
-//!    outcome, or to a lease that ended. Evidence, best first: the white box's word ([`Applied`]), unique values in
-//!    later reads and watch events, the only candidate left, and at the end a bounded search (`search.rs`).
-//!    An unknown operation that fills no gap had no effect; nothing has to be guessed about it.
-//! 5. **Compaction** by interval rules (`compaction.rs`).
+//! 1. **Real-time order** (`order.rs`). An operation must not be ordered before anything that had been observed when it
+//!    was called. This is checked when the response arrives, and it alone finds stale reads, lost and reordered writes,
+//!    and revisions that decrease.
+//! 2. **Uniqueness.** No revision has two owners.
+//! 3. **Replay** (`replay.rs`). The sequential reference [`Model`] recomputes every field of each response. The model
+//!    can be read at past revisions, so a response is checked as soon as the model has reached its revision.
+//! 4. **Gaps** (`gaps.rs`). A revision that no response accounts for must come from exactly one operation with an
+//!    unknown outcome, or from the expiry of a lease. The checker identifies the owner from, in order of preference:
+//!    white-box reports ([`Applied`]), unique values in later reads and watch events, elimination of all other
+//!    candidates, and a bounded search at the end of the run (`search.rs`). An operation with an unknown outcome that
+//!    fills no gap had no effect.
+//! 5. **Compaction** (`compaction.rs`). Reads are checked against the intervals in which compactions were in flight.
 //!
-//! Reads marked serializable are checked as reads of *some* earlier state: the content must be that of their
-//! revision, which must exist. Real time binds them only in that later operations must not see less.
+//! A serializable read may return *any* earlier state, but its revision must exist and its content must match that
+//! revision. The only real-time constraint is that later linearizable operations must not see an older revision.
 //!
-//! What is compacted and far behind is forgotten (`forget.rs`).
+//! Old, compacted history is discarded (`forget.rs`).
 //!
-//! Not covered: compaction's, keep-alive's, time-to-live's and the lease list's header revisions are not taken atomically with the
-//! operation, so these answers only show that the revision exists.
+//! The header revision of a compaction, keep-alive, `LeaseTimeToLive` or `LeaseLeases` response is not read atomically
+//! with the operation. These responses count only as evidence that the revision exists.
 
 mod compaction;
 mod forget;
@@ -44,28 +47,28 @@ pub use gaps::Cover;
 use order::{Floor, Position, Side, Sightings};
 use replay::{Past, Slot};
 
-/// The oracle's name.
+/// The checker's name.
 pub const NAME: &str = "linearizable";
 
-/// Evaluations the final search may spend before it gives up as inconclusive.
+/// The number of steps after which the final search gives up and reports an inconclusive result.
 pub const SEARCH_BUDGET: u32 = 200_000;
 
-/// Final reads are operations from here on.
+/// The first operation ID of the final reads.
 pub const FINAL_READS: u64 = 1 << 63;
 
-/// A called operation.
+/// An operation that a client has called.
 #[derive(Clone, Debug)]
 struct Op {
     id: OpId,
     request: Request,
     called: Moment,
-    /// The highest position anyone had seen when it was called.
+    /// The highest position that had been observed when the operation was called.
     floor: Floor,
-    /// History below this was certainly gone when it was called.
+    /// The history below this revision was certainly compacted when the operation was called.
     compacted: Revision,
 }
 
-/// An answered operation.
+/// An operation that has succeeded.
 #[derive(Clone, Debug)]
 struct Done {
     op: Op,
@@ -79,48 +82,50 @@ struct Done {
 pub struct FinalRead {
     /// The header.
     pub header: Header,
-    /// All rows.
+    /// All key-value pairs.
     pub kvs: Vec<KeyValue>,
 }
 
-/// The oracle.
+/// The linearizability checker.
 #[derive(Clone, Debug)]
 pub struct Linearizable {
     model: Model,
     floor: Floor,
     sightings: Sightings,
     compactions: Compactions,
-    /// Called, not returned.
+    /// Operations in flight.
     open: BTreeMap<OpId, Op>,
-    /// May have taken effect, may yet. Only operations that write.
+    /// Writes with an unknown outcome. They may have taken effect, or may still do so.
     unknown: BTreeMap<OpId, Op>,
-    /// Certainly without effect. Only operations that write.
+    /// Writes that were rejected and certainly had no effect.
     refused: BTreeSet<OpId>,
-    /// Who puts this value.
+    /// The operation that puts each value.
     writers: BTreeMap<Bytes, OpId>,
-    /// Values of operations that have ended, and the newest revision then.
+    /// The values of completed operations, each with the newest revision at its completion. Used to prune `writers`.
     spoken_for: VecDeque<(Revision, Bytes)>,
     /// What is known about revisions above the model's head.
     slots: BTreeMap<Revision, Slot>,
-    /// Who made the revisions the model has, beginning after its oldest state.
+    /// The owner of each revision in the model, starting after the model's oldest revision.
     past: VecDeque<Past>,
-    /// Operations found to own a revision before they answered, if they ever do.
+    /// Operations that were identified as the owner of a revision before, or without, receiving a response.
     spent: BTreeMap<OpId, Revision>,
-    /// Answers that wait for the model to reach their revision.
+    /// Responses that are waiting for the model to reach their revision.
     parked: BTreeMap<Revision, Vec<Done>>,
-    /// Replayed deletes whose owner is still open.
+    /// Replayed revisions that contain only deletes and whose owner is not known yet.
     unattributed: gaps::Unattributed,
-    /// The newest revision a member has applied, if members report.
+    /// The newest revision that any member has applied (white-box only).
     applied: Revision,
-    /// The first gap has several candidates; only more evidence or the final search helps.
+    /// Whether the first gap has several candidates, so that only more evidence or the final search can resolve it.
     ambiguous: bool,
-    /// Earliest end of each lease anybody asked for; of one that was granted several times, of the first.
+    /// The earliest possible expiry of each requested lease. For an ID that was granted repeatedly, the earliest of
+    /// all.
     lease_ends: BTreeMap<LeaseId, u64>,
     fast_ppm: u64,
 }
 
 impl Linearizable {
-    /// An empty cluster. Leases may end early by this clock rate error, in parts per million.
+    /// Creates the checker for an empty store. Leases may expire early by the clock error `fast_ppm`, in parts per
+    /// million.
     pub fn new(fast_ppm: u64) -> Self {
         Linearizable {
             model: Model::default(),
@@ -144,37 +149,37 @@ impl Linearizable {
         }
     }
 
-    /// The replayed truth, for oracles that compare with it.
+    /// Returns the reference model, which other checkers also compare against.
     pub fn model(&self) -> &Model {
         &self.model
     }
 
-    /// When this revision, or a later one, was first seen.
+    /// Returns when this revision, or a later one, was first seen.
     pub fn first_seen(&self, revision: Revision) -> Moment {
         self.sightings.first(revision)
     }
 
-    /// The newest revision anyone has seen.
+    /// Returns the newest revision that has been seen.
     pub fn newest_seen(&self) -> Revision {
         self.sightings.newest()
     }
 
-    /// The newest revision anyone had seen before that moment.
+    /// Returns the newest revision that had been seen before `at`.
     pub fn newest_seen_at(&self, at: Moment) -> Revision {
         self.sightings.newest_at(at)
     }
 
-    /// History below this may be gone.
+    /// Returns the revision below which the history may have been compacted.
     pub fn possibly_compacted(&self) -> Revision {
         self.compactions.possible()
     }
 
-    /// History below this is certainly gone.
+    /// Returns the revision below which the history has certainly been compacted.
     pub fn certainly_compacted(&self) -> Revision {
         self.compactions.certain()
     }
 
-    /// A client sends a request.
+    /// Records a client request.
     pub fn call(&mut self, at: Moment, id: OpId, request: Request) -> Verdict {
         match request {
             Request::Compact { revision } => self.compactions.called(revision),
@@ -188,19 +193,22 @@ impl Linearizable {
             }
         });
         if let Some(value) = twice {
-            return Err(fail(at, format!("testbed: {id} puts value {value:?}, which was put before")));
+            return Err(fail(
+                at,
+                format!("{id} puts the value {value:?}, which is not unique (a bug in the test harness)"),
+            ));
         }
         let op = Op { id, request, called: at, floor: self.floor, compacted: self.compactions.certain() };
         match self.open.insert(id, op) {
             None => Ok(()),
-            Some(_) => Err(fail(at, format!("testbed: {id} was called twice"))),
+            Some(_) => Err(fail(at, format!("{id} was called twice (a bug in the test harness)"))),
         }
     }
 
-    /// The client learns how it ended.
+    /// Checks the outcome of an operation.
     pub fn returned(&mut self, at: Moment, id: OpId, outcome: Outcome) -> Verdict {
         let Some(op) = self.open.remove(&id) else {
-            return Err(fail(at, format!("testbed: {id} returned without having been called")));
+            return Err(fail(at, format!("{id} returned without having been called (a bug in the test harness)")));
         };
         if !matches!(outcome, Outcome::Unknown(_)) {
             let newest = self.sightings.newest();
@@ -218,7 +226,7 @@ impl Linearizable {
         self.advance(at)
     }
 
-    /// A watch shows that a revision exists, and what it changed.
+    /// Uses a watch response as evidence that `revision` exists and that the changes in `events` happened.
     pub fn watched(&mut self, at: Moment, revision: Revision, events: &[Event]) -> Verdict {
         self.saw(at, revision, None);
         for event in events {
@@ -229,7 +237,7 @@ impl Linearizable {
         self.advance(at)
     }
 
-    /// A member applied an entry (white box).
+    /// Checks an entry that a member applied (white-box).
     pub fn applied(&mut self, at: Moment, member: MemberId, applied: &Applied) -> Verdict {
         let revision = applied.revision;
         self.applied = self.applied.max(revision);
@@ -255,7 +263,8 @@ impl Linearizable {
         self.advance(at)
     }
 
-    /// The run is over: nothing more will return. The final reads were called after everything else had ended.
+    /// Runs the final checks. Operations still in flight have an unknown outcome. The final reads must have been issued
+    /// after all other operations ended.
     pub fn finish(&mut self, at: Moment, finals: &[FinalRead]) -> Verdict {
         for (id, op) in std::mem::take(&mut self.open) {
             if op.request.may_write() {
@@ -266,7 +275,7 @@ impl Linearizable {
             let position = (read.header.revision, Side::Saw);
             if position < self.floor.position {
                 let message = format!(
-                    "the final read on {} sees {} although {} was seen before it",
+                    "the final read on {} saw {}, but {} had been seen before that read",
                     read.header.member, read.header.revision, self.floor.position.0
                 );
                 return Err(fail(at, message).with(self.floor.by));
@@ -293,7 +302,7 @@ impl Linearizable {
         self.attribute(at, true)
     }
 
-    /// A revision exists: nobody called later may see less.
+    /// Records that a revision exists. Operations that are called later must not see an older one.
     fn saw(&mut self, at: Moment, revision: Revision, by: Option<Related>) {
         self.sightings.saw(revision, at);
         self.floor.raise((revision, Side::Saw), at, by);
@@ -302,7 +311,7 @@ impl Linearizable {
     fn answered(&mut self, done: Done) -> Verdict {
         let (at, id, revision) = (done.returned, done.op.id, done.revision);
         if self.applied != Revision::default() && self.applied < revision {
-            let message = format!("{id} answers {revision}, which no member has applied");
+            let message = format!("{id} returned {revision}, but no member has applied that revision");
             return Err(fail(at, message).with([Related::Op(id)]));
         }
         let side = match (&done.op.request, &done.body) {
@@ -327,7 +336,10 @@ impl Linearizable {
                 return Ok(());
             }
             (request, body) => {
-                let message = format!("testbed: {id} asked {request} and was answered {}", show(body));
+                let message = format!(
+                    "{id} ({request}) has a response of the wrong type (a bug in the test harness): {}",
+                    show(body)
+                );
                 return Err(fail(at, message));
             }
         };
@@ -350,25 +362,25 @@ impl Linearizable {
         }
     }
 
-    /// A lease that was asked for then does not end by itself before it has had its time.
+    /// Records that a lease requested at `called` cannot expire before its TTL has elapsed.
     fn lease_lives(&mut self, lease: LeaseId, called: Moment, ttl: i64) {
         let lived = (ttl.max(0) as u64 * NANOS_PER_SECOND) / 1_000_000 * (1_000_000 - self.fast_ppm);
         let end = called.nanos.saturating_add(lived);
         self.lease_ends.entry(lease).and_modify(|known| *known = end.min(*known)).or_insert(end);
     }
 
-    /// `op` lands at `position`: was something later seen before it was called?
+    /// Checks that no position later than `position` had been observed when `op` was called.
     fn in_real_time(&self, op: &Op, position: Position, at: Moment) -> Verdict {
         if op.floor.position <= position {
             return Ok(());
         }
         let (newer, _) = op.floor.position;
         let id = op.id;
-        let verb = if position.1 == Side::Made { "made" } else { "saw" };
+        let verb = if position.1 == Side::Made { "created" } else { "saw" };
         let shown = match op.floor.by {
             Some(Related::Member(member)) => format!("{member} had applied"),
-            Some(by) => format!("{by} had shown"),
-            None => "an event had shown".to_owned(),
+            Some(by) => format!("{by} had returned"),
+            None => "a watch had reported".to_owned(),
         };
         let message = format!(
             "{id} {verb} {}, but {shown} {newer} at {}, before {id} was called at {}: {}",
@@ -384,11 +396,11 @@ fn fail(at: Moment, message: String) -> Box<Violation> {
 }
 
 fn impossible(at: Moment, id: OpId, revision: Revision) -> Box<Violation> {
-    let message = format!("{id} was refused as certainly without effect, yet it made {revision}");
+    let message = format!("{id} was rejected with an error that rules out any effect, but it created {revision}");
     fail(at, message).with([Related::Op(id), Related::Revision(revision)])
 }
 
-/// A short text of anything.
+/// Returns the `Debug` representation of a value, truncated for use in a message.
 fn show(thing: &dyn std::fmt::Debug) -> String {
     const SHOWN_CHARS_MAX: usize = 300;
     let text = format!("{thing:?}");

@@ -1,27 +1,28 @@
-//! The order the revisions give, and the only real-time rule there is.
+//! The order that revisions define, and the real-time rule of linearizability.
 //!
-//! Slot by revision; inside a slot first the operation that made the revision, then those that saw it. A pair is wrong
-//! if and only if `x` stands before `y` but `y` had returned before `x` was called. When `x` is called, all such `y`
-//! are known: the highest position anyone has seen by then is the *floor* of `x`, and `x` must not land below it.
+//! Operations are ordered by revision. Within a revision, the operation that created it comes before those that saw it.
+//! The order violates real time if and only if some `x` precedes a `y` that had returned before `x` was called. All
+//! such `y` are known when `x` is called. The highest position observed by then is the *floor* of `x`, and `x` must not
+//! be ordered below its floor.
 
 use std::collections::VecDeque;
 
 use crate::ids::*;
 use crate::violation::Related;
 
-/// Where in a slot.
+/// An operation's position within a revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Side {
-    /// Made the revision.
+    /// The operation created the revision.
     Made,
-    /// Saw it.
+    /// The operation only saw the revision.
     Saw,
 }
 
-/// A place in the order.
+/// A position in the order of operations.
 pub(super) type Position = (Revision, Side);
 
-/// The highest position known, and who showed it when.
+/// The highest position observed so far, with the moment and the source of the observation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Floor {
     pub position: Position,
@@ -41,7 +42,7 @@ impl Floor {
     }
 }
 
-/// When each revision, or a later one, was first seen by anyone.
+/// When each revision, or a later one, was first seen.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sightings(VecDeque<(Revision, Moment)>);
 
@@ -63,13 +64,13 @@ impl Sightings {
         n.checked_sub(1).map_or(Revision::FIRST, |n| self.0[n].0)
     }
 
-    /// Forgets when revisions before this one were first seen: later is said of them then.
+    /// Discards the records of revisions before `oldest`. For those, `first` then returns a later moment.
     pub fn forget(&mut self, oldest: Revision) {
         let upto = self.0.partition_point(|(seen, _)| *seen < oldest);
         self.0.drain(..upto);
     }
 
-    /// Whoever made this revision was called before that moment.
+    /// Returns when this revision, or a later one, was first seen. Its owner was called before that moment.
     pub fn first(&self, revision: Revision) -> Moment {
         let n = self.0.partition_point(|(seen, _)| *seen < revision);
         self.0.get(n).map_or(Moment::NEVER, |(_, at)| *at)

@@ -1,4 +1,4 @@
-//! Replay: the model goes from revision to revision, and every answer is recomputed.
+//! Advances the reference model one revision at a time and recomputes every response.
 
 use std::sync::Arc;
 
@@ -15,40 +15,41 @@ use crate::violation::{Related, Verdict, Violation};
 /// Keys, and whether each was deleted.
 type Changes = Vec<(Bytes, bool)>;
 
-/// What is known about a revision above the head.
+/// What is known about a revision that the model has not reached yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Slot {
-    /// The operation that answered with it.
+    /// The operation whose response says that it created the revision.
     pub answered: Option<Box<Done>>,
-    /// The operation that must have made it although it has not answered (so).
+    /// The operation that other evidence identifies as the owner.
     pub named: Option<OpId>,
-    /// The lease whose end made it.
+    /// The lease whose revocation created the revision.
     pub ended: Option<LeaseId>,
-    /// Everything it changed.
+    /// All writes of the revision.
     pub writes: Option<Vec<Write>>,
-    /// Some of what it changed: a value put, or `None` for a delete.
+    /// The writes observed so far: a key with the value that was put, or with `None` for a delete.
     pub seen: Vec<(Bytes, Option<Bytes>)>,
-    /// Everything it changed inside the range of some watch: key and whether it was deleted.
+    /// For each watch that covered the revision, all changes that it delivered.
     pub covers: Vec<(Arc<Cover>, Changes)>,
 }
 
-/// Who made a replayed revision.
+/// The owner of a replayed revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Past {
-    /// This operation, and it has said so.
+    /// This operation, according to its response.
     Answered(OpId),
-    /// This operation, which has not answered (so).
+    /// This operation, according to evidence other than its response.
     Named(OpId),
-    /// Deletes only: this revoke, it seems. Its answer fits as well if somebody else deleted those keys just before it.
+    /// Probably this revoke request. The revision contains only deletes, and the response would be the same if another
+    /// operation had deleted the keys just before.
     Revoked(OpId),
-    /// The end of a lease.
+    /// The expiry or revocation of a lease.
     Ended,
-    /// Deletes only: one of several.
+    /// Not identified yet. The revision contains only deletes.
     Somebody,
 }
 
 impl Slot {
-    /// Whether these writes are no more than watches have shown, too.
+    /// Returns whether the watches that covered the revision delivered exactly their share of these writes.
     pub fn covered(&self, writes: &[Write]) -> bool {
         self.covers.iter().all(|(cover, events)| {
             let wanted = writes.iter().filter(|write| cover.wants(write));
@@ -56,13 +57,13 @@ impl Slot {
         })
     }
 
-    /// Whether these writes agree with all that was seen of the revision.
+    /// Returns whether these writes are consistent with the writes that were observed for the revision.
     pub fn agrees(&self, writes: &[Write]) -> bool {
         if let Some(known) = &self.writes {
             return known == writes;
         }
         self.seen.iter().all(|(key, value)| {
-            // A txn may put and delete a key in one revision; a watch shows both.
+            // A transaction may put and delete a key in one revision, and a watch delivers both events.
             let mut changes = writes.iter().filter(|write| write.key == key);
             changes.any(|write| write.live.as_ref().map(|live| &live.value) == value.as_ref())
         })
@@ -70,7 +71,7 @@ impl Slot {
 }
 
 impl Linearizable {
-    /// Replays as far as the owners are known.
+    /// Replays revisions for as long as their owners or their writes are known.
     pub fn advance(&mut self, at: Moment) -> Verdict {
         loop {
             let revision = self.model.head().next();
@@ -86,7 +87,7 @@ impl Linearizable {
         Ok(())
     }
 
-    /// Makes a revision part of the past.
+    /// Commits a revision to the model and checks the responses that were waiting for it.
     pub(super) fn settle(&mut self, at: Moment, revision: Revision, writes: Vec<Write>, past: Past) -> Verdict {
         self.model.commit(writes);
         self.past.push_back(past);
@@ -108,7 +109,7 @@ impl Linearizable {
         Ok(())
     }
 
-    /// What the next revision writes, its owner known or its writes.
+    /// Computes the writes and the owner of the next revision. At least one of the two must be known.
     pub(super) fn replay_slot(&self, at: Moment, revision: Revision) -> Verdict<(Vec<Write>, Past)> {
         let slot = &self.slots[&revision];
         if let Some(done) = &slot.answered {
@@ -123,7 +124,7 @@ impl Linearizable {
             let writes = effect.map(|effect| effect.writes).unwrap_or_default();
             if writes.is_empty() || !slot.agrees(&writes) {
                 let message = format!(
-                    "the end of {lease} at {revision} deletes {}, but should delete {}",
+                    "revoking {lease} at {revision} deleted {}, but it should have deleted {}",
                     show(&slot.writes),
                     show(&writes)
                 );
@@ -136,18 +137,18 @@ impl Linearizable {
             return Ok((writes.clone(), Past::Somebody));
         };
         let Some(&id) = self.writers.get(value) else {
-            let message = format!("{revision} holds the value {value:?}, which nobody put");
+            let message = format!("{revision} contains the value {value:?}, but no client put that value");
             return Err(fail(at, message).with([Related::Revision(revision)]));
         };
         Ok((self.replay_unanswered(at, revision, slot, id)?, Past::Named(id)))
     }
 
-    /// Recomputes the answer of the operation that made a revision.
+    /// Recomputes the response of the operation that created a revision.
     pub(super) fn replay_answer(&self, at: Moment, slot: &Slot, done: &Done) -> Verdict<Vec<Write>> {
         let effect = self.check_body(done, done.revision.prev())?;
         if effect.writes.is_empty() || !slot.agrees(&effect.writes) {
             let message = format!(
-                "{} made {} and should have changed {}, but it changed {}",
+                "{} created {} and should have changed {}, but it changed {}",
                 done.op.id,
                 done.revision,
                 show(&effect.writes),
@@ -158,7 +159,7 @@ impl Linearizable {
         Ok(effect.writes)
     }
 
-    /// Recomputes the effect of an operation that has not answered but must have made `revision`.
+    /// Recomputes the writes of an operation that has no response but must have created `revision`.
     pub(super) fn replay_unanswered(
         &self,
         at: Moment,
@@ -171,7 +172,7 @@ impl Linearizable {
             if self.refused.contains(&id) {
                 return Err(impossible(at, id, revision));
             }
-            let message = format!("{revision} was made by {id}, which answered with another revision");
+            let message = format!("{revision} was created by {id}, but that operation returned a different revision");
             return Err(fail(at, message).with(related));
         };
         self.in_real_time(op, (revision, Side::Made), at)?;
@@ -180,7 +181,7 @@ impl Linearizable {
             Some(writes) if !writes.is_empty() && slot.agrees(&writes) => Ok(writes),
             writes => {
                 let message = format!(
-                    "{revision} was made by {id}, which should have changed {}, but it changed {}",
+                    "{revision} was created by {id}, which should have changed {}, but it changed {}",
                     show(&writes),
                     slot.writes.as_ref().map_or_else(|| show(&slot.seen), |writes| show(writes))
                 );
@@ -189,22 +190,23 @@ impl Linearizable {
         }
     }
 
-    /// An operation whose answer is not known (yet).
+    /// Returns the operation if it is in flight or its outcome is unknown.
     pub(super) fn unanswered(&self, id: OpId) -> Option<&Op> {
         self.open.get(&id).or_else(|| self.unknown.get(&id))
     }
 
-    /// An operation says that it made a revision.
+    /// Checks a response which says that its operation created a revision.
     pub(super) fn made(&mut self, done: Done) -> Verdict {
         let (at, id, revision) = (done.returned, done.op.id, done.revision);
         if let Some(other) = self.spent.remove(&id)
             && other != revision
         {
-            let message = format!("{id} made {other} but answers {revision}");
+            let message = format!("{id} created {other}, but it returned {revision}");
             return Err(fail(at, message).with([Related::Op(id), Related::Revision(other)]));
         }
         if revision <= Revision::FIRST {
-            return Err(fail(at, format!("{id} answers {revision}, which no write can make")).with([Related::Op(id)]));
+            return Err(fail(at, format!("{id} returned {revision}, but no write can create that revision"))
+                .with([Related::Op(id)]));
         }
         if self.model.head() < revision {
             let slot = self.slots.entry(revision).or_default();
@@ -222,7 +224,8 @@ impl Linearizable {
                 return Err(two_owners(at, revision, id, other));
             }
             Past::Ended => {
-                let message = format!("{id} answers {revision}, which the end of a lease made");
+                let message =
+                    format!("{id} returned {revision}, but that revision was created by the revocation of a lease");
                 return Err(fail(at, message).with([Related::Op(id), Related::Revision(revision)]));
             }
             Past::Somebody => self.unattributed.remove(revision),
@@ -232,7 +235,7 @@ impl Linearizable {
         let effect = self.check_body(&done, revision.prev())?;
         if effect.writes != self.model.writes(revision) {
             let message = format!(
-                "{id} made {revision} and should have changed {}, but it changed {}",
+                "{id} created {revision} and should have changed {}, but it changed {}",
                 show(&effect.writes),
                 show(&self.model.writes(revision))
             );
@@ -241,10 +244,10 @@ impl Linearizable {
         Ok(())
     }
 
-    /// An operation saw a replayed revision and changed nothing.
+    /// Checks the response of an operation that saw a replayed revision and changed nothing, or of a revoke request.
     pub(super) fn verify_seen(&mut self, done: &Done) -> Verdict {
         if done.revision < self.model.oldest() {
-            return Ok(()); // forgotten
+            return Ok(()); // The model has discarded this revision.
         }
         if let Request::LeaseRevoke { lease } = done.op.request {
             return self.verify_revoke(done, lease);
@@ -252,20 +255,21 @@ impl Linearizable {
         self.check_seen(done)
     }
 
-    /// The same, without side effects.
+    /// Checks that the response matches the model at its revision and that the operation should have changed nothing.
     pub(super) fn check_seen(&self, done: &Done) -> Verdict {
         if done.revision < self.model.oldest() {
-            return Ok(()); // forgotten
+            return Ok(()); // The model has discarded this revision.
         }
         let effect = self.check_body(done, done.revision)?;
         if effect.writes.is_empty() {
             return Ok(());
         }
-        let message = format!("{} changed nothing at {}, but should have", done.op.id, done.revision);
+        let message = format!("{} changed nothing at {}, but it should have changed a key", done.op.id, done.revision);
         Err(fail(done.returned, message).with([Related::Op(done.op.id)]))
     }
 
-    /// A revoke's answer does not say whether keys went: either it made its revision, or there was nothing to delete.
+    /// Checks a revoke request, whose response does not say whether keys were deleted. Either the request created its
+    /// revision, or the lease had no keys.
     fn verify_revoke(&mut self, done: &Done, lease: LeaseId) -> Verdict {
         let (revision, id) = (done.revision, done.op.id);
         if self.made_by_revoke(done, lease)
@@ -285,7 +289,7 @@ impl Linearizable {
         self.check_revoked(done, lease)
     }
 
-    /// Whether the revision is what this revoke would do.
+    /// Returns whether this revoke request could have created the revision in its response.
     pub(super) fn made_by_revoke(&self, done: &Done, lease: LeaseId) -> bool {
         let revision = done.revision;
         let too_late = (revision, Side::Made) < done.op.floor.position;
@@ -299,18 +303,20 @@ impl Linearizable {
     pub(super) fn check_revoked(&self, done: &Done, lease: LeaseId) -> Verdict {
         let Some(key) = self.model.attached(lease, done.revision).next() else { return Ok(()) };
         let (id, revision) = (done.op.id, done.revision);
-        let message = format!("{id} revoked {lease} by {revision}, but {key:?} is still attached to it there");
+        let message = format!(
+            "{id} revoked {lease} and returned {revision}, but {key:?} is still attached to the lease at that revision"
+        );
         Err(fail(done.returned, message).with([Related::Op(id), Related::Lease(lease)]))
     }
 
-    /// Recomputes an answer in the state after `before`.
+    /// Recomputes a response in the state at revision `before`, and compares it with the received one.
     fn check_body(&self, done: &Done, before: Revision) -> Verdict<Effect> {
         match self.model.evaluate(before, &done.op.request, Some(&done.body)) {
             Some(effect) if effect.body == done.body => Ok(effect),
             effect => {
                 let id = done.op.id;
                 let message = format!(
-                    "{id} answered at {}: {}; it asked {}",
+                    "{id} returned a wrong result at {}: {}; the request was: {}",
                     done.revision,
                     difference(effect.as_ref().map(|effect| &effect.body), &done.body),
                     done.op.request
@@ -328,20 +334,20 @@ impl Slot {
 }
 
 pub(super) fn two_owners(at: Moment, revision: Revision, one: OpId, other: OpId) -> Box<Violation> {
-    let message = format!("{one} and {other} both made {revision}");
+    let message = format!("{one} and {other} both created {revision}");
     fail(at, message).with([Related::Op(one), Related::Op(other), Related::Revision(revision)])
 }
 
-/// How a received answer differs from the computed one.
+/// Describes how a received response differs from the computed one.
 pub(super) fn difference(expected: Option<&Body>, got: &Body) -> String {
     match (expected, got) {
-        (None, _) => "the store would have refused it".to_string(),
+        (None, _) => "the request should have been rejected".to_string(),
         (Some(Body::Range(expected)), Body::Range(got)) => {
             if expected.count != got.count {
-                return format!("count {} instead of {}", got.count, expected.count);
+                return format!("count is {} instead of {}", got.count, expected.count);
             }
             if expected.more != got.more {
-                return format!("more {} instead of {}", got.more, expected.more);
+                return format!("the flag `more` is {} instead of {}", got.more, expected.more);
             }
             let n = expected.kvs.iter().zip(&got.kvs).take_while(|(a, b)| a == b).count();
             format!("row {n} is {} instead of {}", show(&got.kvs.get(n)), show(&expected.kvs.get(n)))

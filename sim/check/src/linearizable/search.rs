@@ -1,7 +1,8 @@
-//! The last resort: a bounded search over the gaps that evidence has left open.
+//! A bounded search for the owners of the gaps that remain ambiguous at the end of a run.
 //!
-//! Depth first in increasing revision. Between the gaps everything is forced, and every recomputed answer prunes. A
-//! failed (revision, used operations, state) is not tried again.
+//! The search is depth-first, in increasing revision order. Revisions between the gaps have known owners, and any
+//! response that does not match the model prunes the branch. A combination of revision, used operations and state that
+//! has failed is not tried again.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +14,9 @@ use crate::ids::*;
 use crate::model::{Mix, Write};
 use crate::violation::{Related, Verdict, Violation};
 
-/// One revision on the path.
+/// One revision on the current search path.
 struct Step {
-    /// `None`: the owner has answered or was named.
+    /// The possible owners, or `None` if the owner or the writes are already known.
     candidates: Option<Vec<Candidate>>,
     next: usize,
     used: Option<OpId>,
@@ -23,7 +24,7 @@ struct Step {
 }
 
 impl Linearizable {
-    /// Replays everything up to the newest revision anyone has seen.
+    /// Replays all revisions up to the newest one that has been seen.
     pub(super) fn search(&mut self, at: Moment) -> Verdict {
         let base = self.model.head();
         let goal = self.sightings.newest().max(self.slots.keys().next_back().copied().unwrap_or_default());
@@ -38,16 +39,18 @@ impl Linearizable {
         while self.model.head() < goal {
             let revision = self.model.head().next();
             path.push(self.step_at(revision, &used));
-            // Try the next way here; without one, step back.
+            // Try the next candidate for this revision, or backtrack if none is left.
             loop {
                 let revision = self.model.head().next();
                 let Some(step) = path.last_mut() else {
-                    let (_, violation) = deepest.expect("a failed search has failed somewhere");
+                    let (_, violation) = deepest.expect("a failed search has recorded a violation");
                     return Err(violation);
                 };
                 spent += 1;
                 if SEARCH_BUDGET < spent {
-                    let message = format!("gave up at {revision} after {SEARCH_BUDGET} steps of the gap search");
+                    let message = format!(
+                        "the search for a valid order of operations gave up at {revision} after {SEARCH_BUDGET} steps"
+                    );
                     return Err(fail(at, message).with([Related::Revision(revision)]).inconclusive());
                 }
                 let way = match &step.candidates {
@@ -57,7 +60,7 @@ impl Linearizable {
                 step.next += 1;
                 let Some(way) = way else {
                     if step.candidates.as_ref().is_some_and(Vec::is_empty) {
-                        let message = format!("{revision} exists, but nothing that was asked for explains it");
+                        let message = format!("{revision} exists, but no request or lease expiry can have created it");
                         note(&mut deepest, revision, fail(at, message).with([Related::Revision(revision)]));
                     }
                     path.pop();
@@ -139,7 +142,7 @@ impl Linearizable {
         }
     }
 
-    /// Whether all that was seen of this revision fits.
+    /// Checks the responses that were waiting for this revision.
     fn check_parked(&self, revision: Revision, past: Past) -> Verdict {
         let check = |done: &Done| match done.op.request {
             Request::LeaseRevoke { lease } => {
@@ -155,14 +158,14 @@ impl Linearizable {
         match self.parked.values().flatten().next() {
             None => Ok(()),
             Some(done) => {
-                let message = format!("{} answers {}, which never existed", done.op.id, done.revision);
+                let message = format!("{} returned {}, but that revision never existed", done.op.id, done.revision);
                 Err(fail(at, message).with([Related::Op(done.op.id)]))
             }
         }
     }
 }
 
-/// Keeps the violation furthest in: it says most.
+/// Keeps the violation at the highest revision, which is the most informative one.
 fn note(deepest: &mut Option<(Revision, Box<Violation>)>, revision: Revision, violation: Box<Violation>) {
     if deepest.as_ref().is_none_or(|(at, _)| *at < revision) {
         *deepest = Some((revision, violation));

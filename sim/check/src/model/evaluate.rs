@@ -1,7 +1,7 @@
-//! What an operation answers and writes, computed from the state before it.
+//! Computes an operation's response and writes from the state before it.
 //!
-//! A transaction's guards, nested ones included, look at the state before the whole transaction; its operations see
-//! what earlier ones of the same transaction wrote. All its writes share one revision.
+//! A transaction's comparisons, including nested ones, see the state before the whole transaction. Its operations see
+//! the writes of earlier operations in the same transaction. All its writes share one revision.
 
 use bytes::Bytes;
 
@@ -9,16 +9,16 @@ use super::{Live, Model, Write};
 use crate::history::*;
 use crate::ids::*;
 
-/// What an operation does.
+/// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// Its answer.
+    /// The response.
     pub body: Body,
-    /// Its changes, in order. Empty: the revision stays.
+    /// The writes, in order. If there are none, the operation creates no revision.
     pub writes: Vec<Write>,
 }
 
-/// A state with the changes of the running operation on top.
+/// A state of the model with the writes of the current operation applied on top.
 pub(super) struct Overlay<'a> {
     pub(super) model: &'a Model,
     /// The state before the operation.
@@ -27,8 +27,10 @@ pub(super) struct Overlay<'a> {
 }
 
 impl Model {
-    /// What the operation does in the state after `before`. `None` for operations that neither read nor write keys,
-    /// and for those the store would refuse there. Where several answers are right, the one most like `like` is given.
+    /// Computes the result of a request in the state at revision `before`. If several responses are valid, returns the
+    /// one closest to `like`.
+    ///
+    /// Returns `None` if the request neither reads nor writes keys, or if the store would reject it in that state.
     pub fn evaluate(&self, before: Revision, request: &Request, like: Option<&Body>) -> Option<Effect> {
         let mut state = Overlay { model: self, before, writes: Vec::new() };
         let body = match request {
@@ -111,7 +113,7 @@ impl Overlay<'_> {
         Some(TxnReply { succeeded, replies })
     }
 
-    /// Guards see the state before the transaction, not the overlay.
+    /// Evaluates a comparison against the state before the transaction, ignoring the overlay.
     fn holds(&self, compare: &Compare) -> bool {
         let mut rows = self.model.rows(&compare.keys, self.before).peekable();
         if rows.peek().is_none() {

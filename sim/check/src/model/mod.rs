@@ -1,11 +1,13 @@
-//! The sequential store everything is compared with: every version of every key, readable at any past revision.
+//! The reference model: a sequential MVCC store that keeps every version of every key and can be read at past
+//! revisions.
 //!
-//! It grows by [`Model::commit`], one revision at a time, and can step back by [`Model::undo`], which is what lets a
-//! search try an order and drop it. [`Model::evaluate`] computes what an operation answers and writes in the state
-//! *after a given revision*, without changing anything: an answer can therefore be checked long after its slot was
-//! replayed, and nothing has to be held back. Compaction is not modelled; history below a compaction stays readable
-//! here until [`Model::forget`] lets it go, and the rules about refusing such reads are interval rules (see
-//! [`crate::linearizable`]).
+//! [`Model::commit`] adds one revision, and [`Model::undo`] removes it again so that a search can backtrack.
+//! [`Model::evaluate`] computes an operation's response and writes in the state *at a given revision*, without changing
+//! the model. A response can therefore be checked long after its revision was replayed, and replay never has to wait
+//! for it.
+//!
+//! Compaction is not modelled. Compacted history stays readable here until [`Model::forget`] discards it, and
+//! [`crate::linearizable`] checks separately which reads must be rejected as compacted.
 
 mod evaluate;
 mod range;
@@ -20,25 +22,25 @@ use crate::ids::*;
 
 pub use evaluate::Effect;
 
-/// What is stored under a live key, its modification revision apart.
+/// The value and metadata of an existing key, except for its modification revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Live {
     /// The value.
     pub value: Bytes,
-    /// Revision of the put that created this generation.
+    /// The revision of the put that created this generation of the key.
     pub created: Revision,
-    /// Puts in this generation.
+    /// The number of puts in this generation of the key.
     pub version: i64,
     /// The attached lease.
     pub lease: LeaseId,
 }
 
-/// One change of one key; `None` deletes it.
+/// A put or a delete of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
     /// The key.
     pub key: Bytes,
-    /// What is there afterwards.
+    /// The key's new state, or `None` for a delete.
     pub live: Option<Live>,
 }
 
@@ -49,7 +51,7 @@ struct Version {
 }
 
 impl Live {
-    /// The row as a client sees it.
+    /// Returns the key-value pair as a client sees it.
     pub fn row(&self, key: &Bytes, modified: Revision) -> KeyValue {
         KeyValue {
             key: key.clone(),
@@ -68,7 +70,7 @@ pub struct Model {
     keys: BTreeMap<Bytes, Vec<Version>>,
     /// `journal[n]` holds the writes of revision `n + 2 + forgotten`.
     journal: VecDeque<Vec<Write>>,
-    /// So many revisions were forgotten.
+    /// The number of discarded revisions.
     forgotten: i64,
     /// Keys that were attached to the lease at any time: a superset of those attached now.
     ever_attached: BTreeMap<LeaseId, BTreeSet<Bytes>>,
@@ -80,23 +82,23 @@ impl Model {
         Revision(self.forgotten + self.journal.len() as i64 + 1)
     }
 
-    /// The oldest state that can be read: what later revisions changed is known.
+    /// The oldest revision that can be read. The writes of all later revisions are known.
     pub fn oldest(&self) -> Revision {
         Revision(self.forgotten + 1)
     }
 
-    /// What this revision, newer than the oldest state, changed, in order.
+    /// Returns the writes of a revision, in order. The revision must be newer than [`Model::oldest`].
     pub fn writes(&self, revision: Revision) -> &[Write] {
         &self.journal[self.slot(revision)]
     }
 
     fn slot(&self, revision: Revision) -> usize {
-        assert!(self.oldest() < revision, "no writes of {revision} are known");
+        assert!(self.oldest() < revision, "the model does not have the writes of {revision}");
         (revision.0 - 2 - self.forgotten) as usize
     }
 
-    /// Lets go of everything that only states before `oldest` need. Looks at every version of the keys concerned: to be
-    /// called for many revisions at a time.
+    /// Discards the data that is needed only to read revisions before `oldest`. This processes the version list of
+    /// every affected key, so call it for many revisions at a time.
     pub fn forget(&mut self, oldest: Revision) {
         let count = (oldest.0 - self.oldest().0).clamp(0, self.journal.len() as i64);
         self.forgotten += count;
@@ -113,9 +115,9 @@ impl Model {
         }
     }
 
-    /// Makes these writes the next revision.
+    /// Adds these writes as the next revision.
     pub fn commit(&mut self, writes: Vec<Write>) {
-        assert!(!writes.is_empty(), "a revision changes something");
+        assert!(!writes.is_empty(), "a revision must change at least one key");
         let modified = self.head().next();
         for write in &writes {
             if let Some(live) = &write.live
@@ -132,15 +134,15 @@ impl Model {
         self.journal.push_back(writes);
     }
 
-    /// Takes the newest revision back.
+    /// Removes the newest revision.
     pub fn undo(&mut self) {
         let writes = self.journal.pop_back().expect("undo without commit");
         for write in writes {
-            self.keys.get_mut(&write.key).and_then(Vec::pop).expect("the journal names existing versions");
+            self.keys.get_mut(&write.key).and_then(Vec::pop).expect("every write in the journal has a stored version");
         }
     }
 
-    /// The key as of `at`.
+    /// Returns the key's modification revision and state as of `at`.
     pub fn get(&self, key: &[u8], at: Revision) -> Option<(Revision, &Live)> {
         newest(self.keys.get(key)?, at)
     }
@@ -182,7 +184,8 @@ impl Model {
         self.ever_attached.keys().copied().filter(move |lease| self.attached(*lease, at).next().is_some())
     }
 
-    /// A number that names the current state: equal states are equal, different ones differ almost certainly.
+    /// Returns a hash of the current state. Equal states have equal hashes, and different states almost certainly do
+    /// not.
     pub fn digest(&self) -> u64 {
         let mut mix = Mix::default();
         for (key, versions) in &self.keys {
@@ -206,7 +209,7 @@ fn newest(versions: &[Version], at: Revision) -> Option<(Revision, &Live)> {
     version.live.as_ref().map(|live| (version.modified, live))
 }
 
-/// A fixed hash: the same in every process and on every machine.
+/// An unseeded hash function that gives the same result in every process and on every machine.
 #[derive(Clone, Copy)]
 pub(crate) struct Mix(pub u64);
 

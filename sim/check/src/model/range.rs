@@ -1,8 +1,8 @@
-//! Range reads: collect, filter, sort, cut.
+//! Evaluates range requests: collects the key-value pairs, then filters, sorts and limits them.
 //!
-//! Two right answers may differ: rows that tie under the sort target come in any order (and a limit may cut anywhere
-//! among them), and keys-only rows carry the lease or not, by release. Where there is such freedom the computed answer
-//! follows the received one, so that plain equality decides afterwards.
+//! A request can have several valid responses. Pairs that tie on the sort target may come in any order, and the limit
+//! may cut anywhere among them. Keys-only results include the lease ID in some releases but not in others. In these
+//! cases the computed response follows the received one, so that the two can be compared for equality.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::history::*;
 use crate::ids::*;
 
 impl Overlay<'_> {
-    /// The live rows of a range, own writes included, in key order.
+    /// Returns the key-value pairs of a range in key order, including the writes of the current operation.
     pub(super) fn rows(&self, keys: &KeyRange) -> Vec<KeyValue> {
         let base = self.model.rows(keys, self.before).map(|(key, modified, live)| live.row(key, modified));
         let mut rows: Vec<KeyValue> = base.collect();
@@ -27,7 +27,7 @@ impl Overlay<'_> {
         rows
     }
 
-    /// `None`: the wanted revision lies in the future.
+    /// Evaluates a range request. Returns `None` if it asks for a future revision.
     pub(super) fn range(&self, range: &Range, like: Option<&RangeReply>) -> Option<RangeReply> {
         if self.before < range.revision {
             return None;

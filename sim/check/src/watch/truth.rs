@@ -1,4 +1,4 @@
-//! A watch against the replayed writes.
+//! Compares the responses of a watch with the writes in the reference model.
 
 use bytes::Bytes;
 
@@ -10,12 +10,12 @@ use crate::model::{Model, Write};
 use crate::violation::{Related, Verdict};
 
 impl Watch {
-    /// All wanted changes from `next` to `upto` have been shown.
+    /// Describes a response that delivered all matching events from `next` to `upto`.
     pub(super) fn cover(&self, upto: Revision) -> Cover {
         Cover { keys: self.request.keys.clone(), filters: self.request.filters, from: self.next, upto }
     }
 
-    /// The wanted writes of `from..=upto`.
+    /// Returns the writes in `from..=upto` that match the watch's range and filters.
     fn wanted<'a>(
         &'a self,
         model: &'a Model,
@@ -39,14 +39,19 @@ impl Watch {
         for (revision, write) in self.wanted(truth.model(), self.checked, upto) {
             let Some(event) = received.next() else {
                 let message = match claim {
-                    Claim::Bookmark(_) => format!("got bookmark {upto} without {:?} at {revision}", write.key),
-                    Claim::Events(_) => format!("missed {:?} at {revision} up to {upto}", write.key),
+                    Claim::Bookmark(_) => format!(
+                        "received a progress notification for {upto}, but it had not received {:?} at {revision}",
+                        write.key
+                    ),
+                    Claim::Events(_) => {
+                        format!("missed {:?} at {revision} in a response that covers revisions up to {upto}", write.key)
+                    }
                 };
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             };
             if (revision, &write.key) != (event.kv.modified, &event.kv.key) {
                 let message = format!(
-                    "got {:?} at {} where {:?} at {revision} was next",
+                    "received {:?} at {}, but {:?} at {revision} was next",
                     event.kv.key, event.kv.modified, write.key
                 );
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
@@ -54,7 +59,8 @@ impl Watch {
             self.check_event(at, key, revision, write, event, truth)?;
         }
         if let Some(event) = received.next() {
-            let message = format!("got {:?} at {}, which did not happen", event.kv.key, event.kv.modified);
+            let message =
+                format!("received {:?} at {}, but no such event was expected", event.kv.key, event.kv.modified);
             return Err(fail(at, key, message).with([Related::Revision(event.kv.modified)]));
         }
         self.checked = upto.next();
@@ -75,25 +81,26 @@ impl Watch {
             None => KeyValue { key: write.key.clone(), modified: revision, ..KeyValue::default() },
         };
         if event.deleted != write.live.is_none() || event.kv != kv {
-            let message = format!("got {:?} (deleted: {}) instead of {kv:?}", event.kv, event.deleted);
+            let message = format!("received {:?} (deleted: {}) instead of {kv:?}", event.kv, event.deleted);
             return Err(fail(at, watch, message).with([Related::Revision(revision)]));
         }
         let before = truth.model().get(&write.key, revision.prev());
         let prev = before.map(|(modified, live)| live.row(&write.key, modified));
         let right = match (&event.prev_kv, &prev) {
             (None, _) if !self.request.prev_kv => true,
-            // The state before may be compacted already; then it is left out.
+            // The server omits `prev_kv` if the previous revision has been compacted.
             (None, Some(_)) => revision.prev() < truth.possibly_compacted(),
             (got, prev) => self.request.prev_kv && got == prev,
         };
         if right {
             return Ok(());
         }
-        let message = format!("got {:?} at {revision} with prev_kv {:?} instead of {prev:?}", write.key, event.prev_kv);
+        let message =
+            format!("received {:?} at {revision} with prev_kv {:?} instead of {prev:?}", write.key, event.prev_kv);
         Err(fail(at, watch, message).with([Related::Revision(revision)]))
     }
 
-    /// The first wanted write that is due and was not delivered.
+    /// Returns the first matching write that is due but has not been delivered.
     pub(super) fn first_missing(
         &self,
         truth: &Linearizable,

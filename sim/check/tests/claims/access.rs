@@ -1,4 +1,4 @@
-//! Users get what they were allowed at that revision, and are refused nothing else.
+//! Tests of the access control checker: requests must succeed or be denied according to the user's permissions.
 
 use evenkeel_check::access::{Access, Change, Login, Right, Told};
 use evenkeel_check::history::*;

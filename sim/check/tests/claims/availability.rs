@@ -1,4 +1,5 @@
-//! After heal: a leader, puts on every member, and commits that go on.
+//! Tests of the availability checker: after all faults are healed, a leader is elected and every member serves
+//! requests.
 
 use evenkeel_check::history::*;
 use evenkeel_check::*;
@@ -94,7 +95,7 @@ fn a_member_that_acknowledges_no_put_is_caught() {
         story.put(second as f64, second as f64 + 0.1, 1, true);
         story.put(second as f64 + 0.2, second as f64 + 0.3, 3, false);
     }
-    story.says("n3 has acknowledged no put");
+    story.says("n3 has served no put");
 }
 
 #[test]
@@ -102,8 +103,8 @@ fn reads_that_a_stale_member_answers_alone_are_no_service() {
     // Who serves: everybody, only serializable reads, nobody at n3.
     for (linearizable, at_n3, found) in [
         (true, true, ""),
-        (false, false, "n1 has acknowledged no linearizable read"),
-        (true, false, "n3 has acknowledged no linearizable read"),
+        (false, false, "n1 has served no linearizable read"),
+        (true, false, "n3 has served no linearizable read"),
     ] {
         let mut story = Story::new();
         story.see(1.0, Observation::Calm);
@@ -122,7 +123,7 @@ fn reads_that_a_stale_member_answers_alone_are_no_service() {
 
 #[test]
 fn a_member_is_not_blamed_for_a_lost_message_nor_for_the_time_before_it_served() {
-    for (boots_late, tries, blamed) in [(false, 2, ""), (false, 3, "n3 has acknowledged no put"), (true, 3, "")] {
+    for (boots_late, tries, blamed) in [(false, 2, ""), (false, 3, "n3 has served no put"), (true, 3, "")] {
         let boots = Observation::Booted { member: MemberId(3), found: Default::default() };
         let mut story = Story::new();
         story.see(0.3, Observation::Stopped { member: MemberId(3) });
@@ -146,7 +147,7 @@ fn a_member_is_not_blamed_for_a_lost_message_nor_for_the_time_before_it_served()
 
 #[test]
 fn tries_before_enough_voters_ran_blame_nobody() {
-    for (tries_later, blamed) in [(0, ""), (3, "n2 has acknowledged no put")] {
+    for (tries_later, blamed) in [(0, ""), (3, "n2 has served no put")] {
         let mut story = Story::new();
         story.see(0.3, Observation::Stopped { member: MemberId(2) });
         story.see(0.3, Observation::Stopped { member: MemberId(3) });
@@ -182,7 +183,7 @@ fn a_put_that_nobody_repeats_is_no_outage() {
 
 #[test]
 fn a_put_whose_lease_is_gone_got_through() {
-    for (refusal, found) in [(Refusal::LeaseNotFound, ""), (Refusal::Overloaded, "has acknowledged no put")] {
+    for (refusal, found) in [(Refusal::LeaseNotFound, ""), (Refusal::Overloaded, "has served no put")] {
         let mut story = Story::new();
         story.see(0.5, Observation::Calm);
         story.elected(1.0);
@@ -243,5 +244,5 @@ fn puts_that_stop_getting_through_in_quiet_are_caught() {
     for second in 20..40 {
         story.put(second as f64, second as f64 + 0.5, 1, false);
     }
-    story.says("no put has got through since 20.0");
+    story.says("no put has succeeded since 20.0");
 }

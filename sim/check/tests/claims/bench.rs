@@ -1,4 +1,5 @@
-//! What the oracles cost. Prints; asserts nothing about time. Meant for `--release -- --nocapture bench`.
+//! Measures the cost of the checkers and prints it, without asserting any time limit. Run it with `--release --
+//! --nocapture bench`.
 #![allow(clippy::disallowed_methods, reason = "it measures")]
 
 use std::time::Instant;

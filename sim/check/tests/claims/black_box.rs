@@ -1,4 +1,4 @@
-//! Small hand-made histories: what is benign stays unflagged, what is not is named.
+//! Small hand-written histories: valid ones pass, and invalid ones produce the expected violation message.
 
 use evenkeel_check::history::*;
 use evenkeel_check::*;
@@ -104,7 +104,7 @@ fn a_gap_nobody_can_fill_is_named() {
     let mut story = Story::new();
     story.both(1, put("a", "1"), 2, done());
     story.both(2, put("a", "2"), 4, done());
-    says(story, "r3 exists, but nothing that was asked for explains it");
+    says(story, "r3 exists, but no request or lease expiry can have created it");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn a_stale_read_names_its_witness() {
     story.both(1, put("a", "1"), 2, done());
     story.both(2, put("a", "2"), 3, done());
     story.both(3, Request::Range(Range::of(KeyRange::one("a"))), 2, rows(vec![row("a", "1", 2, 2, 1)]));
-    says(story, "op3 saw r2, but op2 had shown r3");
+    says(story, "op3 saw r2, but op2 had returned r3");
 }
 
 #[test]
@@ -191,7 +191,7 @@ fn an_event_seen_binds_later_reads() {
     let events = vec![Event { deleted: false, kv: row("a", "1", 2, 2, 1), prev_kv: None }];
     story.see(Observation::WatchEvents { watch, header, events, fragment: false });
     story.both(2, Request::Range(Range::of(KeyRange::one("a"))), 1, rows(vec![]));
-    says(story, "op2 saw r1, but an event had shown r2");
+    says(story, "op2 saw r1, but a watch had reported r2");
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn compaction_binds_reads_that_come_after_it() {
     says(old(None, false), "");
     says(old(None, true), ""); // asked for, not answered: either may be
     says(old(Some("1"), true), "");
-    says(old(Some("1"), false), "op4 read at r2, although a compaction to r3 had returned before");
+    says(old(Some("1"), false), "op4 read at r2, but a compaction to r3 had completed before");
 }
 
 #[test]
@@ -239,7 +239,7 @@ fn compaction_binds_reads_inside_transactions() {
     says(old(of(vec![read(3)], vec![]), vec![second.clone()]), "");
     // The branch that did not run asked for what is gone.
     says(old(of(vec![read(0)], vec![read(2)]), vec![second]), "");
-    says(old(of(vec![read(2)], vec![]), vec![first.clone()]), "op4 read at r2, although a compaction to r3");
+    says(old(of(vec![read(2)], vec![]), vec![first.clone()]), "op4 read at r2, but a compaction to r3");
     let nested = TxnOp::Txn(Box::new(of(vec![read(2)], vec![])));
     let inside = TxnOpReply::Txn(TxnReply { succeeded: true, replies: vec![first] });
     says(old(of(vec![nested], vec![]), vec![inside]), "op4 read at r2");
@@ -255,9 +255,9 @@ fn refusals_need_a_reason() {
         story.refuse(2, refusal);
         story
     };
-    says(refused(1, Refusal::Compacted), "nobody asked to compact beyond it");
+    says(refused(1, Refusal::Compacted), "no compaction beyond that revision was requested");
     says(refused(3, Refusal::FutureRevision), "");
-    says(refused(2, Refusal::FutureRevision), "refused as a future revision, but r2 had been seen before");
+    says(refused(2, Refusal::FutureRevision), "requesting a future revision, but r2 had already been seen");
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn a_refused_write_whose_value_shows_up_is_caught() {
     story.call(1, put("a", "1"));
     story.refuse(1, Refusal::Overloaded);
     story.both(2, Request::Range(Range::of(KeyRange::one("a"))), 2, rows(vec![row("a", "1", 2, 2, 1)]));
-    says(story, "op1 was refused as certainly without effect, yet it made r2");
+    says(story, "op1 was rejected with an error that rules out any effect, but it created r2");
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn two_operations_with_one_revision_are_caught() {
     story.call(2, put("a", "2"));
     story.give(1, 2, done());
     story.give(2, 2, done());
-    says(story, "op2 and op1 both made r2");
+    says(story, "op2 and op1 both created r2");
 }
 
 #[test]

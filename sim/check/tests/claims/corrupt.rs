@@ -1,4 +1,4 @@
-//! One wrong field in one answer is always caught.
+//! Corrupts one field of one response in a valid history, and verifies that a checker reports it.
 
 use bytes::Bytes;
 use evenkeel_check::history::*;

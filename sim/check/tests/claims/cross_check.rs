@@ -1,4 +1,4 @@
-//! The revision-ordered checker and the general search agree on small histories, right and wrong.
+//! Verifies that the revision-ordered checker and the general search agree on small valid and invalid histories.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A member signs with its own id, and its term never goes back.
+//! Tests of the response header checker: a member reports its own ID, and its term does not decrease.
 
 use evenkeel_check::history::*;
 use evenkeel_check::*;
@@ -63,8 +63,8 @@ fn header((member, id, term): Signed) -> Header {
 #[test]
 fn a_member_answers_for_itself() {
     Story::new().told(&[(1, (1, 11, 1)), (2, (2, 22, 1)), (1, (1, 11, 1))]).says("");
-    Story::new().told(&[(1, (2, 22, 1))]).says("n1 was asked, and n2 answered");
-    Story::new().told(&[(1, (0, 99, 1))]).says("n1 was asked, and n0 answered");
+    Story::new().told(&[(1, (2, 22, 1))]).says("sent to n1, but the response header names n2");
+    Story::new().told(&[(1, (0, 99, 1))]).says("sent to n1, but the response header names n0");
 }
 
 #[test]
@@ -76,11 +76,15 @@ fn a_member_keeps_its_id_unless_its_machine_begins_anew() {
         story.told(&[(1, (1, 12, 1))])
     };
     anew().says("");
-    anew().told(&[(1, (1, 11, 1))]).says("n1 signs as b again, which it had given up for c");
-    anew().told(&[(1, (1, 13, 1))]).says("n1 signs as d, and did as c in the same life");
+    anew()
+        .told(&[(1, (1, 11, 1))])
+        .says("n1 reports its former member ID b, but it had already reported the newer ID c");
+    anew().told(&[(1, (1, 13, 1))]).says("n1 reports member ID d, but the same process reported c earlier");
     let mut again = first();
     again.boots(1);
-    again.told(&[(1, (1, 11, 1)), (1, (1, 13, 1))]).says("n1 signs as d, and did as b in the same life");
+    again
+        .told(&[(1, (1, 11, 1)), (1, (1, 13, 1))])
+        .says("n1 reports member ID d, but the same process reported b earlier");
     // Asked before, answered late.
     let mut story = first();
     story.call(100, 1);
@@ -101,11 +105,11 @@ fn a_term_never_goes_back_in_one_life() {
     };
     told(false, 11, 3).says("");
     told(true, 11, 4).says("");
-    told(false, 11, 2).says("n1 answered in t2, although it had shown t3 before the call");
+    told(false, 11, 2).says("n1 responded with term t2, but it had already reported term t3");
     told(true, 12, 1).says("");
     // What only the memory of an earlier life had is gone with it, and comes too late to count.
     told(true, 11, 2).told(&[(1, (1, 11, 2))]).says("");
-    told(true, 11, 2).told(&[(1, (1, 11, 1))]).says("n1 answered in t1, although it had shown t2 before the call");
+    told(true, 11, 2).told(&[(1, (1, 11, 1))]).says("n1 responded with term t1, but it had already reported term t2");
     let mut story = Story::new();
     story.call(1, 1);
     story.boots(1);
@@ -133,5 +137,5 @@ fn a_stream_of_watches_is_signed_in_order() {
         story
     };
     streamed(&[2, 3, 3]).says("");
-    streamed(&[3, 2]).says("n1 answered in t2");
+    streamed(&[3, 2]).says("n1 responded with term t2");
 }

@@ -1,4 +1,4 @@
-//! Leases end neither early nor late, and what is attached goes with them.
+//! Tests of the lease checker: leases expire neither early nor late, and their keys are deleted with them.
 
 use bytes::Bytes;
 use evenkeel_check::history::*;
@@ -120,7 +120,7 @@ fn a_lease_that_ends_early_is_caught_at_once() {
     let mut story = Story::granted(0);
     story.ended(10.9);
     assert_eq!(story.oracles.violations().len(), 1);
-    says(story.finish(20.0), "was ended by the server although its TTL of 10 s counts from 1.0");
+    says(story.finish(20.0), "was revoked by the server, but its TTL of 10 s, counted from 1.0");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_renewal_counts_from_its_call() {
     let mut story = Story::granted(0);
     story.keep_alive(8.0, TTL);
     story.keep_alive(17.9, 0);
-    says(story.finish(20.0), "answers a keep-alive with no TTL although");
+    says(story.finish(20.0), "was reported as gone by a keep-alive, but its TTL");
 }
 
 #[test]
@@ -147,8 +147,8 @@ fn clocks_may_run_fast_by_the_allowed_rate() {
         story.ended(10.0);
         story.finish(20.0)
     };
-    says(early(0), "was ended by the server");
-    says(early(50_000), "was ended by the server");
+    says(early(0), "was revoked by the server");
+    says(early(50_000), "was revoked by the server");
     assert_eq!(early(100_000), "");
 }
 
@@ -165,7 +165,7 @@ fn a_keep_alive_after_a_revoke_has_returned_must_fail() {
     let mut story = Story::granted(0);
     story.ok(2.0, Request::LeaseRevoke { lease: LEASE }, Body::LeaseRevoke);
     story.keep_alive(3.0, TTL);
-    says(story.finish(60.0), "was kept alive by a call of 3.0");
+    says(story.finish(60.0), "was renewed after 3.0");
 }
 
 #[test]
@@ -181,13 +181,13 @@ fn a_keep_alive_that_overlaps_a_revoke_may_succeed() {
 fn attaching_to_a_lease_nobody_asked_for_is_caught() {
     let mut story = Story::new(0);
     story.attach(1.0);
-    says(story.finish(2.0), "had a key attached, but nobody asked for such a lease");
+    says(story.finish(2.0), "had a key attached, but no client requested this lease");
 }
 
 #[test]
 fn a_lease_that_never_ends_is_caught() {
     let story = Story::granted(0);
-    says(story.finish(60.0), "lives on");
+    says(story.finish(60.0), "still exists");
 }
 
 #[test]
@@ -202,7 +202,7 @@ fn nothing_is_late_while_faults_are_on_or_right_after_an_election() {
 
 #[test]
 fn clients_see_an_election_by_the_term_of_an_answer() {
-    for (term, verdict) in [(1, "after it should have ended"), (2, "")] {
+    for (term, verdict) in [(1, "but it should have expired by then"), (2, "")] {
         let mut story = Story::seen_by(true, 0);
         let grant = Request::LeaseGrant { lease: LEASE, ttl: TTL };
         story.see(0.0, Observation::Calm);
@@ -218,7 +218,7 @@ fn clients_see_an_election_by_the_term_of_an_answer() {
 fn a_keep_alive_long_after_the_end_is_caught() {
     let mut story = Story::granted(0);
     story.keep_alive(40.0, TTL);
-    says(story.finish(41.0), "after it should have ended");
+    says(story.finish(41.0), "but it should have expired by then");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_key_read_after_its_lease_was_gone_is_caught() {
     let reply = RangeReply { kvs: vec![kv], more: false, count: 1 };
     story.keep_alive(20.0, 0);
     story.ok(21.0, Request::Range(Range::of(KeyRange::one("k"))), Body::Range(reply));
-    says(story.finish(22.0), "holds a key by a call of 21.0");
+    says(story.finish(22.0), "was seen attached to a key after 21.0");
 }
 
 #[test]
@@ -249,8 +249,8 @@ fn listed_keys_must_be_those_of_some_revision_in_between() {
         story.finish(9.5)
     };
     assert_eq!(list(vec!["k".into()]), "");
-    says(list(vec!["other".into()]), "lists the keys");
-    says(list(vec![]), "lists the keys");
+    says(list(vec!["other".into()]), "was reported with the keys");
+    says(list(vec![]), "was reported with the keys");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn a_deposed_leader_may_not_know_a_young_lease() {
     story.keep_alive(3.0, TTL);
     assert_eq!(story.oracles.violations(), []);
     story.ok(9.0, request, Body::LeaseTimeToLive { ttl: -1, granted: 0, keys: vec![] });
-    says(story.finish(9.5), "has no time to live although");
+    says(story.finish(9.5), "was reported as gone by LeaseTimeToLive, but its TTL");
 }
 
 fn grant() -> Request {
@@ -298,12 +298,12 @@ fn an_id_is_granted_again_only_when_it_is_free() {
 
     let mut story = Story::granted(0);
     story.ok(4.0, grant(), again);
-    says(story.finish(5.0), "was granted again although its TTL of 10 s counts from 1.0");
+    says(story.finish(5.0), "was granted again, but its TTL of 10 s, counted from 1.0");
 
     let mut story = Story::granted(0);
     story.ok(3.0, Request::LeaseRevoke { lease: LEASE }, Body::LeaseRevoke);
     exists(&mut story, 4.0);
-    says(story.finish(5.0), "was refused as existing by a call of 4.0");
+    says(story.finish(5.0), "was reported as already existing after 4.0");
 }
 
 #[test]
@@ -340,12 +340,12 @@ fn what_a_lease_is_said_to_be_granted_for_and_to_have_left_must_be_so() {
         story.finish(9.5)
     };
     assert_eq!(told(2, TTL), "");
-    says(told(2, TTL + 1), "has time to live for 11 s, but was granted for 10 s");
-    says(told(-1, TTL), "should be 2 s at least");
-    says(told(100, TTL), "past its end");
+    says(told(2, TTL + 1), "was reported as granted with a TTL of 11 s, but it was granted for 10 s");
+    says(told(-1, TTL), "must have at least 2 s");
+    says(told(100, TTL), "must expire sooner");
     let mut story = Story::granted(0);
     story.keep_alive(2.0, TTL - 1);
-    says(story.finish(3.0), "was kept alive for 9 s");
+    says(story.finish(3.0), "was renewed with a TTL of 9 s");
 }
 
 #[test]
@@ -357,9 +357,9 @@ fn a_list_of_all_leases_has_those_that_live_and_no_others() {
         story.finish(4.0)
     };
     assert_eq!(told(vec![LEASE]), "");
-    says(told(vec![]), "is not listed");
+    says(told(vec![]), "is still alive, but LeaseLeases omits it");
     says(told(vec![LEASE, LEASE]), "twice");
-    says(told(vec![LEASE, LeaseId(99)]), "lease99 is listed, but nobody asked");
+    says(told(vec![LEASE, LeaseId(99)]), "lease99 is listed by LeaseLeases, but no client requested");
 }
 
 /// When a renewal reaches the leader, when it is answered, and whether the leader may take the lease for expired at 15 s. It

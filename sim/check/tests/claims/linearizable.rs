@@ -1,4 +1,5 @@
-//! Right histories pass in every mode; bugs of the store are caught in every mode.
+//! Tests of the linearizability checker: in every mode, valid histories pass and bugs injected into the store are
+//! found.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,4 @@
-//! Claims about the oracles: right histories pass, wrong ones are caught.
+//! Tests of the checkers: valid histories pass, and invalid ones are reported.
 
 mod access;
 mod availability;

@@ -1,4 +1,4 @@
-//! Raft's invariants: each is caught when broken, and ordinary life is not.
+//! Tests of the Raft checker: each broken safety property is reported, and normal operation passes.
 
 use Observation::*;
 use evenkeel_check::observation::{Applied as Entry, Booted as Found, Promise};
@@ -87,35 +87,44 @@ fn ordinary_life_is_fine() {
 
 #[test]
 fn two_leaders_in_a_term_are_caught() {
-    check([elect(1, 3), elect(2, 3)], "n2 leads t3, which n1 leads");
+    check([elect(1, 3), elect(2, 3)], "n2 is elected leader in t3, but n1 was already elected");
     check([elect(1, 3), elect(1, 3), elect(2, 4)], "");
 }
 
 #[test]
 fn a_second_vote_is_caught_even_after_a_restart() {
     check([vote(1, 3, 2), vote(1, 3, 2)], "");
-    check([vote(1, 3, 2), boot(1, 2, 0, 0), vote(1, 3, 3)], "n1 votes for n3 in t3, after it voted for n2");
+    check([vote(1, 3, 2), boot(1, 2, 0, 0), vote(1, 3, 3)], "n1 votes for n3 in t3, but it already voted for n2");
 }
 
 #[test]
 fn a_term_that_goes_back_is_caught() {
-    check([term(1, 3), term(1, 2)], "went back from t3 to t2");
+    check([term(1, 3), term(1, 2)], "decreases its term from t3 to t2");
     check([term(1, 3), boot(1, 2, 0, 0), term(1, 2)], "");
 }
 
 #[test]
 fn logs_that_do_not_match_are_caught() {
     let other = Appended { member: MemberId(2), index: Index(1), term: evenkeel_check::Term(1), payload: 0 };
-    check([append(1, 1, 1), other], "holds another entry at i1");
-    check([append(1, 1, 1), append(1, 2, 3), append(2, 1, 2), append(2, 2, 3)], "has t2 before it, not t1");
-    check([append(1, 1, 1), append(1, 3, 1)], "appends i3 behind a log that ends at 1");
+    check(
+        [append(1, 1, 1), other],
+        "i1 of t1, but an entry with that index and term was seen with a different payload",
+    );
+    check(
+        [append(1, 1, 1), append(1, 2, 3), append(2, 1, 2), append(2, 2, 3)],
+        "after an entry of t2, but in another log it follows an entry of t1",
+    );
+    check([append(1, 1, 1), append(1, 3, 1)], "appends entry i3, but its log ends at index 1");
 }
 
 #[test]
 fn a_committed_entry_that_changes_is_caught() {
     let committed = [append(1, 1, 1), commit(1, 1)];
-    check(committed.clone().into_iter().chain([append(1, 1, 2)]), "rewrites i1, which it knows to be committed");
-    check(committed.clone().into_iter().chain([append(2, 1, 2), commit(2, 1)]), "where t1 was committed before");
+    check(committed.clone().into_iter().chain([append(1, 1, 2)]), "overwrites entry i1, but its commit index is");
+    check(
+        committed.clone().into_iter().chain([append(2, 1, 2), commit(2, 1)]),
+        "but a different entry of t1 was already committed",
+    );
     check(committed.clone().into_iter().chain([append(2, 1, 2)]), "");
     check(committed.into_iter().chain([boot(1, 1, 0, 0)]), "");
 }
@@ -124,23 +133,38 @@ fn a_committed_entry_that_changes_is_caught() {
 fn a_leader_without_a_committed_entry_is_caught() {
     let committed = [append(1, 1, 1), append(2, 1, 1), commit(1, 1)];
     check(committed.clone().into_iter().chain([elect(2, 2)]), "");
-    check(committed.into_iter().chain([elect(3, 2)]), "n3 leads t2 without the committed i1 of t1");
+    check(
+        committed.into_iter().chain([elect(3, 2)]),
+        "n3 is elected leader in t2, but its log lacks the committed entry i1 of t1",
+    );
 }
 
 #[test]
 fn commit_and_applied_go_forward() {
     let log = [append(1, 1, 1), append(1, 2, 1)];
-    check(log.clone().into_iter().chain([commit(1, 2), commit(1, 1)]), "takes its commit index back");
-    check(log.clone().into_iter().chain([commit(1, 3)]), "commits up to i3 with a log that ends at 2");
-    check(log.clone().into_iter().chain([commit(1, 2), apply(1, 1, 1), apply(1, 1, 1)]), "applies i1 after i1");
-    check(log.clone().into_iter().chain([commit(1, 1), apply(1, 1, 1), apply(1, 2, 1)]), "which nobody has committed");
-    check(log.into_iter().chain([commit(1, 1), apply(1, 1, 2)]), "but t1 is committed there");
+    check(log.clone().into_iter().chain([commit(1, 2), commit(1, 1)]), "decreases its commit index");
+    check(
+        log.clone().into_iter().chain([commit(1, 3)]),
+        "advances its commit index to i3, but its log ends at index 2",
+    );
+    check(
+        log.clone().into_iter().chain([commit(1, 2), apply(1, 1, 1), apply(1, 1, 1)]),
+        "applies entry i1, but the last entry that it applied was i1",
+    );
+    check(
+        log.clone().into_iter().chain([commit(1, 1), apply(1, 1, 1), apply(1, 2, 1)]),
+        "but no member has committed it",
+    );
+    check(log.into_iter().chain([commit(1, 1), apply(1, 1, 2)]), "but the committed entry at that index is of t1");
 }
 
 #[test]
 fn an_acknowledged_tail_that_is_given_up_in_the_same_term_is_caught() {
     let acked = [term(2, 1), append(2, 1, 1), append(2, 2, 1), accept(2, 2, 1)];
-    check(acked.clone().into_iter().chain([append(2, 1, 1)]), "rewrites i1, although it acknowledged up to i2");
+    check(
+        acked.clone().into_iter().chain([append(2, 1, 1)]),
+        "overwrites entry i1, but it acknowledged entries up to i2",
+    );
     check(acked.into_iter().chain([term(2, 2), append(2, 2, 2)]), "");
 }
 
@@ -151,7 +175,7 @@ fn a_snapshot_jumps_forward_over_what_is_committed() {
     let committed = [append(1, 1, 1), append(1, 2, 1), append(1, 3, 1), commit(1, 3)];
     let after = [install(2, 1), replaced(3, 2), append(3, 3, 1), commit(3, 3), apply(3, 3, 1)];
     check(committed.clone().into_iter().chain(after), "");
-    check(committed.into_iter().chain([install(2, 9)]), "but t1 is committed there");
+    check(committed.into_iter().chain([install(2, 9)]), "but the committed entry at that index is of t1");
 }
 
 fn replaced(member: u64, index: u64) -> Observation {
@@ -167,8 +191,8 @@ fn what_was_committed_before_a_snapshot_came_may_be_applied_until_it_replaces_th
     let then = |after: &[Observation]| begun.clone().into_iter().chain(after.to_vec()).collect::<Vec<_>>();
     let late = [apply(3, 1, 1), apply(3, 2, 1), replaced(3, 3), append(3, 4, 1), commit(3, 4), apply(3, 4, 1)];
     check(then(&late), "");
-    check(then(&[replaced(3, 3), apply(3, 2, 1)]), "applies i2 after i3");
-    check(then(&[apply(3, 1, 1), apply(3, 2, 1), replaced(3, 1)]), "by an older one at i1");
+    check(then(&[replaced(3, 3), apply(3, 2, 1)]), "applies entry i2, but the last entry that it applied was i3");
+    check(then(&[apply(3, 1, 1), apply(3, 2, 1), replaced(3, 1)]), "with an older snapshot at i1");
 }
 
 #[test]
@@ -186,22 +210,22 @@ fn configured(index: u64, term: u64, voters: &[u64], learners: &[u64]) -> Observ
 
 #[test]
 fn a_leader_that_is_no_voter_is_caught() {
-    check([elect(4, 1)], "without being a voter");
-    check([configured(5, 1, &[1, 2, 3], &[4]), elect(4, 2)], "without being a voter");
+    check([elect(4, 1)], "but it is not a voter");
+    check([configured(5, 1, &[1, 2, 3], &[4]), elect(4, 2)], "but it is not a voter");
     check([configured(5, 1, &[1, 2, 3, 4], &[]), elect(4, 2)], "");
 }
 
 #[test]
 fn a_removed_member_may_lead_only_while_it_does_not_know_that_this_is_committed() {
     let removed = || [configured(1, 1, &[2, 3], &[]), append(1, 1, 1), commit(1, 1), apply(1, 1, 1)].into_iter();
-    check(removed().chain([elect(1, 2)]), "without being a voter");
+    check(removed().chain([elect(1, 2)]), "but it is not a voter");
     check(removed().chain([boot(1, 1, 1, 1), elect(1, 2)]), "");
 }
 
 #[test]
 fn a_member_that_was_replaced_may_vote_again() {
     let replaced = Replaced { member: MemberId(1) };
-    check([vote(1, 2, 2), vote(1, 2, 3)], "after it voted for");
+    check([vote(1, 2, 2), vote(1, 2, 3)], "but it already voted for");
     check([vote(1, 2, 2), replaced, vote(1, 2, 3)], "");
 }
 
@@ -226,7 +250,10 @@ fn an_entry_found_at_a_start_may_be_replaced_later() {
 #[test]
 fn a_leader_that_commits_an_older_term_by_counting_is_caught() {
     let story = [append(1, 1, 1), append(1, 2, 1), elect(1, 3), append(1, 3, 3)];
-    check(story.clone().into_iter().chain([commit(1, 2)]), "leads t3 and commits i2 of t1 by counting");
+    check(
+        story.clone().into_iter().chain([commit(1, 2)]),
+        "leader in t3 and commits entry i2 of the earlier term t1 by counting",
+    );
     check(story.clone().into_iter().chain([commit(1, 3)]), "");
     let deposed = [SteppedDown { member: MemberId(1) }, term(1, 4), commit(1, 2)];
     check(story.into_iter().chain(deposed), "");
@@ -239,10 +266,10 @@ fn a_leader_that_changes_the_configuration_too_early_is_caught() {
     let say = || promise(1, Promise::Message { term: Term(2) });
     let told = |stories: &[&[Observation]]| stories.concat().into_iter().chain([say()]).collect::<Vec<_>>();
     let (first, second) = (change(3, &[1, 2, 3, 4]), change(4, &[1, 2, 3]));
-    check(told(&[&led, &first]), "changes the configuration at i3 before an entry of t2 is committed");
+    check(told(&[&led, &first]), "changes the configuration at i3 before an entry of its own term t2 is committed");
     // What is committed together with the change is reported after it.
     check(told(&[&led, &first, &[commit(1, 2)]]), "");
-    let early = "changes the configuration at i4 before the one at i3 is committed";
+    let early = "changes the configuration at i4 before the previous change at i3 is committed";
     check(told(&[&led, &[commit(1, 2)], &first, &second]), early);
     check(told(&[&led, &[commit(1, 2)], &first, &[commit(1, 3)], &second]), "");
 }

@@ -1,4 +1,4 @@
-//! The suite: names, switches, and state hashes.
+//! Tests of the suite: checker names, disabling checkers, and the comparison of state hashes.
 
 use evenkeel_check::history::*;
 use evenkeel_check::observation::Applied;

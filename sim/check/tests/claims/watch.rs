@@ -1,4 +1,4 @@
-//! Each broken watch promise is caught, and named.
+//! Tests of the watch checker: each broken watch guarantee is reported with the expected message.
 
 use evenkeel_check::history::*;
 use evenkeel_check::*;
@@ -266,7 +266,7 @@ fn a_bookmark_below_the_start_is_caught() {
     story.created(1, 0, 6);
     story.is_fine();
     story.progress(Some(1), 6);
-    story.says("got bookmark r6 but is already past r49");
+    story.says("received a progress notification for r6, but it had already reached r49");
 }
 
 /// Bookmarks that were asked for come twice a second; those that must come by themselves after `own` seconds, if at all.
@@ -292,7 +292,7 @@ fn a_quiet_watch_that_is_told_only_when_it_asks_is_caught() {
             }
         }
         match found {
-            true => story.says("got no bookmark since"),
+            true => story.says("has received no periodic progress notification since"),
             false => story.is_fine(),
         }
     }
@@ -322,7 +322,7 @@ fn a_bookmark_behind_history_that_is_still_to_come_is_not_yet_late() {
         }
         match behind {
             true => story.is_fine(),
-            false => story.says("got no bookmark since"),
+            false => story.says("has received no periodic progress notification since"),
         }
     }
 }
@@ -339,7 +339,7 @@ fn a_watch_that_answers_pings_and_shows_nothing_is_caught() {
     }
     let end = Moment::new(5 * NANOS_PER_SECOND, 5_000_000);
     story.oracles.finish(end, &evenkeel_check::suite::Finish::default());
-    story.says("never got");
+    story.says("never received");
 }
 
 #[test]
@@ -348,7 +348,7 @@ fn a_bookmark_for_the_stream_counts_for_every_watch_on_it() {
     story.open(1, 2, None);
     story.created(1, 0, 6);
     story.progress(None, 6);
-    story.says("got bookmark r6 without");
+    story.says("received a progress notification for r6, but it had not received");
 }
 
 #[test]
@@ -362,7 +362,7 @@ fn a_cancel_as_compacted_needs_a_compaction_past_the_next_revision() {
     story.open(2, 4, None);
     story.created(2, 0, 6);
     story.canceled(2, 4);
-    story.says("it wanted r4 next");
+    story.says("the next revision that it needed, r4, is not below that");
 }
 
 #[test]
@@ -371,7 +371,7 @@ fn a_cancel_as_compacted_that_nobody_asked_for_is_caught() {
     story.open(1, 2, None);
     story.created(1, 0, 6);
     story.canceled(1, 5);
-    story.says("which nobody asked for");
+    story.says("but no compaction up to that revision was requested");
 }
 
 #[test]
@@ -408,7 +408,7 @@ fn a_chain_of_watches_joins_without_gap() {
     story.is_fine();
     story.see(Observation::WatchClosed { watch: WatchKey(2) });
     story.open(3, 8, Some(2));
-    story.says("what it resumes had got up to r7");
+    story.says("the watch that it resumes needed r7 next");
 }
 
 #[test]
@@ -418,7 +418,7 @@ fn a_watch_id_used_twice_on_a_stream_is_caught() {
     story.created(1, 0, 2);
     story.open(2, 0, None);
     story.created(2, 0, 2);
-    story.says("got watch_id 0");
+    story.says("was assigned watch_id 0");
 }
 
 #[test]
@@ -434,7 +434,7 @@ fn an_uncreated_or_ended_watch_must_be_silent() {
     story.canceled(1, 0);
     story.is_fine();
     story.progress(Some(1), 2);
-    story.says("is over, but goes on");
+    story.says("has ended, but there is still a message for it");
 }
 
 #[test]
@@ -452,7 +452,7 @@ fn who_asks_for_the_end_of_a_watch_must_be_told_of_it() {
         }
         let at = Moment::new(seconds * NANOS_PER_SECOND, 1_000);
         let report = story.oracles.finish(at, &Finish::default());
-        report.iter().any(|violation| violation.message.contains("was not cancelled, though"))
+        report.iter().any(|violation| violation.message.contains("was not cancelled, but its client requested"))
     };
     assert!(ended(false, 3));
     assert!(!ended(false, 1));
@@ -471,7 +471,7 @@ fn a_watch_that_ended_long_ago_stays_over() {
     story.see(Observation::WatchClosed { watch: WatchKey(1) });
     story.is_fine();
     story.progress(Some(1), 2);
-    story.says("watch1 is over for long");
+    story.says("watch1 is unknown or ended long ago");
 }
 
 #[test]
@@ -490,12 +490,12 @@ fn a_cancel_that_nobody_asked_for_needs_a_reason_of_the_request() {
     const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
     for (keys, start, reason, found) in [
         (KeyRange::span("b", "a"), 0, "mvcc: watcher range is empty", ""),
-        (KeyRange::all(), 0, "mvcc: watcher range is empty", "is none"),
+        (KeyRange::all(), 0, "mvcc: watcher range is empty", "does not apply"),
         (KeyRange::all(), 0, "evenkeel: too many watchers", ""),
-        (KeyRange::all(), 0, COMPACTED, "is none"),
+        (KeyRange::all(), 0, COMPACTED, "does not apply"),
         (KeyRange::all(), -1, COMPACTED, ""),
-        (KeyRange::all(), 0, "something happened", "\"something happened\" is none"),
-        (KeyRange::all(), 0, "", "no reason is given"),
+        (KeyRange::all(), 0, "something happened", "\"something happened\" does not apply"),
+        (KeyRange::all(), 0, "", "the server gave no reason"),
     ] {
         let mut story = Story::new(1);
         let (watch, stream, member) = (WatchKey(1), StreamId(1), MemberId(1));

@@ -1,4 +1,5 @@
-//! A tiny sequential store with concurrent clients, doubts, leases, compaction and watches: makes right histories.
+//! Generates valid histories from a small sequential store, with concurrent clients, unknown outcomes, leases,
+//! compaction and watches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
