@@ -1,4 +1,5 @@
-//! The campaign for many machines, played with processes: the job's own command and environment, with a few seeds.
+//! Tests the Kubernetes Job for distributed fuzzing by running its command and environment in local processes, with a
+//! few seeds.
 #![cfg(madsim)]
 #![allow(clippy::disallowed_methods, reason = "starts processes and reads files")]
 
@@ -7,7 +8,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Shards and seeds here, in the place of the job's.
+/// The numbers of shards and seeds that this test uses instead of the Job's.
 const SHARDS: u64 = 3;
 const SEEDS: u64 = 7;
 

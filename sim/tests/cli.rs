@@ -1,7 +1,7 @@
-//! The command line on a toy world: what is run, what is told, and which exit code comes out.
+//! Tests the command line against a toy [`World`]: which runs execute, what is printed, and the exit code.
 //!
-//! Without the standard test harness: that one starts threads, and the runner forks. The program is its own worker
-//! for `check-determinism`, as `sim` is.
+//! These tests do not use the standard harness, because it starts threads and the runner forks. Like `sim`, the test
+//! binary also serves as its own worker for `check-determinism`.
 
 #![allow(clippy::disallowed_methods, reason = "real files and real time, outside every run")]
 
@@ -16,7 +16,7 @@ use evenkeel_sim::cli;
 use evenkeel_sim::record::{RunEnd, RunInput, Verdict, World};
 use evenkeel_sim::runner::repro_file::Repro;
 
-/// A world of 3,000 events that does what its planted bug says.
+/// A toy world with 3,000 events, whose mutants select how it fails.
 const TOY: World = World {
     run: toy,
     mutants: || vec!["toy-violation", "toy-panic", "toy-abort", "toy-address", "toy-salt", "toy-salted", "toy-late"],
@@ -168,7 +168,7 @@ fn a_green_suite_ends_with_a_table_and_exit_code_0() {
     assert!(out.contains("b: holds half [pre_vote=true]: 0.500 of 10 runs"), "{out}");
     assert!(out.contains("b: holds seen: "), "{out}");
     assert!(out.contains("b: holds fewer: "), "{out}");
-    let unasked = "b: NEVER TESTED idle [pre_vote=true]: in 10 of 10 runs what it waits for did not happen\n";
+    let unasked = "b: NEVER TESTED idle [pre_vote=true]: in 10 of 10 runs the `after` event did not occur\n";
     assert!(out.contains(unasked), "{out}");
 }
 
@@ -179,7 +179,7 @@ fn bench_sets_every_figure_beside_its_target() {
     let (code, out) = files.sim("bench --seeds 2 --long 100 --long-load 100 --repros @/repro.toml");
     assert_eq!(code, 0, "{out}");
     let rows: Vec<Vec<&str>> = out.lines().map(|line| line.split_whitespace().collect()).collect();
-    assert_eq!(rows[0], ["figure", "measured", "target", "next", "unit", "met", "of"]);
+    assert_eq!(rows[0], ["benchmark", "measured", "target", "next", "unit", "met", "details"]);
     let figures: Vec<&str> = rows[1..].iter().map(|row| row[0]).collect();
     assert_eq!(figures, ["loaded", "seeds", "idle", "memory", "loaded-memory", "replay"], "{out}");
     assert!(out.contains("the slowest of 1 repro files, @/repro.toml"), "{out}");
@@ -259,9 +259,9 @@ fn a_repro_file_is_run_and_exported_like_a_scenario() {
     assert!(fs::read_to_string(files.path("trace.ndjson")).unwrap().contains("\"number\":7,\"drawn\":42}"));
 
     let (_, out) = files.sim("replay @/repro.toml");
-    assert!(out.contains("@/repro.toml: the same to the last event (3000)"), "{out}");
+    assert!(out.contains("@/repro.toml: identical to the recording (3000 events)"), "{out}");
     let (_, out) = files.sim("replay @/changed.toml");
-    assert!(out.contains("@/changed.toml: another run from event 0 to 15 on"), "{out}");
+    assert!(out.contains("@/changed.toml: diverges from the recording within events 0 to 15 ("), "{out}");
 
     fs::write(files.path("broken.toml"), repro.replacen("repro = 1", "repro = 2", 1)).unwrap();
     assert_eq!(files.sim("run @/broken.toml").0, 2);
@@ -272,12 +272,12 @@ fn what_fuzz_keeps_says_where_another_run_parts() {
     let (code, out) = files.sim("fuzz --seeds 2 --mutant toy-violation --jobs 1 --out @/f");
     assert_eq!(code, 1, "{out}");
     let (code, out) = files.sim("replay @/f/failures/toy-default-1.repro.toml");
-    assert!(code == 0 && out.contains("the same to the last event (3000)"), "{out}");
+    assert!(code == 0 && out.contains("identical to the recording (3000 events)"), "{out}");
     let text = fs::read_to_string(files.path("f/failures/toy-default-1.repro.toml")).unwrap();
     let overrides = "\noverrides = { \"toy#2000\" = \"0x2a\" }\nscenario = ";
     fs::write(files.path("changed.toml"), text.replacen("\nscenario = ", overrides, 1)).unwrap();
     let (_, out) = files.sim("replay @/changed.toml");
-    assert!(out.contains("@/changed.toml: another run from event 2000 to 2015 on"), "{out}");
+    assert!(out.contains("@/changed.toml: diverges from the recording within events 2000 to 2015 ("), "{out}");
 }
 
 fn a_shrunk_failure_keeps_the_seeds_draws_only_where_it_hangs_on_them() {
@@ -291,7 +291,7 @@ fn a_shrunk_failure_keeps_the_seeds_draws_only_where_it_hangs_on_them() {
         assert_eq!(text.contains(&point(place)), place != LATE, "{place}: {text}");
     }
     let (code, out) = files.sim("replay @/repro.toml");
-    assert!(code == 0 && out.contains("the same to the last event"), "{out}");
+    assert!(code == 0 && out.contains("identical to the recording"), "{out}");
 }
 
 fn one_seed_says_nothing_about_shares() {
@@ -336,14 +336,14 @@ fn equal_runs_in_two_processes_are_the_same() {
     assert_eq!(code, 0, "{out}");
     assert_eq!(out.lines().filter(|line| line.ends_with("same")).count(), 2, "{out}");
     let process = |number: u8| out.lines().find(|line| line.starts_with(&format!("process {number}: "))).unwrap();
-    assert!(process(1).contains(": 1 at once; ") && process(2).contains(": 2 at once; "), "{out}");
+    assert!(process(1).contains(": 1 in parallel; ") && process(2).contains(": 2 in parallel; "), "{out}");
     let salted = |number, salt| process(number).ends_with(&format!("maps salted with {salt}"));
     assert!(salted(1, 1) && salted(2, 2), "{out}");
     let place =
         |number| process(number).split([' ', ',', ';']).filter(|word| word.starts_with("0x")).collect::<Vec<_>>();
     let common = place(1).iter().zip(place(2)).filter(|(first, second)| **first == *second).count();
-    assert_eq!(common, out.matches("NOT PUT TO THE TEST").count(), "{out}");
-    assert!(!out.contains("same place of the heap"), "a salt moves it, whatever the machine does: {out}");
+    assert_eq!(common, out.matches("NOT TESTED").count(), "{out}");
+    assert!(!out.contains("same heap address"), "a salt moves it, whatever the machine does: {out}");
 }
 
 fn what_depends_on_addresses_is_found_and_located() {
@@ -353,7 +353,7 @@ fn what_depends_on_addresses_is_found_and_located() {
     let (code, out) = files.sim("check-determinism @/a.toml --seeds 0..2");
     assert_eq!(code, 1, "{out}");
     assert!(out.contains("DIFFERENT @/a.toml seed 0"), "{out}");
-    assert!(out.contains("the first difference is in the events 1024 to"), "{out}");
+    assert!(out.contains("the first difference is within events 1024 to"), "{out}");
     assert!(out.contains("  event 1501:\n"), "{out}");
     assert!(out.contains("    1    1.500000s address of="), "{out}");
     assert!(out.contains("    2    1.500000s address of="), "{out}");
@@ -417,7 +417,7 @@ fn shards_in_processes_are_disjoint_complete_and_merge_to_one_campaign() {
     let (code, out) = files.sim(merge);
     assert_eq!(code, 1, "{out}");
     let again = results("s1").len();
-    let told = format!("run again, and counted once: {again}; the same each time: {again}, DIFFERENT: 0\n");
+    let told = format!("repeated runs (counted once): {again}; identical: {again}, DIFFERENT: 0\n");
     assert!(out.contains(&told) && !out.contains("compared"), "{out}");
     assert_eq!(results("merged"), results("whole"));
     let (code, out) = files.sim(&merge.replace("@/merged/", "@/s1/"));
@@ -455,7 +455,7 @@ fn a_campaign_that_was_run_twice_must_have_been_the_same() {
         files.sim(&format!("merge{paths}"))
     };
     let told = |all, same, different| {
-        format!("run again, and counted once: {all}; the same each time: {same}, DIFFERENT: {different}\n")
+        format!("repeated runs (counted once): {all}; identical: {same}, DIFFERENT: {different}\n")
     };
     for (names, code, text) in [
         (&["salted", "other"][..], 0, told(9, 9, 0)),
@@ -466,7 +466,7 @@ fn a_campaign_that_was_run_twice_must_have_been_the_same() {
     ] {
         let (ended, out) = merge(names);
         assert_eq!(ended, code, "{out}");
-        assert!(out.contains(&text) && out.contains("run again") != text.is_empty(), "{names:?}: {out}");
+        assert!(out.contains(&text) && out.contains("repeated runs") != text.is_empty(), "{names:?}: {out}");
         let seeds: usize = if text.is_empty() { 60 } else { 30 };
         assert_eq!(out.lines().nth(1).unwrap().split_whitespace().next(), Some(&*seeds.to_string()), "{out}");
     }

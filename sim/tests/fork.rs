@@ -1,6 +1,6 @@
-//! What the runner makes of children that answer, panic, exit, hang and crash.
+//! Tests how the runner handles child processes that return a result, panic, exit, hang or crash.
 //!
-//! Without the standard test harness: that one starts threads, and a process with threads must not fork.
+//! These tests do not use the standard harness, because it starts threads and a multi-threaded process must not fork.
 
 #![allow(clippy::disallowed_methods, reason = "real files and real time, outside every run")]
 

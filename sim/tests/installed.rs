@@ -1,11 +1,11 @@
-//! The program works by itself: copied to where no checkout is, and started without cargo.
+//! Tests an installed `sim`: the binary is copied outside the checkout and started without cargo.
 #![cfg(madsim)]
 #![allow(clippy::disallowed_methods, reason = "starts the program among real files")]
 
 use std::fs;
 use std::process::Command;
 
-/// One test: a program that is being copied cannot be started by a process that forks meanwhile.
+/// This is a single test, because a binary that is being copied cannot be executed if another thread forks meanwhile.
 #[test]
 fn an_installed_simulator_has_its_scenarios_inside() {
     let home = tempfile::tempdir().unwrap();
@@ -26,17 +26,17 @@ fn an_installed_simulator_has_its_scenarios_inside() {
     says("run steady-load --seed 1", 0, "steady-load");
     says("run scenarios/outages/leap-second.toml --seed 1", 0, "leap-second");
     says("check-determinism steady-load --seed 1", 0, "same");
-    says("replay scenarios/regressions", 0, "end as they say");
+    says("replay scenarios/regressions", 0, "have the expected outcome");
     says("run stedy-load", 2, "did you mean scenarios/steady-load.toml?");
     says("run steady-load.toml", 2, "cannot read steady-load.toml");
     says("run steady-load --real sim", 2, "clone the repository");
 
-    // What a failure suggests can be copied.
+    // The commands that a failure prints work when pasted.
     let failure = sim("run ci-ahead", 1);
     let explain = failure.lines().find_map(|line| line.strip_prefix("  explain: sim ")).expect(&failure);
-    says(explain, 0, "a promise is broken");
+    says(explain, 0, " check fails. It requires that ");
 
-    // Files of one's own go first, and one that is missing is not taken from elsewhere.
+    // Local files take precedence, and a missing local file is not replaced by a bundled one.
     fs::create_dir(at("scenarios")).unwrap();
     fs::write(at("scenarios/steady-load.toml"), "").unwrap(); // As a shell's `>` does.
     let own = sim("show steady-load", 0).replace("name = \"steady-load\"", "name = \"my-own\"");

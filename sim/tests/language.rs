@@ -1,5 +1,5 @@
-//! What the words of the scenario language do in a run: small stories, each with claims that only hold when the word does
-//! what the reference says.
+//! Tests the keywords of the scenario language. Each small scenario has expectations that hold only if the keyword
+//! behaves as the reference describes.
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
@@ -271,7 +271,7 @@ that = "progress(w)"
         assert_eq!(code, expected, "{text}");
         assert!(text.contains("NEVER TESTED step cable: in 2 of 2 runs it hit nobody"), "{text}");
         assert!(text.contains("NEVER TESTED nobody notices"), "{text}");
-        assert!(text.contains("ok, 2 claims never tested"), "{text}");
+        assert!(text.contains("ok, 2 expectations never tested"), "{text}");
     }
 }
 

@@ -1,6 +1,6 @@
-//! Scenarios hold with the server as it ships, as processes on loopback, as they hold in the simulator.
+//! Checks that scenarios which pass in the simulator also pass against real server processes on loopback.
 //!
-//! What cannot be played or judged there must be what is written here, and nothing else.
+//! The steps and expectations that are skipped against real servers must be exactly those listed here.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, reason = "starts real processes")]
 
@@ -9,18 +9,18 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-/// A scenario, and what must come of it besides a pass.
+/// A scenario, and the conditions that its run must meet in addition to passing.
 struct Story {
     name: &'static str,
-    /// The fewest operations that were acknowledged.
+    /// The minimum number of acknowledged operations.
     operations: u64,
-    /// The fewest elections.
+    /// The minimum number of elections.
     elections: u64,
     /// Steps that are left out.
     left_out: &'static [&'static str],
-    /// Expectations of the file that are not judged.
+    /// Expectations of the file that are not checked.
     unjudged: &'static [&'static str],
-    /// Expectations that are not judged when the machine is busy: the story is not whole, and they are about time.
+    /// Timing expectations that may be skipped, because a busy machine did not execute the whole scenario.
     in_haste: &'static [&'static str],
 }
 
@@ -45,10 +45,10 @@ const STORIES: &[Story] = &[
     },
 ];
 
-/// Promises of every file that no real server can be seen to keep.
+/// Checks of every scenario that cannot be evaluated against real servers.
 const UNSEEN: [&str; 3] = ["log_match", "committed_never_lost", "ledger"];
 
-/// At once: each is three servers that mostly wait.
+/// The number of parallel runs. Each has three servers that are mostly idle.
 const JOBS: &str = "4";
 
 /// Beside the simulator's program, in the profile of this test.
@@ -68,7 +68,7 @@ fn names<'a>(skipped: &'a [Value], kind: &str) -> Vec<&'a str> {
     skipped.iter().filter_map(|entry| entry["what"].as_str()?.strip_prefix(kind)).collect()
 }
 
-/// What came of stories, in their order.
+/// Runs the scenarios and returns their results in order.
 fn play(server: &Path, stories: &[&Story], jobs: &str) -> Vec<Value> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the simulator is in the repository");
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
@@ -114,7 +114,7 @@ fn scenarios_hold_with_real_servers() {
     let server = server();
     let stories: Vec<&Story> = STORIES.iter().collect();
     let told = play(&server, &stories, JOBS);
-    // Some claims are about time, and other tests may have taken it: what fails is tried again, alone.
+    // Other tests' load can break timing expectations, so failed scenarios are retried one at a time.
     let again: Vec<&Story> =
         stories.iter().zip(&told).filter(|(story, pair)| !wrong(story, pair).is_empty()).map(|(s, _)| *s).collect();
     if again.is_empty() {

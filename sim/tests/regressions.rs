@@ -1,4 +1,4 @@
-//! Repro files: those that are kept fail (or pass) as they say, and a fresh failure becomes a small one.
+//! Tests repro files: saved regressions have their expected outcome, and a new failure shrinks to a small repro file.
 
 #![allow(clippy::disallowed_methods, reason = "real files and real processes, outside every run")]
 #![cfg(madsim)]
@@ -43,9 +43,9 @@ fn shrunk(folder: &Path, bug: &str) -> PathBuf {
 fn every_kept_repro_ends_as_it_says_and_by_its_planted_bug_alone() {
     let output = sim(&["replay", scenarios().join("regressions").to_str().expect("a plain path")]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
-    // A bug of ours needs none, and is mended.
+    // A repro file without a mutant records a real bug, which must be fixed.
     let text = told(&output);
-    let odd = text.lines().find(|line| line.contains("nothing is planted") && !line.contains("mended"));
+    let odd = text.lines().find(|line| line.contains("no mutant") && !line.contains("mended"));
     assert_eq!(odd, None, "{text}");
 }
 
@@ -74,7 +74,7 @@ fn what_fails_in_any_case_is_not_taken_for_the_planted_bug() {
     std::fs::write(&path, text).expect("a file");
     let output = sim(&["shrink", &path, "--seed", "1"]);
     assert_eq!(output.status.code(), Some(1), "{}", told(&output));
-    assert!(told(&output).contains("without the planted bug it fails, too (nobody leads)"), "{}", told(&output));
+    assert!(told(&output).contains("also fails without the mutant (nobody leads)"), "{}", told(&output));
 }
 
 #[test]
@@ -92,8 +92,8 @@ fn a_shrunk_failure_is_small_the_same_and_replays_to_the_last_event() {
 
     let output = sim(&["replay", path]);
     assert_eq!(output.status.code(), Some(0), "{}", told(&output));
-    assert!(told(&output).contains("the same to the last event"), "{}", told(&output));
-    assert!(told(&output).contains("without the planted bug it passes"), "{}", told(&output));
+    assert!(told(&output).contains("identical to the recording"), "{}", told(&output));
+    assert!(told(&output).contains("passes without the mutant"), "{}", told(&output));
     let output = sim(&["explain", path]);
     assert_eq!(String::from_utf8_lossy(&output.stdout).lines().collect::<Vec<_>>(), file.story);
 }
@@ -112,7 +112,7 @@ fn the_page_of_a_repro_has_its_passing_twin_and_how_likely_the_failure_was() {
     let data: serde_json::Value = serde_json::from_str(data).expect("the data is JSON");
     assert_eq!(data["command"], format!("cargo sim replay {repro}"));
     assert_eq!(data["twin"]["found"], true, "{}", data["twin"]);
-    assert_eq!(data["twin"]["change"], "The planted bug (watch-time-travel) is left out");
+    assert_eq!(data["twin"]["change"], "The mutant (watch-time-travel) is disabled");
     let points = data["curve"]["points"].as_array().expect("a curve");
     assert!(points.len() >= 2 && points.iter().all(|point| point[2].as_u64() >= Some(10)), "{}", data["curve"]);
 }
@@ -127,7 +127,7 @@ fn another_run_is_told_with_the_place_where_it_parts() {
     file.run.scenario = file.run.scenario.replacen("tick = \"100ms\"", "tick = \"90ms\"", 1);
     std::fs::write(&repro, file.to_toml()).expect("a file");
     let output = sim(&["replay", repro.to_str().expect("a plain path")]);
-    assert!(told(&output).contains("another run from event "), "{}", told(&output));
+    assert!(told(&output).contains("diverges from the recording within events "), "{}", told(&output));
     assert_eq!(output.status.code(), Some(0), "the same failure all the same: {}", told(&output));
     assert!(!told(&output).contains("cargo install"), "it is of this build: {}", told(&output));
     file.build.commit = "db28b96".into();

@@ -1,4 +1,4 @@
-//! The simulated runtime, with the seams on it.
+//! Tests the simulated runtime and the server's I/O traits that are implemented on it.
 #![cfg(madsim)]
 #![allow(
     clippy::disallowed_methods,

@@ -1,6 +1,7 @@
-//! Scenarios bite: with its mechanism switched off, or a bug planted, some seed of each that is listed here fails.
+//! Mutation tests for scenarios: each scenario listed here must fail for some seed when a mutant is enabled, or when
+//! the mechanism that it tests is turned off.
 //!
-//! And it does not bite without reason: the same seeds pass as the file stands (the suite itself shows that).
+//! This file does not check that the same seeds pass with the unchanged scenario.
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 #![cfg(madsim)]
 
@@ -9,19 +10,19 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// A scenario, what is changed in it, and the first seed that notices.
+/// A scenario, a change to it, and the first seed that detects the change.
 struct Tooth {
     scenario: &'static str,
-    /// A bug planted in the cluster, or texts of the file replaced by others.
+    /// A mutant to enable, or text replacements in the scenario file.
     change: Change,
-    /// Another version of the code may need another one, and what compares many runs needs many: they are looked for
-    /// then, and told.
+    /// The seed to try first. A code change may require another seed, and an expectation over many runs requires many.
+    /// The test then searches further seeds and prints the ones that detected the change.
     first: u64,
 }
 
-/// So many seeds are looked at for one that notices.
+/// The maximum number of seeds to search.
 const SEEDS_MAX: u64 = 150;
-/// So many at a time.
+/// The number of seeds in each batch.
 const SEEDS_STEP: u64 = 10;
 
 enum Change {
@@ -238,7 +239,7 @@ fn played(scenario: &str, options: &[&str]) -> Output {
 #[test]
 fn every_scenario_fails_when_its_mechanism_is_off() {
     let next = AtomicUsize::new(0);
-    // Most bite in the one run they are expected in: several of them are looked at together.
+    // Most cases need only one run, so several cases execute in parallel.
     let look = || {
         while let Some(tooth) = TEETH.get(next.fetch_add(1, Ordering::Relaxed)) {
             let seeds = bites(tooth);
@@ -251,7 +252,7 @@ fn every_scenario_fails_when_its_mechanism_is_off() {
     });
 }
 
-/// The seeds among which one noticed.
+/// Returns a range of seeds that detects the change.
 fn bites(tooth: &Tooth) -> Range<u64> {
     let source = std::fs::read_to_string(scenarios().join(format!("{}.toml", tooth.scenario))).expect("a scenario");
     let plant = match tooth.change {

@@ -1,7 +1,7 @@
-//! What the command line does when the testbed itself cannot do its work, or was asked for what it cannot mean: it ends,
-//! and says what is wrong and what to do.
+//! Tests the command line when the simulator cannot run or the request is invalid. The command must exit, and report
+//! the problem and what to do.
 //!
-//! Without the standard test harness, as `cli.rs`: that one starts threads, and the runner forks.
+//! Like `cli.rs`, these tests do not use the standard harness, because it starts threads and the runner forks.
 
 #![allow(clippy::disallowed_methods, reason = "real files and real time, outside every run")]
 
@@ -13,7 +13,7 @@ use std::time::Duration;
 use evenkeel_sim::cli;
 use evenkeel_sim::record::{RunEnd, RunInput, Verdict, World};
 
-/// A world of three events that does what its planted bug says.
+/// A toy world with three events, whose mutants select how it fails.
 const TOY: World = World {
     run: toy,
     mutants: || vec!["ci-ahead", "toy-abort", "toy-violation"],
@@ -109,7 +109,7 @@ fn a_search_ends_when_no_run_can_be_made() {
     assert!(said.contains("\nerror "), "the table of failures is there: {said}");
     let (code, said) = folder.sim("mutants --only ci-ahead --seconds 1000000 --shrink-seconds 0");
     assert_eq!(code, 2, "{said}");
-    assert!(said.contains("runs of planted bug ci-ahead in a row could not be finished"), "{said}");
+    assert!(said.contains("runs of mutant ci-ahead in a row could not be finished"), "{said}");
     // Processes that cannot even be started: their output has no place to go.
     for line in ["fuzz --minutes 60 --out @/none", "mutants --only canary --seconds 60"] {
         let mut command = folder.command(line);
@@ -136,7 +136,7 @@ fn a_campaign_that_is_interrupted_tells_what_it_has_found() {
     let Output { status, stdout, stderr } = campaign.wait_with_output().unwrap();
     let (told, noted) = (String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap());
     assert!(status.code() == Some(1) && told.contains("\n  first: cargo sim run "), "{told}");
-    assert!(noted.contains("interrupted: this is what "), "{noted}");
+    assert!(noted.contains("interrupted: showing the results of "), "{noted}");
     let (code, said) = folder.sim("merge @/f/results.ndjson");
     assert!(code == 1 && !fs::read_to_string(results).unwrap().contains("\"ended\""), "{said}");
 }
@@ -150,7 +150,7 @@ fn what_an_earlier_campaign_left_is_kept() {
     let mut salted = folder.command("fuzz --seeds 2 --out @/f");
     salted.env("EVENKEEL_SIM_SALT", "salty");
     assert_eq!(folder.said(salted), (2, "EVENKEEL_SIM_SALT=salty is no number from 0 to 65535\n".to_owned()));
-    assert!(said.contains("@/f held an earlier campaign, which is kept as @/f/earlier-1\n"), "{said}");
+    assert!(said.contains("@/f contained earlier results; moved them to @/f/earlier-1\n"), "{said}");
     assert!(!folder.has("f/failures/toy-default-guided-1.toml"), "the new one has failures of its own");
     assert!(folder.has("f/corpus/places.json") && folder.has("f/earlier-1/corpus/places.json"));
     assert_eq!(folder.sim("merge @/f/results.ndjson").0, 0);
@@ -159,24 +159,25 @@ fn what_an_earlier_campaign_left_is_kept() {
     let again = "cargo sim run @/f/earlier-1/failures/toy-default-guided-1.toml";
     assert!(said.contains(again), "its results still name its files: {said}");
     assert_eq!(folder.sim(again.trim_start_matches("cargo sim ")).0, 1);
-    assert!(folder.sim(first).1.contains("kept as @/f/earlier-2\n"));
+    assert!(folder.sim(first).1.contains("moved them to @/f/earlier-2\n"));
 
     let dir = fs::File::open(folder.path("f")).unwrap();
     dir.lock().unwrap();
     let (code, said) = folder.sim(first);
-    assert!(code == 2 && said.contains("another campaign is writing to @/f: give each one"), "{said}");
+    assert!(code == 2 && said.contains("another fuzzing run is writing to @/f: use a separate"), "{said}");
     assert!(!folder.has("f/earlier-3"));
 }
 
 fn what_goes_wrong_with_one_failures_page_is_told_and_the_search_goes_on() {
     let folder = Folder::new();
-    for (name, told) in [("shrunk.html", "no page: cannot write"), ("shrunk.repro.toml", "not shrunk: cannot write")] {
+    for (name, told) in [("shrunk.html", "no report: cannot write"), ("shrunk.repro.toml", "not shrunk: cannot write")]
+    {
         let mut command = folder.command("fuzz --seeds 8 --mutant toy-violation --shrink-seconds 1 --out @/f");
         command.env(BLOCKED, folder.path(&format!("f/failures/toy-default-1.{name}")));
         let (code, said) = folder.said(command);
         assert_eq!(code, 1, "{said}");
         assert!(said.contains("toy, 4 runs") && said.contains(told), "{said}");
-        assert!(said.contains("1 of 1 kinds of failures have no shrunk run, or no page"), "{said}");
+        assert!(said.contains("1 of 1 kinds of failures lack a shrunk repro file or a report"), "{said}");
         let results = fs::read_to_string(folder.path("f/results.ndjson")).unwrap();
         assert!(results.ends_with("{\"ended\":\"whole\",\"runs\":8}\n"), "{results}");
     }
@@ -199,7 +200,7 @@ fn a_part_that_ended_early_is_told_as_such() {
     let text = fs::read_to_string(folder.path("1/results.ndjson")).unwrap();
     let four: usize = text.split_inclusive('\n').take(4).map(str::len).sum();
     fs::write(folder.path("1/results.ndjson"), &text[..four + 20]).unwrap();
-    let early = "@/1/results.ndjson ended early, after 4 runs (no closing line): run this part again";
+    let early = "@/1/results.ndjson ended early, after 4 runs (no closing line): rerun it";
     let (code, said) = folder.sim("merge @/0/results.ndjson @/1/results.ndjson --out @/merged.ndjson");
     assert!(code == 1 && said.contains(early), "{said}");
     assert!(folder.sim("merge @/merged.ndjson").1.contains("@/merged.ndjson ended early, after 10 runs"));
@@ -222,7 +223,9 @@ fn a_part_that_ended_early_is_told_as_such() {
         let lines = seeds.iter().map(|seed| line.replace("\"seed\":0,", &format!("\"seed\":{seed},")) + "\n");
         lines.collect::<String>() + &format!("{{\"ended\":\"{ended}\",\"runs\":{}}}\n", seeds.len())
     };
-    for (ended, expected, why) in [("whole", 1, "a part is not whole, or not there"), ("time", 0, "by the clock")] {
+    for (ended, expected, why) in
+        [("whole", 1, "a result file is incomplete or missing"), ("time", 0, "with a time limit")]
+    {
         fs::write(folder.path("a.ndjson"), part(&[0, 2, 4, 6], ended)).unwrap();
         fs::write(folder.path("b.ndjson"), part(&[1, 3], ended)).unwrap();
         for line in ["merge @/a.ndjson @/b.ndjson --out @/merged.ndjson", "merge @/merged.ndjson"] {
@@ -254,7 +257,7 @@ fn one_repro_file_that_cannot_be_read_hides_no_other() {
     assert_eq!(folder.sim("shrink @/a.toml --seed 1 --seconds 1 --out @/good.toml").0, 0);
     let (code, said) = folder.sim("replay @");
     assert_eq!(code, 0, "{said}");
-    assert!(said.contains("left out, for they are plain scenarios: 1 (cargo sim run @)"), "{said}");
+    assert!(said.contains("scenario files skipped: 1 (cargo sim run @)"), "{said}");
 
     let good = fs::read_to_string(folder.path("good.toml")).unwrap();
     fs::write(folder.path("old.toml"), good.replacen("repro = 1", "repro = 99", 1)).unwrap();
@@ -264,8 +267,8 @@ fn one_repro_file_that_cannot_be_read_hides_no_other() {
     let row = |name: &str| said.lines().find(|line| line.starts_with(name)).unwrap_or_else(|| panic!("{name}: {said}"));
     assert!(row("good ").contains("as recorded: toy"), "{said}");
     assert!(row("old ").contains("CANNOT BE READ") && row("torn ").contains("CANNOT BE READ"), "{said}");
-    assert!(said.contains("1 of 3 end as they say"), "{said}");
-    assert!(said.contains("\nCANNOT BE READ: @/old.toml is no repro file: "), "{said}");
+    assert!(said.contains("1 of 3 repro files have the expected outcome"), "{said}");
+    assert!(said.contains("\nCANNOT BE READ: @/old.toml is not a valid repro file: "), "{said}");
 }
 
 /// The seed that a repro file records: shrinking may have found another one than it began with.
@@ -283,8 +286,8 @@ fn which_run_is_meant_is_never_guessed() {
         assert!(code == 0 && said.contains("a toy must not be odd"), "{said}");
     }
     let (code, said) = folder.sim("explain @/repro.toml --seed 2");
-    assert!(code == 0 && said.contains("Every promise holds to the end."), "{said}");
-    let told = format!("@/repro.toml records seed {recorded}: this is seed 2 of its scenario, another run");
+    assert!(code == 0 && said.contains("The run passes all checks."), "{said}");
+    let told = format!("@/repro.toml records seed {recorded}: starting a new run of its scenario with seed 2");
     assert!(said.contains(&told), "{said}");
     assert_eq!(folder.sim("explain @/repro.toml --cell pre_vote=true").0, 2);
     assert_eq!(folder.sim("explain @/a.toml").0, 2);
@@ -310,8 +313,7 @@ fn a_run_without_an_end_of_its_own_is_no_story() {
     let seed = seed_of(&repro);
     for verb in ["replay", "explain"] {
         let (code, said) = folder.sim(&format!("{verb} @/dies.toml"));
-        let told =
-            format!("@/dies.toml: seed {seed} could not be played to its end: the run's process aborted (SIGABRT)");
+        let told = format!("@/dies.toml: seed {seed} did not finish: the run's process aborted (SIGABRT)");
         assert!(code == 1 && said.contains(&told), "{verb}: {said}");
     }
 }
@@ -320,18 +322,18 @@ fn what_cannot_be_done_is_refused_at_once_with_the_next_step() {
     let folder = Folder::new();
     folder.scenario("a", "");
     let (code, said) = folder.sim("run @/a.toml --seed 1 --real /bin/true --report @/page.html");
-    assert!(code == 2 && said.contains("--report shows a simulated run: give it without --real"), "{said}");
+    assert!(code == 2 && said.contains("--report works only for simulated runs: omit --real"), "{said}");
     let (code, said) = folder.sim("shrink @/a.toml --seed 1 --out @/a.toml");
-    assert!(code == 2 && said.contains("@/a.toml would be lost: give --out another name"), "{said}");
+    assert!(code == 2 && said.contains("would overwrite @/a.toml: set --out to another path"), "{said}");
     let (code, said) = folder.sim("fuzz --mutant ack-before-fsink");
-    assert!(code == 2 && said.contains("all of them: cargo sim mutants --list"), "{said}");
+    assert!(code == 2 && said.contains("list the mutants with: cargo sim mutants --list"), "{said}");
     let (code, said) = folder.sim("mutants --list");
     assert!(code == 0 && said.contains("\nack-before-fsync "), "{said}");
     let mut bench = folder.command("bench");
     bench.current_dir(folder.0.path());
     let (code, said) = folder.said(bench);
     assert_eq!((code, said.lines().count()), (2, 1), "{said}");
-    assert!(said.contains("there is no scenarios/regressions here: run from the repository's root, or give"), "{said}");
+    assert!(said.contains("scenarios/regressions does not exist: run from the repository root, or pass"), "{said}");
 }
 
 fn a_file_that_cannot_be_written_is_refused_before_any_run() {
@@ -380,8 +382,11 @@ fn a_gallery_without_a_planted_bug_is_refused() {
     folder.scenario("a", "");
     fs::write(folder.path("empty.json"), "").unwrap();
     for (file, why) in [
-        ("empty.json", "holds no planted bug; make it with cargo sim mutants --format json > @/empty.json"),
-        ("f/results.ndjson", "holds no planted bug; make it with cargo sim mutants --format json > @/f/results.ndjson"),
+        ("empty.json", "has no mutant results; create it with cargo sim mutants --format json > @/empty.json"),
+        (
+            "f/results.ndjson",
+            "has no mutant results; create it with cargo sim mutants --format json > @/f/results.ndjson",
+        ),
         ("a.toml", "line 1: "),
     ] {
         let (code, said) = folder.sim(&format!("campaign @/f/results.ndjson --report @/page.html --gallery @/{file}"));
@@ -413,9 +418,9 @@ fn a_replay_is_shown_up_to_where_it_was_asked_for() {
         assert!(said.contains("toy at 0.002000s (event 2): a toy must not be odd"), "{said}");
     }
     for (until, told) in [
-        ("elected", "--until: no event of this run is called \"elected\"; there are step"),
-        ("#29", "#29 counts what oracles were fed, not events: give \"failure\""),
-        ("1.2", "\"1.2\": give the number of an event, a time such as 1.2s, \"failure\", or the name of an event"),
+        ("elected", "--until: no event of this run is named \"elected\"; its event names are: step"),
+        ("#29", "#29 counts checker inputs, not events: use \"failure\""),
+        ("1.2", "\"1.2\": expected an event number, a time such as 1.2s, \"failure\", or an event name"),
     ] {
         let (code, said) = folder.sim(&format!("replay @/repro.toml --until {until}"));
         assert!(code == 2 && said.contains(told), "{said}");

@@ -1,7 +1,7 @@
-//! Scenario files and command lines that a release took are still taken.
+//! Checks that the scenario files and command lines of earlier releases are still accepted.
 //!
-//! Each folder beside this file is a release, and is never changed: its `scenarios/` (`git archive`), and command lines
-//! with every command and option that it declared.
+//! Each directory beside this file belongs to one release and never changes. It contains the release's `scenarios/`
+//! (from `git archive`), and command lines that use every command and option of that release.
 #![cfg(madsim)]
 #![allow(clippy::disallowed_methods, reason = "scenarios are files")]
 
@@ -45,7 +45,7 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
         let listed = String::from_utf8(succeeds(&mut sim(&["list"]))).unwrap();
         let files: Vec<&str> = listed.lines().skip(1).filter_map(|line| line.split(' ').next()).collect();
         assert!(60 < files.len(), "{listed}");
-        // What is the same today is run with today's.
+        // Unchanged files are already run with the current scenarios.
         let today = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         for file in files {
             if fs::read(folder.path().join(file)).ok() == fs::read(today.join(file)).ok() {
@@ -56,7 +56,7 @@ fn its_scenarios_and_repro_files_are_read_and_no_claim_is_broken() {
             let runs: Vec<serde_json::Value> = lines.filter(|line: &serde_json::Value| line["type"] == "run").collect();
             assert!(!runs.is_empty(), "{file}: {output:?}");
             for verdict in runs.iter().map(|run| &run["verdict"]) {
-                // A seed is another run in another build, and that one may end before it has shown everything.
+                // A seed produces a different run in another build, which may end before every expectation is decided.
                 assert!(verdict["kind"] == "pass" || verdict["what"] == "undecided", "{file}: {verdict}");
             }
         }
