@@ -24,7 +24,8 @@ pub fn follow(files: &KeyFiles) -> Result<Arc<Followed<CertifiedKey>>, String> {
         match certificate::is_current(&own, UnixTime::now()) {
             true => tracing::info!(file, subject = %own.subject(), %until, "using a certificate"),
             false => {
-                tracing::error!(file, %from, %until, "TLS certificate is expired or not yet valid; renew it or correct the clock")
+                tracing::error!(file, %from, %until, "TLS certificate has expired or is not yet valid; \
+                    renew it or correct the system clock")
             }
         }
         Ok(identity)
