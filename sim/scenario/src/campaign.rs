@@ -1,4 +1,4 @@
-//! What many runs say together: violations, shares of runs, things seen at least once, cells compared.
+//! Evaluates expectations over many runs: violations, `ratio`, `sometimes` and comparisons between cells.
 
 use crate::expect::{Bound, Comparison, ExpectKind, ExpectKindSpec};
 use crate::expr::{Expr, ExprNode, eval};
@@ -10,31 +10,31 @@ use crate::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What a campaign keeps of a run.
+/// The results of one run that are needed to evaluate expectations over many runs.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunSummary {
-    /// The cell.
+    /// The matrix cell.
     pub cell: Cell,
     /// The seed.
     pub seed: u64,
-    /// What it said about each expectation, defaults included.
+    /// The outcome of each expectation, including the default ones.
     pub outcomes: Vec<(String, Outcome)>,
-    /// The values of `Scenario::metrics` at its end.
+    /// The values of `Scenario::metrics` at the end of the run.
     pub metrics: BTreeMap<String, Value>,
 }
 
-/// What is thought of one expectation, in one cell or in all.
+/// The verdict on one expectation, for one cell or for all cells.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Judgement {
-    /// The expectation.
+    /// The expectation's name.
     pub expect: String,
-    /// The cell; `None` for what is said about all cells together.
+    /// The cell, or `None` if the verdict covers all cells.
     pub cell: Option<Cell>,
-    /// Whether it holds.
+    /// Whether the expectation holds.
     pub holds: bool,
-    /// Whether any run put it to the test.
+    /// Whether any run tested the expectation. If none did, it holds only vacuously.
     pub asked: bool,
-    /// The figures behind it.
+    /// A description of the results behind the verdict.
     pub detail: String,
 }
 
@@ -51,8 +51,8 @@ impl fmt::Display for Judgement {
     }
 }
 
-/// Judges every expectation of which `runs` say something. Cells and expectations keep the order in which the runs
-/// first mention them.
+/// Evaluates every expectation for which `runs` have an outcome. Cells and expectations are returned in the order of
+/// their first appearance in the runs.
 pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<Judgement> {
     let mut judgements = Vec::new();
     let mut ids: Vec<&str> = Vec::new();
@@ -120,7 +120,7 @@ fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Judgement> {
     let detail = match bad.first() {
         Some((seed, why)) => format!("{} of {all} runs, first seed {seed}: {why}", bad.len()),
         None if !untested.is_empty() => format!("in {} of {all} runs {}", untested.len(), untested[0]),
-        None if vacuous > 0 => format!("in {vacuous} of {all} runs what it waits for did not happen"),
+        None if vacuous > 0 => format!("in {vacuous} of {all} runs the `after` event did not occur"),
         None => format!("{all} runs"),
     };
     Some(Judgement {
@@ -144,7 +144,7 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> Judgem
     let counts: Vec<usize> = (0..conditions.len()).map(seen_by).collect();
     let all = runs.iter().filter(|run| run.outcomes.iter().any(|(name, _)| name == id)).count();
     let parts = conditions.iter().zip(&counts).map(|(condition, count)| match count {
-        0 => format!("`{condition}` was never seen in {all} runs: the story does not happen"),
+        0 => format!("`{condition}` was never seen in {all} runs: the scenario does not reach this situation"),
         _ => format!("`{condition}` in {count} of {all} runs"),
     });
     Judgement {
@@ -179,7 +179,7 @@ fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Opti
     Some(Judgement { expect: id.to_owned(), cell: Some(cell.clone()), holds, asked: true, detail })
 }
 
-/// One judgement per group of cells that differ in nothing but the parameter.
+/// Returns one verdict for each group of cells that differ only in the compared parameter.
 fn judge_across(
     id: &str,
     comparison: &Comparison,
@@ -214,7 +214,7 @@ fn judge_across(
     groups.into_iter().map(judge_group).collect()
 }
 
-/// With lengths of time as people read them.
+/// Returns the expression with its durations rounded for display.
 fn told(expr: &Expr) -> Expr {
     expr.rewrite(&|part| match &part.node {
         ExprNode::Literal(value) => Some(Expr::literal(value.rounded())),
@@ -222,8 +222,9 @@ fn told(expr: &Expr) -> Expr {
     })
 }
 
-/// For each thing compared, what it is on average in each of the cells, and in how many seeds the cells differ in that
-/// direction: the same seed draws the same values in both.
+/// Describes each compared metric: its mean in each cell and, if there are two cells, the number of seeds for which it
+/// is higher or lower in the second. Runs can be paired by seed because a seed yields the same random values in both
+/// cells.
 fn effects(comparison: &Comparison, runs: &[&RunSummary]) -> Vec<String> {
     let labels: Vec<Value> = {
         let mut labels = Vec::new();
@@ -261,7 +262,7 @@ fn effects(comparison: &Comparison, runs: &[&RunSummary]) -> Vec<String> {
     comparison.metrics().iter().map(effect).collect()
 }
 
-/// Replaces every function of runs by its value.
+/// Replaces every aggregate over runs with its value.
 fn fill(expr: &Expr, param: &str, runs: &[&RunSummary]) -> Expr {
     expr.rewrite(&|part| {
         let ExprNode::Apply { function, label: Some(label), of } = &part.node else { return None };
@@ -273,7 +274,7 @@ fn fill(expr: &Expr, param: &str, runs: &[&RunSummary]) -> Expr {
 }
 
 impl Comparison {
-    /// The expressions that each run has to evaluate at its end.
+    /// Returns the expressions that each run must evaluate at its end.
     pub fn metrics(&self) -> Vec<Expr> {
         let mut metrics = Vec::new();
         self.compare.walk(&mut |part| {

@@ -1,4 +1,4 @@
-//! `[[client]]`: load, as weighted operations at a rate.
+//! The `[[client]]` section: a workload of weighted operations, issued at a given rate.
 
 use crate::cluster::Release;
 use crate::field::{Bytes, Plain, Scalar, Share, Spread, Word, plain_fields, words};
@@ -12,69 +12,71 @@ use crate::verb::Name;
 use serde_json::{Map, Value, json};
 
 words! {
-    /// What a client does.
+    /// A type of operation in a client's workload.
     pub enum Operation, "operation" {
         /// Writes one key.
         Put = "put",
         /// Reads one key.
         Get = "get",
-        /// Reads several keys.
+        /// Reads a range of keys.
         Range = "range",
         /// A transaction of reads and writes without a condition that can fail.
         Txn = "txn",
-        /// A transaction that writes only if a key is as it was read before.
+        /// A compare-and-swap transaction, which writes a key only if it has not changed since it was read.
         TxnCas = "txn_cas",
-        /// A transaction of everything that one may hold: guards of all kinds, both branches, reads of the past, nesting.
+        /// A transaction that can use every feature: all types of comparison, both branches, reads at past revisions
+        /// and nested transactions.
         TxnAny = "txn_any",
         /// Deletes one key.
         Delete = "delete",
-        /// Deletes several keys.
+        /// Deletes a range of keys.
         DeleteRange = "delete_range",
-        /// Opens, keeps and resumes a watch.
+        /// Opens a watch, keeps it open and resumes it after a failure.
         Watch = "watch",
-        /// Grants, keeps alive, attaches and revokes a lease.
+        /// Grants a lease, attaches keys to it, keeps it alive and revokes it.
         Lease = "lease",
         /// Compacts history.
         Compact = "compact",
-        /// Asks about leases, everybody's: the time one has left and its keys, or which there are; and grants or revokes one.
+        /// Operates on the leases of any client: queries a lease's TTL and keys, lists the leases, or grants or revokes
+        /// one.
         LeaseAny = "lease_any",
     }
 }
 
 words! {
-    /// How keys are chosen.
+    /// The distribution from which keys are chosen.
     pub enum KeyShape, "key shape" {
-        /// All equally often.
+        /// All keys are equally likely.
         Uniform = "uniform",
-        /// A few of them most of the time.
+        /// A few hot keys receive most operations.
         Skewed = "skewed",
-        /// One after the other.
+        /// Keys are used in order.
         Sequential = "sequential",
-        /// In runs of neighbours.
+        /// Keys are used in runs of adjacent keys.
         Clustered = "clustered",
     }
 }
 
 words! {
-    /// What keys look like.
+    /// The format of the generated keys.
     pub enum KeyForm, "key form" {
-        /// All as long, and none the beginning of another.
+        /// All keys have the same length, so no key is a prefix of another.
         Plain = "plain",
-        /// Many are the beginning of others.
+        /// Many keys are prefixes of other keys.
         Nested = "nested",
-        /// As short as can be, of bytes such as 0x00 and 0xff.
+        /// Keys are as short as possible and consist of bytes such as 0x00 and 0xff.
         Bytes = "bytes",
-        /// Hundreds of bytes.
+        /// Keys are hundreds of bytes long.
         Long = "long",
     }
 }
 
 words! {
-    /// What values hold besides the name of their writer.
+    /// The padding that a value contains in addition to the name of its writer.
     pub enum ValueForm, "value form" {
         /// Dots.
         Dots = "dots",
-        /// Any bytes.
+        /// Arbitrary bytes.
         Bytes = "bytes",
     }
 }
@@ -100,14 +102,14 @@ impl Plain for Mix {
                 && let Some(weight) = f64::read_one(cx, node)
             {
                 if weight < 0.0 {
-                    cx.problem(node.span.clone(), format!("the weight {weight} is below 0"));
+                    cx.problem(node.span.clone(), format!("the weight {weight} is negative"));
                 }
                 weights.push((*operation, weight));
             }
         }
         reader.finish(cx);
         if weights.iter().all(|(_, weight)| *weight <= 0.0) {
-            cx.problem(node.span.clone(), "all weights are zero: nothing would ever be done");
+            cx.problem(node.span.clone(), "all weights are zero: give at least one operation a positive weight");
             return None;
         }
         Some(Mix(weights))
@@ -121,88 +123,96 @@ impl Plain for Mix {
 plain_fields!(Mix);
 
 section! {
-    /// One group of equal clients.
+    /// A group of clients with identical settings.
     ClientKnobsSpec => ClientKnobs, "[[client]]" {
-        /// What they do, weighted.
+        /// The operations of the workload, with their relative weights.
         mix: Mix = Some(Mix(vec![(Operation::Put, 1.0), (Operation::Get, 1.0)])),
-        /// Size of the key space.
+        /// Number of distinct keys.
         keys: u64 = Some(16),
-        /// How keys are chosen.
+        /// Distribution from which keys are chosen: `uniform`, `skewed` (a few hot keys), `sequential`, or `clustered`
+        /// (runs of adjacent keys).
         key_shape: KeyShape = Some(KeyShape::Uniform),
-        /// What keys look like.
+        /// Format of the keys: `plain` (equal length), `nested` (many are prefixes of others), `bytes` (short, with
+        /// bytes such as 0x00 and 0xff), or `long` (hundreds of bytes).
         key_form: KeyForm = Some(KeyForm::Plain),
-        /// Size of a value, drawn for each write.
+        /// Size of a value, sampled for each write.
         value_size: Spread<Bytes> = Some(Spread { low: Bytes(8), high: Bytes(64) }),
-        /// What values hold.
+        /// Padding of the values: dots or arbitrary bytes.
         value_form: ValueForm = Some(ValueForm::Dots),
-        /// Operations per simulated second, of the whole group.
+        /// Operations per simulated second, in total for the group.
         rate: f64 = Some(10.0),
-        /// How many clients at once.
+        /// Number of concurrent clients in the group.
         count: u64 = Some(1),
-        /// The members they talk to, one at a time. `leader` and `follower` are followed when leadership changes hands; of
-        /// `random(2)` and `minority` each client draws its own; before a name is bound its clients wait.
+        /// The members that the clients use, one at a time. With `leader` or `follower`, clients switch members when
+        /// the leadership changes. With `random(2)` or `minority`, each client makes its own random choice. With a name
+        /// from a `bind` step, clients wait until the name is bound.
         on: Selector = Some(Selector::Any),
-        /// Whether each gives all the members of `on` to the client library, which then chooses among them, tries again
-        /// where that is safe, and resumes watches.
+        /// Whether each client passes all members in `on` to the client library, which then chooses among them, retries
+        /// when that is safe, and resumes watches.
         balanced: bool = Some(false),
-        /// Share of reads that are serializable instead of linearizable.
+        /// Fraction of reads that are serializable instead of linearizable.
         serializable: Share = Some(Share(0.0)),
-        /// How long they wait for an answer.
+        /// Request timeout.
         timeout: Nanos = Some(Nanos::from_secs(5)),
-        /// Whether a read that fails is sent again, to another member, as clients usually do; a write never is.
+        /// Whether a failed read is retried on another member, as most clients do. Writes are never retried.
         retry: bool = Some(false),
-        /// Leases that each keeps at once, at most.
+        /// Maximum number of leases that each client holds at once.
         leases: u64 = Some(3),
-        /// How long a lease is asked to live, in whole seconds, drawn for each.
+        /// Requested lease TTL, in whole seconds, sampled for each lease.
         lease_ttl: Spread<Nanos> = Some(Spread { low: Nanos::from_secs(2), high: Nanos::from_secs(4) }),
-        /// How often a lease is kept alive before it is left alone, drawn for each.
+        /// Number of keep-alives that a client sends for a lease before it stops renewing it, sampled for each lease.
         lease_renewals: Spread<f64> = Some(Spread { low: 0.0, high: 5.0 }),
-        /// When it is kept alive, as a share of its time to live, drawn each time: 1 is at its end.
+        /// Delay before a keep-alive as a fraction of the lease's TTL, sampled for each keep-alive. 1 is the moment of
+        /// expiry.
         lease_renew_at: Spread<f64> = Some(Spread::fixed(1.0 / 3.0)),
-        /// A renewal that is not answered for so long is sent to another member as well; 0s: never.
+        /// If a keep-alive gets no response within this time, the client also sends it to another member. 0s disables
+        /// this hedging.
         lease_hedge: Nanos = Some(Nanos::ZERO),
-        /// Names that clients choose for leases, of all groups; so many clash. 0: the server chooses.
+        /// Size of the pool from which the clients of all groups choose lease IDs. A small pool causes collisions. With
+        /// 0, the server chooses the IDs.
         lease_names: u64 = Some(0),
-        /// Share of puts that are attached to a lease, anybody's, that was granted not long ago.
+        /// Fraction of puts that attach their key to a recently granted lease of any client.
         attach: Share = Some(Share(0.0)),
-        /// Share of a watcher's progress requests with which it cancels one of its watches; mostly it opens another one on
-        /// the same stream.
+        /// Probability that a watcher cancels one of its watches when it sends a progress request. It then usually
+        /// opens another watch on the same stream.
         watch_cancels: Share = Some(Share(0.0)),
-        /// How long a watcher waits before it reads on, drawn after each response. 0s: most read at once, some pause now and
-        /// then.
+        /// Time that a watcher waits before it reads the next response, sampled for each response. With 0s, most
+        /// watchers read immediately and some pause occasionally.
         watch_pause: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
-        /// Share of deletes in a `txn_any` that are about several keys.
+        /// Fraction of the deletes in a `txn_any` transaction that cover a range of keys.
         txn_spans: Share = Some(Share(0.0)),
-        /// For watches that start in the future: how many revisions ahead, drawn for each.
+        /// For watches that start at a future revision, the number of revisions ahead, sampled for each watch.
         watch_ahead: Spread<f64> = Some(Spread { low: 1.0, high: 5.0 }),
-        /// The user as whom they log in, once a step `users` has added it; left out, they are root.
+        /// The user that the clients log in as, after a `users` step has created it. By default, they log in as root.
         user: Option<Name> = unset(),
-        /// The release their API is from; the cluster's when left out. No operation of the mix is newer than 3.5.
+        /// The etcd release whose API the clients use; by default, the cluster's release. It currently has no effect,
+        /// because every operation in `mix` exists in 3.5.
         api: Option<Release> = unset(),
-        /// Exactly these operations instead of a random load, each from a client of its own; see below.
+        /// An explicit list of operations that replaces the random workload. Each operation is sent by a separate
+        /// client. The reference describes the syntax under "Operations".
         ops: Ops = Some(Ops::default()),
     }
 }
 
-/// A `[[client]]` with its name; drawn once per seed into a `Client`.
+/// A `[[client]]` section with its ID. It is resolved to a `Client` once per seed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClientSpec {
-    /// The name that expressions use.
+    /// The ID by which expressions refer to the group.
     pub id: String,
-    /// The rest.
+    /// The group's settings.
     pub knobs: ClientKnobsSpec,
 }
 
 /// One group of clients in one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Client {
-    /// The name that expressions use.
+    /// The ID by which expressions refer to the group.
     pub id: String,
-    /// The rest.
+    /// The group's settings.
     pub knobs: ClientKnobs,
 }
 
-/// The most clients in one group.
+/// The maximum number of clients in one group.
 pub const CLIENTS_MAX: u64 = 10_000;
 
 pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
@@ -217,22 +227,26 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ClientSpec> {
                 cx.problem(entry.value.span.clone(), format!("{key} must be {bound}"));
             }
         };
-        positive("rate", knobs.rate.extremes().into_iter().any(|rate| *rate <= 0.0), "above 0");
+        positive("rate", knobs.rate.extremes().into_iter().any(|rate| *rate <= 0.0), "greater than 0");
         positive("keys", knobs.keys.extremes().contains(&&0), "at least 1");
         let counts = knobs.count.extremes();
         positive("count", counts.into_iter().any(|n| !(1..=CLIENTS_MAX).contains(n)), "between 1 and 10000");
         positive("timeout", knobs.timeout.extremes().into_iter().any(|time| *time <= Nanos::ZERO), "longer than 0s");
-        positive("user", knobs.user.as_ref().is_some_and(|user| user.0 == "root"), "left out for root");
+        positive(
+            "user",
+            knobs.user.as_ref().is_some_and(|user| user.0 == "root"),
+            "omitted for root, which is the default",
+        );
         let is_balanced = knobs.balanced.extremes().contains(&&true);
         positive(
             "user",
             is_balanced && knobs.user.is_some(),
-            "left out with `balanced`: a login is judged by the member that was asked",
+            "omitted with `balanced`: checking a login requires knowing which member received it",
         );
         if let Some(entry) = reader.entry("on")
             && matches!(knobs.on, Selector::SelfNode | Selector::Others)
         {
-            let message = format!("a client has no trigger and is on no link, so \"{}\" means nobody", knobs.on);
+            let message = format!("\"{}\" selects no member here, because a client has no trigger or link", knobs.on);
             cx.problem(entry.value.span.clone(), message);
         }
     }

@@ -1,4 +1,4 @@
-//! `[cluster]`: what the members are configured with, and the world around them.
+//! The `[cluster]` section: the members' configuration and their simulated network, disks and clocks.
 
 use crate::field::{Bytes, Plain, Share, Spread, plain_fields, quote, words};
 use crate::limits::Limits;
@@ -11,15 +11,15 @@ use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 use std::ops::Range;
 
-/// The largest cluster.
+/// The maximum number of members in a cluster.
 pub const NODES_MAX: u64 = 9;
-/// The longest time-out in ticks.
+/// The maximum value of `election_ticks` and `heartbeat_ticks`.
 pub const TICKS_MAX: u64 = 1_000;
-/// Events in one response, or kept for watches, at most.
+/// The maximum value of `watch_batch` and `watch_log`.
 pub const WATCH_EVENTS_MAX: u64 = 1 << 24;
 
 words! {
-    /// A release level that a member runs at, and that a client is written for.
+    /// The etcd release that a member behaves as, or that a client is written for.
     pub enum Release, "release" {
         /// 3.5
         V3_5 = "3.5",
@@ -31,55 +31,55 @@ words! {
 }
 
 words! {
-    /// What a login gives.
-    pub enum Tokens, "kind of token" {
-        /// A random token, which members learn from the log.
+    /// The type of authentication token that a login returns.
+    pub enum Tokens, "token type" {
+        /// A random token, which members learn from the Raft log.
         Simple = "simple",
-        /// A signed one.
+        /// A signed JSON Web Token.
         Jwt = "jwt",
     }
 }
 
 section! {
-    /// Every connection between members.
+    /// The settings of every connection between members.
     NetSpec => Net, "net" {
-        /// Time a message travels, drawn for each message.
+        /// Network latency, sampled for each message.
         latency: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(1), high: Nanos::from_millis(5) }),
-        /// Share of messages lost.
+        /// Fraction of messages that are lost.
         loss: Share = Some(Share(0.0)),
-        /// Share of messages delivered twice.
+        /// Fraction of messages that are delivered twice.
         duplicate: Share = Some(Share(0.0)),
-        /// Share of messages delivered late, after their successors.
+        /// Fraction of messages that are delayed so that later messages overtake them.
         reorder: Share = Some(Share(0.0)),
     }
 }
 
 section! {
-    /// Every member's disk.
+    /// The settings of every member's disk.
     DiskSpec => Disk, "disk" {
-        /// Time a sync takes, drawn for each sync.
+        /// Latency of fsync, sampled for each call.
         fsync: Spread<Nanos> = Some(Spread { low: Nanos(200_000), high: Nanos::from_millis(2) }),
-        /// Time a read takes that no cache answers, drawn for each read.
+        /// Latency of a read that misses the cache, sampled for each read.
         read: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
-        /// Time it takes to list, open, create, rename or remove a file, drawn for each call.
+        /// Latency of listing a directory, or of opening, creating, renaming or removing a file, sampled for each call.
         names: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
-        /// Whether a power loss may leave a part of the last unsynced write.
+        /// Whether a power loss can leave a torn write, in which only part of the last unsynced write is on disk.
         torn: bool = Some(false),
-        /// Whether a power loss loses what was not synced.
+        /// Whether a power loss discards data that was not synced.
         lose_unsynced: bool = Some(true),
-        /// Share of operations that fail with EIO.
+        /// Fraction of writes and fsync calls that fail with EIO.
         error_rate: Share = Some(Share(0.0)),
-        /// Files that a member may have open at once.
+        /// Maximum number of files that a member can have open at once.
         files: u64 = Some(1_024),
     }
 }
 
 section! {
-    /// Every member's clock.
+    /// The settings of every member's clock.
     ClockSpec => Clock, "clock" {
-        /// Distance from simulated time at the start, drawn for each member.
+        /// Initial offset of the clock from simulated time, sampled for each member.
         offset: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
-        /// Seconds gained per second (0.01 runs one per cent fast), drawn for each member.
+        /// Clock drift in seconds gained per second (0.01 is 1% fast), sampled for each member.
         drift: Spread<f64> = Some(Spread::fixed(0.0)),
     }
 }
@@ -87,86 +87,95 @@ section! {
 section! {
     /// The cluster at the start of a run.
     ClusterSpec => Cluster, "[cluster]" {
-        /// Members.
+        /// Number of members.
         nodes: u64 = Some(3),
-        /// Length of one tick.
+        /// Duration of one Raft tick.
         tick: Nanos = Some(Nanos::from_millis(100)),
-        /// Ticks without a leader before a member campaigns; the actual time-out is drawn from n to 2n-1.
+        /// Election timeout in ticks. For a value of n, the actual timeout is randomized between n and 2n-1.
         election_ticks: u64 = Some(10),
-        /// Ticks between heartbeats.
+        /// Heartbeat interval in ticks.
         heartbeat_ticks: u64 = Some(1),
-        /// Whether a member asks for support before it raises its term.
+        /// Whether members use Raft pre-vote, which checks that a member can win an election before it increases its
+        /// term.
         pre_vote: bool = Some(true),
-        /// Whether a leader steps down without a majority, and members refuse votes while they hear a leader.
+        /// Whether a leader steps down when it loses contact with a quorum, and members reject vote requests while they
+        /// hear from a leader.
         check_quorum: bool = Some(true),
-        /// Whether a member that boots with peers shortens its first election time-out.
+        /// Whether a member of a multi-member cluster shortens its first election timeout after it starts.
         tick_advance: bool = Some(true),
-        /// Applied entries between checkpoints; the smaller of this and `checkpoint_every` counts.
+        /// Number of applied entries between checkpoints. The smaller of this value and `checkpoint_every` is used.
         snapshot_count: u64 = Some(10_000),
-        /// Entries kept for members that lag.
+        /// Number of Raft log entries retained so that slow followers can catch up without a Raft snapshot.
         snapshot_catchup: u64 = Some(5_000),
-        /// Release level of every member.
+        /// The etcd release that every member behaves as when the run starts.
         release: Release = Some(Release::V3_7),
-        /// Size of a log segment.
+        /// Size of a WAL segment.
         segment_bytes: Bytes = Some(Bytes(1 << 20)),
-        /// Applied entries between checkpoints; the smaller of this and `snapshot_count` counts.
+        /// Number of applied entries between checkpoints. The smaller of this value and `snapshot_count` is used.
         checkpoint_every: u64 = Some(1_000),
-        /// Bytes per second of snapshots that a member sends; 0 is no limit.
+        /// Maximum rate, in bytes per second, at which a member sends Raft snapshots. 0 means no limit.
         snapshot_rate: Bytes = Some(Bytes(64 << 20)),
-        /// Bytes of one piece of a snapshot.
+        /// Size of one chunk of a Raft snapshot.
         snapshot_piece: Bytes = Some(Bytes(256 << 10)),
-        /// Payload bytes of applied entries kept in memory.
+        /// Maximum total payload size of the applied Raft log entries that are kept in memory.
         raft_log_bytes: Bytes = Some(Bytes(64 << 20)),
-        /// Bytes of keys and values, old versions included, at which writes stop and an alarm is raised; 0 is no limit.
+        /// Storage quota for keys and values, including old revisions. When it is reached, the cluster raises an alarm
+        /// and rejects writes. 0 means no limit.
         quota: Bytes = Some(Bytes(2 << 30)),
-        /// History older than this is compacted by the leader; 0s keeps all.
+        /// Retention period for automatic compaction: the leader compacts older history. 0s disables periodic
+        /// compaction.
         auto_compaction: Nanos = Some(Nanos::ZERO),
-        /// Instead of a time, the revisions that stay when the leader compacts, here once in a second; 0 keeps all.
+        /// Number of revisions that automatic compaction retains, as an alternative to `auto_compaction`. In the
+        /// simulator, the leader compacts once per second. 0 disables compaction by revision.
         auto_compaction_revisions: u64 = Some(0),
-        /// Between two checkpoints of how long a lease has left; 0s is none.
+        /// Interval between lease checkpoints, which persist the remaining TTL of each lease. 0s disables them.
         lease_checkpoint: Nanos = Some(Nanos::from_secs(300)),
-        /// Members compare their data at their start and this often, read all values back, and repair themselves; 0s is never.
+        /// Interval between corruption checks. If it is set, members compare their data at startup and at this
+        /// interval, read back all values, and repair themselves. 0s disables the checks.
         corrupt_check: Nanos = Some(Nanos::ZERO),
-        /// Between two bookmarks of a quiet watch that wants them.
+        /// Interval between progress notifications on an idle watch that requested them.
         watch_progress: Nanos = Some(Nanos::from_secs(5)),
-        /// Bytes of a watch response beyond which it is split, for watches that want that.
+        /// Size above which a watch response is split into fragments, for watches that allow fragmentation.
         watch_fragment: Bytes = Some(Bytes(2 << 20)),
-        /// Events of a watch response, as far as a revision is not split; history is looked through in such parts.
+        /// Maximum number of events in a watch response, except that a revision is never split. It also limits the
+        /// batches in which history is scanned.
         watch_batch: u64 = Some(1_000),
-        /// Events kept for watches that are only a little behind: others look for them in the history.
+        /// Number of recent events buffered for watches that are slightly behind. Watches that are further behind read
+        /// from the revision history.
         watch_log: u64 = Some(32_768),
-        /// What a login gives.
+        /// Type of authentication token that a login returns.
         auth_token: Tokens = Some(Tokens::Simple),
-        /// How long a token lives: a simple one after its last use, a signed one after the login.
+        /// Lifetime of an authentication token, counted from the last use for a simple token and from the login for a
+        /// JWT.
         auth_token_ttl: Nanos = Some(Nanos::from_secs(300)),
-        /// Other limits of a member, each as usual unless it is named: how much waits, how much goes at once. `cargo sim
-        /// limits` lists them. Times are in milliseconds.
+        /// Overrides for a member's internal limits, such as queue lengths and batch sizes. `cargo sim limits` lists
+        /// them. Times are in milliseconds.
         limits: Limits = Some(Limits::default()),
-        /// Connections between members.
+        /// Settings of the connections between members.
         net: Net = Net::defaults(),
-        /// Disks.
+        /// Settings of the members' disks.
         disk: Disk = Disk::defaults(),
-        /// Clocks.
+        /// Settings of the members' clocks.
         clock: Clock = Clock::defaults(),
-        /// Planted bugs.
+        /// Mutants (deliberate bugs) to enable.
         mutants: Planted = Some(Planted::default()),
-        /// Mechanisms switched off.
+        /// Server mechanisms to disable.
         switches: Planted = Some(Planted::default()),
     }
 }
 
-/// One bug or switch, and the members that carry it.
+/// One mutant or switch, and the members in which it is enabled.
 #[derive(Clone, Debug)]
 pub struct Plant {
-    /// Its name, such as `ack-before-fsync`.
+    /// The name of the mutant or switch, such as `ack-before-fsync`.
     pub name: String,
-    /// The members.
+    /// The members in which it is enabled.
     pub on: Selector,
     span: Range<usize>,
 }
 
 impl Plant {
-    /// `name` in the members `on`.
+    /// Enables `name` in the members that `on` selects.
     pub fn new(name: impl Into<String>, on: Selector) -> Plant {
         Plant { name: name.into(), on, span: 0..0 }
     }
@@ -178,17 +187,17 @@ impl PartialEq for Plant {
     }
 }
 
-/// A list of names, each for all members or for some: `["a", { name = "b", on = "n2" }]`.
+/// A list of mutants or switches, each enabled in all members or in selected ones: `["a", { name = "b", on = "n2" }]`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Planted(pub Vec<Plant>);
 
 impl Planted {
-    /// As a file writes it; `None` when nothing is planted.
+    /// Returns the list as TOML, or `None` if it is empty.
     pub fn toml(&self) -> Option<String> {
         self.toml_plain()
     }
 
-    /// A problem for each name that is not among `known`.
+    /// Returns an error for each name that is not in `known`.
     pub fn check(&self, source: &Source, what: &str, known: &[&str]) -> Vec<Problem> {
         let strangers = self.0.iter().filter(|plant| !known.contains(&plant.name.as_str()));
         strangers
@@ -246,13 +255,16 @@ impl Plain for Planted {
 
 plain_fields!(Planted);
 
-/// Checks what types cannot: sizes and how keys go together.
+/// Checks the constraints that the types cannot express: value ranges and relations between keys.
 pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &ClusterSpec) {
     let mut limit = |cx: &mut Cx<'_>, key: &str, values: Vec<&u64>, low: u64, high: u64| {
         if let Some(entry) = reader.entry(key)
             && let Some(value) = values.into_iter().find(|value| !(low..=high).contains(*value))
         {
-            cx.problem(entry.value.span.clone(), format!("{key} = {value} is out of bounds: {low} to {high}"));
+            cx.problem(
+                entry.value.span.clone(),
+                format!("{key} = {value} is out of range: it must be between {low} and {high}"),
+            );
         }
     };
     limit(cx, "nodes", spec.nodes.extremes(), 1, NODES_MAX);
@@ -273,7 +285,7 @@ pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &Clus
     {
         cx.problem(
             entry.value.span.clone(),
-            "history is kept by time or by revisions: remove auto_compaction, or this",
+            "auto_compaction and auto_compaction_revisions cannot both be set: remove one of them",
         );
     }
     let slowest_heartbeat = spec.heartbeat_ticks.extremes().into_iter().max();
@@ -281,6 +293,6 @@ pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &Clus
     if slowest_heartbeat >= fastest_election {
         let at = reader.entry("heartbeat_ticks").or(reader.entry("election_ticks"));
         let span = at.map_or(reader.span(), |entry| entry.value.span.clone());
-        cx.problem(span, "heartbeat_ticks must stay below election_ticks, whatever is drawn");
+        cx.problem(span, "heartbeat_ticks must be less than election_ticks for every possible value of both");
     }
 }

@@ -1,18 +1,18 @@
-//! Labelled decisions: every choice of a run is `mix(seed, label, occurrence)`, never "the next number of a stream".
+//! Labelled random decisions. Every random number of a run is a hash of the seed, a label and an occurrence count,
+//! instead of the next output of a shared generator.
 //!
-//! Promise: what a label draws depends on the seed, on the label and on how often *that label* was drawn before, and
-//! on nothing else. Taking one fault out of a run therefore leaves every other choice alone, and the same seed draws
-//! the same values in every cell of a matrix. A table of overrides replaces single draws, which is how a repro file
-//! and a shrinker change one choice. The values are part of the format of repro files: the golden numbers in the
-//! tests must never change.
+//! The number drawn for a label depends only on the seed, the label and the number of earlier draws for that label.
+//! Removing one fault from a run therefore leaves all other choices unchanged, and a seed yields the same values in
+//! every matrix cell. Overrides replace individual draws, which lets a repro file or the shrinker change a single
+//! choice. The values are part of the repro file format, so the golden numbers in the tests must never change.
 
 use crate::time::Nanos;
 use std::collections::BTreeMap;
 
-/// The increment of the sequence inside one label: odd, with well spread bits.
+/// The increment between successive draws of one label. It is odd and has well-distributed bits.
 const STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// Spreads every input bit over all output bits. A bijection.
+/// A bijective mixing function in which every input bit affects all output bits.
 const fn scramble(mut x: u64) -> u64 {
     x ^= x >> 30;
     x = x.wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -25,7 +25,8 @@ fn label_hash(label: &str) -> u64 {
     label.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// A label looked up once, for choices made very often. Valid only for the `Decisions` it came from.
+/// A handle for a label, which avoids the lookup by name for frequent draws. It is valid only for the `Decisions` that
+/// returned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Label(u32);
 
@@ -36,20 +37,20 @@ struct Stream {
     overrides: BTreeMap<u64, u64>,
 }
 
-/// All choices of one run.
+/// The source of all random choices of one run.
 #[derive(Clone, Debug)]
 pub struct Decisions {
     seed: u64,
     labels: BTreeMap<String, Label>,
     streams: Vec<Stream>,
-    /// Draws so far.
+    /// The total number of draws so far.
     count: u64,
-    /// After so many draws all others are drawn with this instead of the seed.
+    /// A draw count and a second seed. All draws after that count also depend on the second seed.
     anew: Option<(u64, u64)>,
 }
 
 impl Decisions {
-    /// The choices of seed `seed`.
+    /// Creates the decisions for `seed`.
     pub fn new(seed: u64) -> Decisions {
         Decisions { seed, labels: BTreeMap::new(), streams: Vec::new(), count: 0, anew: None }
     }
@@ -59,7 +60,7 @@ impl Decisions {
         self.seed
     }
 
-    /// A handle for `label`: the same numbers as drawing by name, without the look-up.
+    /// Returns a handle for `label`. Drawing by handle yields the same numbers as drawing by name.
     pub fn label(&mut self, label: &str) -> Label {
         if let Some(known) = self.labels.get(label) {
             return *known;
@@ -71,13 +72,13 @@ impl Decisions {
         handle
     }
 
-    /// The next number of `label`.
+    /// Returns the next random number of `label`.
     pub fn draw(&mut self, label: &str) -> u64 {
         let label = self.label(label);
         self.draw_at(label)
     }
 
-    /// The next number of a label looked up before.
+    /// Returns the next random number of the label with this handle.
     pub fn draw_at(&mut self, label: Label) -> u64 {
         let stream = &mut self.streams[label.0 as usize];
         let occurrence = stream.next;
@@ -95,24 +96,24 @@ impl Decisions {
         scramble(base.wrapping_add(occurrence.wrapping_mul(STRIDE)))
     }
 
-    /// Draws so far, of all labels.
+    /// Returns the total number of draws of all labels.
     pub fn count(&self) -> u64 {
         self.count
     }
 
-    /// From the draw after the first `count` on everything is drawn anew, with another seed: the same run up to there,
-    /// and another one from there on. Overrides stay.
+    /// Reseeds all draws after the first `count` with `seed`, so that the run is identical up to that point and
+    /// diverges afterwards. Overrides still apply.
     pub fn anew_after(&mut self, count: u64, seed: u64) {
         self.anew = Some((count, seed));
     }
 
-    /// Replaces the draw number `occurrence` (from 0) of `label` by `value`.
+    /// Overrides draw number `occurrence` of `label`, counted from 0, with `value`.
     pub fn set_override(&mut self, label: &str, occurrence: u64, value: u64) {
         let label = self.label(label);
         self.streams[label.0 as usize].overrides.insert(occurrence, value);
     }
 
-    /// Every replaced draw: label, occurrence, value.
+    /// Returns every override as a label, an occurrence and a value.
     pub fn overrides(&self) -> impl Iterator<Item = (&str, u64, u64)> {
         self.labels.iter().flat_map(|(name, label)| {
             let overrides = &self.streams[label.0 as usize].overrides;
@@ -120,29 +121,29 @@ impl Decisions {
         })
     }
 
-    /// How often each label was drawn so far, in the order of the labels' names.
+    /// Returns the number of draws of each label, sorted by label.
     pub fn drawn(&self) -> impl Iterator<Item = (&str, u64)> {
         self.labels.iter().map(|(name, label)| (name.as_str(), self.streams[label.0 as usize].next))
     }
 
-    /// A whole number between both ends, ends included.
+    /// Returns an integer in `low..=high`.
     pub fn range(&mut self, label: &str, low: u64, high: u64) -> u64 {
         between(self.draw(label), low, high)
     }
 
-    /// True with probability `share`.
+    /// Returns true with probability `share`.
     pub fn chance(&mut self, label: &str, share: f64) -> bool {
         unit(self.draw(label)) < share
     }
 
-    /// One of `items`, all equally likely.
+    /// Returns one of `items`, chosen uniformly.
     pub fn pick<'a, T>(&mut self, label: &str, items: &'a [T]) -> &'a T {
         assert!(!items.is_empty(), "nothing to pick from at {label}");
         let last = items.len() as u64 - 1;
         &items[self.range(label, 0, last) as usize]
     }
 
-    /// A duration between both ends, ends included.
+    /// Returns a duration in `low..=high`.
     pub fn duration(&mut self, label: &str, low: Nanos, high: Nanos) -> Nanos {
         nanos_between(self.draw(label), low, high)
     }
@@ -166,7 +167,7 @@ pub fn unit(drawn: u64) -> f64 {
     (drawn >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// Splits `label#occurrence`, the way a repro file names one draw.
+/// Parses `label#occurrence`, the notation with which a repro file identifies one draw.
 pub fn parse_point(text: &str) -> Option<(&str, u64)> {
     let (label, occurrence) = text.rsplit_once('#')?;
     Some((label, occurrence.parse().ok()?))

@@ -1,5 +1,5 @@
-//! Expectations that every file has unless its `opt_out` names them: the safety set, no panic, and a cluster that
-//! works again once all faults are off.
+//! The default expectations, which apply to every scenario unless `opt_out` names them: the safety properties, the
+//! absence of panics, and recovery after all faults have ended.
 
 use crate::client::ClientKnobs;
 use crate::cluster::Cluster;
@@ -7,7 +7,7 @@ use crate::expect::{Expect, ExpectKind};
 use crate::expr::{EventFilter, Expr, parse_builtin};
 use crate::time::Nanos;
 
-/// One default expectation, as data.
+/// The definition of a default expectation.
 #[derive(Clone, Copy, Debug)]
 pub struct DefaultExpect {
     /// The name for `opt_out`.
@@ -16,16 +16,16 @@ pub struct DefaultExpect {
     pub kind: &'static str,
     /// The condition.
     pub text: &'static str,
-    /// One line.
+    /// A one-line description for the reference.
     pub doc: &'static str,
-    /// It looks inside members: no client could tell.
+    /// Whether this is a white-box check, which inspects member state that clients cannot observe.
     pub inside: bool,
 }
 
-/// In `opt_out`: everything that looks inside members. Only what a client could see is judged then.
+/// The `opt_out` name that disables all white-box checks, so that only behavior visible to clients is checked.
 pub const WHITE_BOX: &str = "white_box";
 
-/// What `opt_out` may name.
+/// Returns the names that `opt_out` accepts.
 pub fn opt_outs() -> impl Iterator<Item = &'static str> {
     DEFAULTS.iter().map(|default| default.name).chain([WHITE_BOX])
 }
@@ -38,50 +38,64 @@ const fn default(name: &'static str, kind: &'static str, text: &'static str, doc
     DefaultExpect { name, kind, text, doc, inside: false }
 }
 
-/// All of them, safety first.
+/// All default expectations, starting with the safety properties.
 pub const DEFAULTS: &[DefaultExpect] = &[
-    inside("leaders_per_term", "always", "leaders_per_term <= 1", "a term has at most one leader"),
-    inside("log_match", "always", "log_match", "logs agree wherever they share an index and term"),
-    inside("committed_never_lost", "always", "committed_never_lost", "committed entries stay"),
-    default("linearizable", "always", "linearizable(kv)", "clients see one order of operations"),
-    default("watch_ok", "always", "watch_ok", "watches lose, repeat and reorder nothing"),
-    default("lease_ok", "always", "lease_ok", "leases end neither early nor late"),
-    inside("hash_agree", "always", "hash_agree", "members have equal state at equal index"),
-    inside("ledger", "always", "ledger", "nothing is promised before it is durable"),
-    default("no_panic", "never", "panic", "no member panics"),
-    inside("converged", "within", "converged", "after quiesce all members come to the same state"),
-    default("heals", "within", "all(served)", "after quiesce every client can write and read what is linearizable"),
+    inside("leaders_per_term", "always", "leaders_per_term <= 1", "Each term has at most one leader."),
+    inside(
+        "log_match",
+        "always",
+        "log_match",
+        "Raft logs that have an entry with the same index and term are identical up to that entry.",
+    ),
+    inside("committed_never_lost", "always", "committed_never_lost", "Committed entries are never lost."),
+    default("linearizable", "always", "linearizable(kv)", "The history of client operations is linearizable."),
+    default("watch_ok", "always", "watch_ok", "Watches never skip, repeat or reorder events."),
+    default("lease_ok", "always", "lease_ok", "Leases expire neither early nor late."),
+    inside("hash_agree", "always", "hash_agree", "Members have the same state at the same applied index."),
+    inside("ledger", "always", "ledger", "Nothing is acknowledged before it is durable."),
+    default("no_panic", "never", "panic", "No member panics."),
+    inside("converged", "within", "converged", "After `quiesce`, all members converge to the same state."),
+    default(
+        "heals",
+        "within",
+        "all(served)",
+        "After `quiesce`, every client can complete writes and linearizable reads.",
+    ),
 ];
 
-/// Election time-outs a cluster may need to work again after the last fault.
+/// The number of election timeouts that a cluster may take to recover after the last fault.
 const ELECTIONS_TO_HEAL: f64 = 10.0;
-/// And the time for a write and a read on top …
+/// The minimum additional time allowed for a write and a read.
 const OPERATION: Nanos = Nanos::from_secs(2);
-/// … or, where clients call more rarely, for so many calls of theirs: a try or two may be lost.
+/// Clients with a low request rate are instead allowed the time for this many requests, because one or two attempts may
+/// fail.
 const CALLS: f64 = 4.0;
-/// Each client of a group calls once in this many of its mean pauses at least: one is drawn up to half as long again.
+/// The longest pause between two requests of a client, as a multiple of its mean pause.
 const PAUSES: f64 = 1.5;
-/// However rarely they call.
+/// The upper bound on the time allowed for slow clients.
 const CALLS_MAX: Nanos = Nanos::from_secs(600);
 
-/// How long after `quiesce` the cluster must work again, when its slowest clients need so long for their calls.
+/// Returns the time after `quiesce` within which the cluster must recover. `calls` is the time that the slowest clients
+/// need for a few requests.
 pub fn heal_time(cluster: &Cluster, calls: Nanos) -> Nanos {
     cluster.tick.times(cluster.election_ticks as f64 * ELECTIONS_TO_HEAL) + OPERATION.max(calls)
 }
 
-/// How long the slowest clients need for a few calls, of those that draw what they do; none without such clients.
+/// Returns the time that the slowest group with a random workload needs for a few requests, or `None` if no group has a
+/// random workload.
 pub fn slowest_calls<'a>(groups: impl IntoIterator<Item = &'a ClientKnobs>) -> Option<Nanos> {
     let drawing = groups.into_iter().filter(|knobs| knobs.ops.0.is_empty());
     let seconds = drawing.map(|knobs| calls_seconds(knobs.count as f64, knobs.rate)).max_by(f64::total_cmp)?;
     Some(Nanos::from_secs(1).times(seconds))
 }
 
-/// How long a group of so many clients needs for a few calls of each, at so many calls per second of all.
+/// Returns the seconds that a group of `count` clients needs for a few requests from each client, at a total of `rate`
+/// requests per second.
 pub fn calls_seconds(count: f64, rate: f64) -> f64 {
     ((CALLS + PAUSES * count) / rate).min(CALLS_MAX.as_secs_f64())
 }
 
-/// The default expectations of a run that did not opt out of them.
+/// Returns the default expectations that `opt_out` does not disable. `heals` applies only if `calls` is set.
 pub fn expects(cluster: &Cluster, opt_out: &[String], calls: Option<Nanos>) -> Vec<Expect> {
     let wanted = |default: &&DefaultExpect| {
         let out = |name: &String| name == default.name || (name == WHITE_BOX && default.inside);

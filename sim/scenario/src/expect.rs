@@ -1,4 +1,4 @@
-//! `[[expect]]`: what must hold, in one run or over many.
+//! The `[[expect]]` section: expectations about a single run or about many runs.
 
 use crate::expr::{EventFilter, Expr, Mode, read as read_expr, read_event};
 use crate::field::{Dice, Field, Scalar, Setting, Share, quote};
@@ -7,40 +7,40 @@ use crate::read::{Cx, Reader};
 use crate::time::Nanos;
 use crate::tree::{Entry, Node, Tree};
 
-/// The bound of a `ratio`.
+/// The accepted range of a `ratio`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bound {
-    /// The smallest share that holds.
+    /// The minimum fraction of runs.
     pub low: f64,
-    /// The largest share that holds.
+    /// The maximum fraction of runs.
     pub high: f64,
 }
 
-/// What is expected, in one run.
+/// The kind of an expectation and its conditions, resolved for one run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectKind {
-    /// True at every moment.
+    /// The condition must be true at every moment.
     Always(Expr),
-    /// True at no moment.
+    /// The condition must never be true.
     Never(Expr),
-    /// After each such event the condition becomes true within this time.
+    /// The condition must become true within a time limit after each matching event.
     Within {
-        /// The time.
+        /// The time limit.
         within: Nanos,
-        /// The event.
+        /// The event that starts the timer.
         after: EventFilter,
         /// The condition.
         that: Expr,
     },
-    /// True at the end.
+    /// The condition must be true at the end of the run.
     AtEnd(Expr),
-    /// Each is true at some moment of at least one run of the campaign.
+    /// Each condition must be true at some moment in at least one run.
     Sometimes(Vec<Expr>),
-    /// The share of runs at whose end it is true.
+    /// The condition must be true at the end of a given fraction of the runs.
     Ratio {
         /// The condition.
         of: Expr,
-        /// The share.
+        /// The accepted range of that fraction.
         bound: Bound,
     },
 }
@@ -48,45 +48,45 @@ pub enum ExpectKind {
 /// One expectation of a run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expect {
-    /// Its name, unique in the file.
+    /// The expectation's name, which is unique in the file.
     pub id: String,
-    /// What is expected.
+    /// The expectation's kind and conditions.
     pub kind: ExpectKind,
 }
 
-/// The kind as the file gives it.
+/// The kind of an expectation as written in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExpectKindSpec {
-    /// All kinds about runs; a `within` may still be drawn.
+    /// Any kind that is evaluated on individual runs. The time limit of a `within` can be random.
     Run {
-        /// The kind, with `within` as zero until drawn.
+        /// The kind. Its `within` is zero until the run is resolved.
         kind: ExpectKind,
-        /// The time of a `within`.
+        /// The time limit of a `within`.
         within: Option<Setting<Nanos>>,
     },
-    /// `across`, `where`, `compare`: between the cells of a matrix.
+    /// A comparison between matrix cells, written with `across`, `where` and `compare`.
     Across(Comparison),
 }
 
 /// A comparison between cells that differ in one parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Comparison {
-    /// The parameter.
+    /// The matrix parameter in which the cells differ.
     pub param: String,
-    /// The cells that take part.
+    /// The condition that selects the cells to compare.
     pub only: Option<Expr>,
-    /// The condition over functions of runs.
+    /// The condition, which uses aggregates over the runs of each cell.
     pub compare: Expr,
 }
 
-/// An expectation as the file gives it.
+/// An expectation as written in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ExpectSpec {
-    /// Its name, unique in the file.
+    /// The expectation's name, which is unique in the file.
     pub id: String,
-    /// The cells in which it is made.
+    /// The condition that selects the cells in which the expectation applies.
     pub only: Option<Expr>,
-    /// What is expected.
+    /// The expectation's kind and conditions.
     pub kind: ExpectKindSpec,
 }
 
@@ -103,24 +103,25 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node) -> Option<ExpectSpec> {
     let kind = match given.as_slice() {
         [entry] => read_kind(cx, &mut reader, entry),
         [] => {
-            // A misspelt kind is worth more than "a kind is missing".
+            // Reporting a misspelled kind is more helpful than reporting a missing one.
             let rest = reader.rest();
             let slips: Vec<&&Entry> = rest
                 .iter()
                 .filter(|entry| crate::problem::nearest(&entry.key, KINDS.iter().copied()).is_some())
                 .collect();
             for entry in &slips {
-                cx.problem(entry.key_span.clone(), unknown("kind of expect", &entry.key, KINDS.iter().copied()));
+                cx.problem(entry.key_span.clone(), unknown("kind of expectation", &entry.key, KINDS.iter().copied()));
             }
             if slips.is_empty() {
-                cx.problem(reader.span(), format!("an expect needs exactly one kind: {}", KINDS.join(", ")));
+                cx.problem(reader.span(), format!("an expectation needs exactly one kind: {}", KINDS.join(", ")));
             }
             None
         }
         [first, .., last] => {
             let (first, second) =
                 if first.key_span.start < last.key_span.start { (first, last) } else { (last, first) };
-            let message = format!("an expect has exactly one kind: this one has `{}` and `{}`", first.key, second.key);
+            let message =
+                format!("an expectation can have only one kind, but this one has `{}` and `{}`", first.key, second.key);
             cx.problem(second.key_span.clone(), message);
             reader.rest();
             None
@@ -162,7 +163,7 @@ fn read_kind(cx: &mut Cx<'_>, reader: &mut Reader<'_>, entry: &Entry) -> Option<
             ExpectKind::Ratio { of: of?, bound: bound? }
         }
         "across" => return read_across(cx, reader, node).map(ExpectKindSpec::Across),
-        _ => unreachable!("only the kinds are asked for"),
+        _ => unreachable!("the key is one of KINDS"),
     };
     Some(ExpectKindSpec::Run { kind, within: None })
 }
@@ -182,11 +183,11 @@ fn read_bound(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<Bound> {
             let (low, high) = (Share::read_one(cx, &items[0]), Share::read_one(cx, &items[1]));
             let bound = Bound { low: low?.0, high: high?.0 };
             if bound.high < bound.low {
-                cx.problem(node.span.clone(), "empty range: its low end is above its high end");
+                cx.problem(node.span.clone(), "empty range: the lower bound is greater than the upper bound");
             }
             Some(bound)
         }
-        _ => cx.wrong_type(node, "two shares such as [0.1, 0.3]"),
+        _ => cx.wrong_type(node, "two fractions such as [0.1, 0.3]"),
     }
 }
 
@@ -207,7 +208,7 @@ fn read_across(cx: &mut Cx<'_>, reader: &mut Reader<'_>, node: &Node) -> Option<
 }
 
 impl ExpectSpec {
-    /// The expectation in one run; `None` for comparisons between cells.
+    /// Resolves the expectation for one run. Returns `None` for a comparison between cells.
     pub(crate) fn draw(&self, dice: &mut Dice<'_>) -> Option<Expect> {
         let ExpectKindSpec::Run { kind, within } = &self.kind else { return None };
         let mut kind = kind.clone();
@@ -219,7 +220,7 @@ impl ExpectSpec {
 }
 
 impl Expect {
-    /// Every expression in it.
+    /// Returns all expressions of the expectation.
     pub fn expressions(&self) -> Vec<&Expr> {
         match &self.kind {
             ExpectKind::Always(expr) | ExpectKind::Never(expr) | ExpectKind::AtEnd(expr) => vec![expr],
@@ -229,7 +230,7 @@ impl Expect {
         }
     }
 
-    /// The event after which something is expected.
+    /// Returns the `after` event of a `within` expectation.
     pub fn starts_after(&self) -> Option<&EventFilter> {
         if let ExpectKind::Within { after, .. } = &self.kind { Some(after) } else { None }
     }
@@ -243,7 +244,7 @@ impl Expect {
         }
     }
 
-    /// The keys of a resolved file.
+    /// Returns the keys and TOML values that a resolved file contains for this expectation.
     pub(crate) fn literals(&self) -> Vec<(&'static str, String)> {
         let text = |expr: &Expr| quote(&expr.to_string());
         match &self.kind {

@@ -1,8 +1,9 @@
-//! Values of keys: how each type is read, left open, drawn for a seed, and printed back.
+//! The types of scenario keys: how each is parsed, resolved for a seed and printed back.
 //!
-//! A key of type `u64` may be written `5`, `"3..7"` (both ends included) or `[3, 5, 7]`. The file holds the *open*
-//! form (`Setting`); a seed draws the plain value. A `Spread` is different: it stays a range in a resolved file,
-//! since the simulator draws from it again and again (each message's latency, each member's clock offset).
+//! A key of type `u64` can be written as `5`, as the inclusive range `"3..7"` or as the choice `[3, 5, 7]`. Parsing
+//! yields the unresolved or *open* form (`Setting`), from which a seed picks one value. A `Spread` instead remains a
+//! range in a resolved file, because the simulator samples it repeatedly, for example for each message's latency or
+//! each member's clock offset.
 
 use crate::decision::Decisions;
 use crate::matrix::Cell;
@@ -14,71 +15,72 @@ use std::fmt::Debug;
 
 pub use crate::scalar::{Bytes, Share};
 
-/// What drawing a value may depend on.
+/// The inputs from which a value is resolved.
 pub struct Dice<'d> {
-    /// The choices of the seed.
+    /// The random decisions of the seed.
     pub decisions: &'d mut Decisions,
-    /// The cell of the matrix, which selects but never draws.
+    /// The matrix cell. It selects among alternatives but never affects a random choice.
     pub cell: &'d Cell,
 }
 
 /// A type that a key can have.
 pub trait Field: Clone + Debug + PartialEq + Sized {
-    /// The form in the file, with ranges and choices not yet drawn.
+    /// The unresolved form, which can contain ranges and choices.
     type Open: Clone + Debug + PartialEq;
-    /// The type in words, for messages and for the reference.
+    /// Returns a description of the type, for error messages and the reference.
     fn kind() -> String;
-    /// What a file may hold, as JSON Schema.
+    /// Returns the JSON Schema of the accepted values.
     fn schema() -> Value;
-    /// Reads the open form; problems go to `cx`.
+    /// Parses the unresolved form and reports errors to `cx`.
     fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Self::Open>;
-    /// The open form of a fixed value.
+    /// Returns the unresolved form of a fixed value.
     fn open(self) -> Self::Open;
-    /// The value for one seed; `path` labels the decision.
+    /// Resolves the value for one seed. `path` is the label of the random decision.
     fn draw(open: &Self::Open, dice: &mut Dice<'_>, path: &str) -> Self;
-    /// TOML that reads back as this value; `None` when the key is left out.
+    /// Returns TOML that parses back to this value, or `None` if the key should be omitted.
     fn literal(&self) -> Option<String>;
 }
 
-/// A single value that may also be given as a choice, and as a range when its type has an order.
+/// A single value that can also be written as a choice or, if its type is ordered, as a range.
 pub trait Scalar: Clone + Debug + PartialEq + Sized {
-    /// The type in words.
+    /// A description of the type, for error messages and the reference.
     const KIND: &'static str;
-    /// An end of a range, as a regular expression; `None` when the type has no ranges.
+    /// A regular expression that matches one bound of a range, or `None` if the type has no ranges.
     const END: Option<&'static str> = None;
-    /// One value, as JSON Schema.
+    /// Returns the JSON Schema of a single value.
     fn single() -> Value;
-    /// One value.
+    /// Parses a single value.
     fn read_one(cx: &mut Cx<'_>, node: &Node) -> Option<Self>;
-    /// One end of a range; `None` when the type has no ranges.
+    /// Parses one bound of a range. Returns `None` if the type has no ranges.
     fn range_end(_text: &str) -> Option<Result<Self, String>> {
         None
     }
-    /// The value that a drawn number selects between two ends.
+    /// Maps the random number `drawn` to a value between the two bounds.
     fn between(_drawn: u64, low: &Self, _high: &Self) -> Self {
         low.clone()
     }
-    /// Whether a range from `low` to `high` holds anything.
+    /// Returns whether the range from `low` to `high` is not empty.
     fn in_order(_low: &Self, _high: &Self) -> bool {
         true
     }
-    /// TOML for the value.
+    /// Returns the value as TOML.
     fn toml(&self) -> String;
 }
 
-/// A value as a file gives it.
+/// A value as written in a file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Setting<T> {
-    /// One value.
+    /// A fixed value.
     Fixed(T),
-    /// Between both ends, ends included.
+    /// An inclusive range.
     Range(T, T),
-    /// One of these.
+    /// A choice among these values.
     Choice(Vec<T>),
 }
 
 impl<T: Scalar> Setting<T> {
-    /// Every value at the edge of what may be drawn.
+    /// Returns the values that validation must check: the fixed value, the bounds of a range, or all alternatives of a
+    /// choice.
     pub fn extremes(&self) -> Vec<&T> {
         match self {
             Setting::Fixed(value) => vec![value],
@@ -90,7 +92,7 @@ impl<T: Scalar> Setting<T> {
     fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Setting<T>> {
         match &node.tree {
             Tree::List(items) if items.is_empty() => {
-                cx.problem(node.span.clone(), "an empty choice: give at least one value");
+                cx.problem(node.span.clone(), "this choice is empty: list at least one value");
                 None
             }
             Tree::List(items) => {
@@ -114,7 +116,7 @@ impl<T: Scalar> Setting<T> {
     }
 }
 
-/// Reads `LOW..HIGH`.
+/// Parses `LOW..HIGH`.
 fn read_range<T: Scalar>(cx: &mut Cx<'_>, node: &Node, text: &str) -> Option<(T, T)> {
     let (low, high) = text.split_once("..")?;
     let mut end = |text: &str| match T::range_end(text.trim())? {
@@ -127,14 +129,17 @@ fn read_range<T: Scalar>(cx: &mut Cx<'_>, node: &Node, text: &str) -> Option<(T,
     let (low, high) = (end(low), end(high));
     let (low, high) = (low?, high?);
     if !T::in_order(&low, &high) {
-        cx.problem(node.span.clone(), format!("empty range \"{text}\": its low end is above its high end"));
+        cx.problem(
+            node.span.clone(),
+            format!("empty range \"{text}\": the lower bound is greater than the upper bound"),
+        );
         return None;
     }
     Some((low, high))
 }
 
-/// Both ends of a distribution that the simulator draws from at each use. It stays a range when a file is resolved;
-/// a choice of several spreads is drawn once per seed.
+/// The bounds of a uniform distribution that the simulator samples at each use. A spread remains a range when a file is
+/// resolved. From a choice of several spreads, one is picked per seed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Spread<T> {
     /// The smallest value.
@@ -144,17 +149,17 @@ pub struct Spread<T> {
 }
 
 impl<T: Scalar> Spread<T> {
-    /// Always the same value.
+    /// Creates a spread that always yields `value`.
     pub fn fixed(value: T) -> Spread<T> {
         Spread { low: value.clone(), high: value }
     }
 
-    /// Draws one value under `label`. A spread of one value draws nothing.
+    /// Samples one value under `label`. A spread with equal bounds consumes no random number.
     pub fn draw(&self, decisions: &mut Decisions, label: &str) -> T {
         if self.low == self.high { self.low.clone() } else { self.at(decisions.draw(label)) }
     }
 
-    /// The value that the drawn number selects.
+    /// Maps the random number `drawn` to a value of the spread.
     pub fn at(&self, drawn: u64) -> T {
         T::between(drawn, &self.low, &self.high)
     }
@@ -179,7 +184,7 @@ impl<T: Scalar> Scalar for Spread<T> {
     }
 }
 
-/// TOML for a text.
+/// Returns `text` as a quoted TOML string.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");
     for c in text.chars() {
@@ -218,19 +223,19 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
-/// A type that is never drawn when a file is resolved: selectors, lists of names.
+/// A type that involves no random choice when a file is resolved, such as a selector or a list of names.
 pub trait Plain: Clone + Debug + PartialEq + Sized {
-    /// The type in words.
+    /// A description of the type, for error messages and the reference.
     const KIND: &'static str;
-    /// What a file may hold, as JSON Schema.
+    /// Returns the JSON Schema of the accepted values.
     fn plain_schema() -> Value;
-    /// Reads the value.
+    /// Parses the value and reports errors to `cx`.
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Self>;
-    /// TOML for the value; `None` leaves the key out.
+    /// Returns the value as TOML, or `None` if the key should be omitted.
     fn toml_plain(&self) -> Option<String>;
 }
 
-/// Makes types that are never drawn usable as fields.
+/// Implements `Field` for types that implement `Plain`.
 macro_rules! plain_fields {
     ($($ty:ty),*) => { $(
         impl $crate::field::Field for $ty {
@@ -248,26 +253,26 @@ macro_rules! plain_fields {
 }
 pub(crate) use plain_fields;
 
-/// A closed set of words, one of which a key may have (or a choice of several).
+/// An enum of keywords. A key of this type has one of the keywords, or a choice of several.
 pub trait Word: Copy + Debug + PartialEq + 'static {
-    /// What the word names, for messages.
+    /// What the keywords denote, for error messages.
     const WHAT: &'static str;
-    /// All of them.
+    /// All keywords with their values.
     const ALL: &'static [(&'static str, Self)];
 
-    /// The word as files write it.
+    /// Returns the keyword as written in files.
     fn name(self) -> &'static str {
         Self::ALL.iter().find(|(_, word)| *word == self).expect("every word is listed").0
     }
 
-    /// Finds a word; the error names the nearest.
+    /// Looks up a keyword. The error suggests the closest valid one.
     fn find(text: &str) -> Result<Self, String> {
         let found = Self::ALL.iter().find(|(name, _)| *name == text);
         found.map(|(_, word)| *word).ok_or_else(|| unknown(Self::WHAT, text, Self::ALL.iter().map(|(name, _)| *name)))
     }
 }
 
-/// Declares an enum of words and makes it a field.
+/// Declares an enum of keywords and implements `Field` for it.
 macro_rules! words {
     ($(#[doc = $doc:literal])* pub enum $name:ident, $what:literal { $($(#[doc = $wdoc:literal])* $word:ident = $text:literal,)* }) => {
         $(#[doc = $doc])*
@@ -316,7 +321,7 @@ macro_rules! word_field {
 }
 pub(crate) use {word_field, words};
 
-/// A value, a range when the type has them, or a choice.
+/// Returns the schema of a `Setting`: a value, a choice or, if the type supports it, a range.
 pub(crate) fn setting_schema<T: Scalar>() -> Value {
     let mut forms = vec![T::single()];
     if T::END.is_some() {
@@ -326,7 +331,7 @@ pub(crate) fn setting_schema<T: Scalar>() -> Value {
     json!({ "anyOf": forms })
 }
 
-/// `LOW..HIGH`.
+/// Returns the schema of `LOW..HIGH`.
 fn range_schema<T: Scalar>() -> Value {
     let end = T::END.expect("the type has ranges");
     json!({ "type": "string", "pattern": format!(r"^\s*{end}\s*\.\.\s*{end}\s*$") })

@@ -1,15 +1,18 @@
-//! The scenario language: stories about a cluster as TOML files, read, checked, and resolved to single runs.
+//! The scenario language: parses and validates the TOML files that describe simulation tests, and resolves them to
+//! single runs.
 //!
-//! Promise: a file that `Scenario::parse` accepts can be resolved for every cell and seed without an error, and what
-//! it refuses it refuses with file, line, column and the nearest valid name. Resolving draws every range and choice
-//! from labelled decisions, so that a seed means the same in every cell; the printed result is a valid scenario of
-//! one run. Expressions are checked against a registry of probes and events and evaluated through the trait
-//! `Probes`, which the simulator implements.
+//! A file that `Scenario::parse` accepts can be resolved for every matrix cell and seed without an error. Errors in a
+//! rejected file give the file name, line, column and closest valid name. Resolving picks a value for every range and
+//! choice from labelled random decisions, so a seed yields the same values in every cell. A resolved run prints as a
+//! valid scenario of exactly that run. Expressions are checked against a registry of probes and events, and are
+//! evaluated through the `Probes` trait, which the simulator implements.
 //!
-//! The way of a file: text → `tree` → (`read`, `field`, `section`: types and keys) → `Scenario` → `resolve` →
-//! `Resolved` → the simulator, which asks `Monitor`s about each moment and `campaign` about all runs.
+//! `tree` parses the TOML text. `read`, `field` and `section` check its keys and types and produce a `Scenario`, and
+//! `resolve` turns that into a `Resolved` run. The simulator executes the run, uses a `Monitor` to check each
+//! expectation as the run proceeds, and uses `campaign` to evaluate expectations over all runs.
 //!
-//! Deliberately absent: a runtime, a clock, randomness, files. Whoever calls brings the text and the seed.
+//! The crate does not use an async runtime, a clock, a source of entropy or the file system. The caller supplies the
+//! text and the seed.
 
 pub mod campaign;
 pub mod client;

@@ -1,6 +1,6 @@
-//! `limits` in `[cluster]`: how much waits, how much goes at once, by the names that the server gives them.
+//! The `limits` key of `[cluster]`: overrides for the server's internal limits, such as queue lengths and batch sizes.
 //!
-//! The language knows neither the names nor what is legal: whoever runs a file says it ([`Limits::check`]).
+//! This crate does not know the names or the valid values of the limits. The caller passes them to [`Limits::check`].
 
 use crate::field::{Plain, Scalar, plain_fields};
 use crate::problem::{Problem, Source, unknown};
@@ -23,17 +23,17 @@ impl PartialEq for Limited {
     }
 }
 
-/// Limits with their values, in the order of the file; what is not named is as usual.
+/// The overridden limits in file order. All other limits keep their defaults.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Limits(Vec<Limited>);
 
 impl Limits {
-    /// Names and values.
+    /// Returns the names and values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|limit| (limit.name.as_str(), limit.value))
     }
 
-    /// Each with one limit less.
+    /// Returns every variant of this set that has exactly one limit removed.
     pub fn each_without_one(&self) -> Vec<Limits> {
         let without = |place| {
             let mut fewer = self.clone();
@@ -43,12 +43,12 @@ impl Limits {
         (0..self.0.len()).map(without).collect()
     }
 
-    /// A problem for each name that is not among `known`, and for each value below the least, which stands there too.
+    /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check(&self, source: &Source, known: &[(&str, u64)]) -> Vec<Problem> {
         let wrong = |limit: &Limited| match known.iter().find(|(name, _)| *name == limit.name) {
             None => Some(unknown("limit", &limit.name, known.iter().map(|(name, _)| *name))),
             Some((name, least)) if limit.value < *least => {
-                Some(format!("{name} = {} is less than a server can do with: {least}", limit.value))
+                Some(format!("{name} = {} is below the minimum of {least}", limit.value))
             }
             Some(_) => None,
         };
@@ -57,7 +57,7 @@ impl Limits {
 }
 
 impl Plain for Limits {
-    const KIND: &'static str = "a table of limits, such as { parked = 1 }: `cargo sim limits` names them";
+    const KIND: &'static str = "a table of limits such as { parked = 1 } (see `cargo sim limits`)";
     fn plain_schema() -> Value {
         json!({ "type": "object", "additionalProperties": u64::single() })
     }
@@ -95,7 +95,7 @@ mod tests {
         };
         assert_eq!(wrong("{ inbox = 1, parked = 0 }"), []);
         assert_eq!(wrong("{ inbux = 1 }"), [("unknown limit \"inbux\", did you mean \"inbox\"?".into(), 5)]);
-        assert_eq!(wrong("{ inbox = 0 }"), [("inbox = 0 is less than a server can do with: 1".into(), 5)]);
+        assert_eq!(wrong("{ inbox = 0 }"), [("inbox = 0 is below the minimum of 1".into(), 5)]);
         assert!(scenario("{ inbox = -1 }").is_err() && scenario("3").is_err());
     }
 }

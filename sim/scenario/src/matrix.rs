@@ -1,4 +1,4 @@
-//! The matrix: parameters, their values, and the cells they span.
+//! The `[matrix]` section: parameters, their values, and the cells that their combinations form.
 
 use crate::cluster::{self, Cluster, ClusterSpec};
 use crate::decision::Decisions;
@@ -13,20 +13,20 @@ use crate::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The most cells a matrix may have.
+/// The maximum number of cells in a matrix.
 pub const CELLS_MAX: usize = 1_000;
 
 /// One value of a parameter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ParamValue {
-    /// What expressions compare with.
+    /// The value as expressions see it.
     pub value: Value,
-    /// TOML that reads back as the value.
+    /// TOML that parses back to the value.
     pub literal: String,
 }
 
 impl ParamValue {
-    /// The value without quotes, as `link.VALUE` keys and tables show it.
+    /// Returns the value without quotes, as it appears in `link.VALUE` keys and in tables.
     pub fn plain(&self) -> String {
         match &self.value {
             Value::Text(text) => text.clone(),
@@ -35,16 +35,16 @@ impl ParamValue {
     }
 }
 
-/// One line of `[matrix]`. A parameter named like a key of `[cluster]` also sets that key.
+/// A matrix parameter. A parameter that has the name of a `[cluster]` key also sets that key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Param {
-    /// Its name.
+    /// The parameter's name.
     pub name: String,
-    /// Its values, in the order of the file.
+    /// The parameter's values in file order.
     pub values: Vec<ParamValue>,
 }
 
-/// One combination of values, parameters in the order of the file.
+/// One combination of parameter values, with the parameters in file order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Cell(pub Vec<(String, ParamValue)>);
 
@@ -61,7 +61,7 @@ impl Cell {
 }
 
 impl fmt::Display for Cell {
-    /// `pre_vote=true dir=deaf-leader`; empty without a matrix.
+    /// Formats the cell as in `pre_vote=true dir=deaf-leader`. The text is empty if there is no matrix.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (i, (name, value)) in self.0.iter().enumerate() {
             let space = if i == 0 { "" } else { " " };
@@ -71,7 +71,8 @@ impl fmt::Display for Cell {
     }
 }
 
-/// Every combination; the last parameter changes fastest. Without parameters there is one empty cell.
+/// Returns every combination of values, with the last parameter changing fastest. Without parameters, there is one
+/// empty cell.
 pub fn cells(params: &[Param]) -> Vec<Cell> {
     params.iter().fold(vec![Cell::default()], |cells, param| {
         let extend = |cell: &Cell, value: &ParamValue| {
@@ -83,7 +84,8 @@ pub fn cells(params: &[Param]) -> Vec<Cell> {
     })
 }
 
-/// What the section gives: parameters, and for those that set a key of `[cluster]` that key, once per value.
+/// The parsed section. For each parameter that sets a `[cluster]` key, `overlays` has one spec per value, with that key
+/// set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Matrix {
     pub params: Vec<Param>,
@@ -104,7 +106,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, cluster_node: &Node, base: &Clu
         {
             cx.problem(
                 entry.key_span.clone(),
-                format!("\"{name}\" cannot be a matrix parameter: use a name that expressions do not use already"),
+                format!("\"{name}\" cannot be a matrix parameter: use a name that expressions do not already use"),
             );
             complete = false;
             continue;
@@ -113,7 +115,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, cluster_node: &Node, base: &Clu
         if let Tree::Table(entries) = &cluster_node.tree
             && entries.iter().any(|entry| entry.key == name)
         {
-            cx.problem(entry.key_span.clone(), format!("{name} is set in [cluster] too: one of both must go"));
+            cx.problem(entry.key_span.clone(), format!("{name} is also set in [cluster]: remove one of the two"));
         }
         match read_param(cx, entry, is_setting.then_some(base)) {
             Some((param, overlays)) => {
@@ -142,7 +144,7 @@ fn read_param(cx: &mut Cx<'_>, entry: &Entry, setting_of: Option<&ClusterSpec>) 
     let mut overlays = Vec::new();
     for item in items {
         let value = match (&item.tree, setting_of) {
-            (Tree::List(_) | Tree::Table(_) | Tree::Other, _) => cx.wrong_type(item, "a plain value")?,
+            (Tree::List(_) | Tree::Table(_) | Tree::Other, _) => cx.wrong_type(item, "a string, number or boolean")?,
             (_, Some(base)) => {
                 let (value, overlay) = read_setting_value(cx, entry, item, base)?;
                 overlays.push(overlay);
@@ -160,14 +162,14 @@ fn read_param(cx: &mut Cx<'_>, entry: &Entry, setting_of: Option<&ClusterSpec>) 
             .first()
             .is_some_and(|first| std::mem::discriminant(&first.value) != std::mem::discriminant(&value.value))
         {
-            cx.problem(item.span.clone(), "the values of a matrix parameter are of one kind");
+            cx.problem(item.span.clone(), "all values of a matrix parameter must have the same type");
         }
         values.push(value);
     }
     Some((Param { name: entry.key.clone(), values }, overlays))
 }
 
-/// One value of a parameter that sets a key of `[cluster]`, read as that key.
+/// Parses one value of a parameter that sets a `[cluster]` key, using the type of that key.
 fn read_setting_value(
     cx: &mut Cx<'_>,
     entry: &Entry,
@@ -186,7 +188,7 @@ fn read_setting_value(
     let mut decisions = Decisions::new(0);
     let drawn = overlay.draw(&mut Dice { decisions: &mut decisions, cell: &cell }, "cluster");
     if decisions.drawn().next().is_some() {
-        cx.problem(item.span.clone(), "a value of the matrix is fixed, not a range");
+        cx.problem(item.span.clone(), "a matrix value must be fixed, not a range");
         return None;
     }
     let literal = drawn.literals().into_iter().find(|(key, _)| *key == entry.key).and_then(|(_, literal)| literal)?;

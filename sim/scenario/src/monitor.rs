@@ -1,7 +1,7 @@
-//! Expectations decided while a run goes on: a violation is found at the moment it happens.
+//! Monitors that check expectations during a run, so that a violation is detected when it occurs.
 //!
-//! The simulator calls `observe` whenever something may have changed (after each event, or at a fixed pace) and
-//! `finish` once at the end. A monitor that has found a violation stays silent afterwards.
+//! The simulator calls `observe` whenever the state may have changed (after each event, or at a fixed interval), and
+//! calls `finish` once at the end. A monitor reports at most one violation.
 
 mod tested;
 
@@ -13,14 +13,14 @@ use crate::time::Nanos;
 use std::collections::VecDeque;
 use std::fmt;
 
-/// An expectation that did not hold.
+/// A violation of an expectation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Violation {
-    /// The expectation.
+    /// The expectation's name.
     pub expect: String,
-    /// When it was found.
+    /// The time at which the violation was detected.
     pub at: Nanos,
-    /// What was seen.
+    /// A description of what was observed.
     pub message: String,
 }
 
@@ -30,26 +30,27 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What one run says about one expectation.
+/// The outcome of one expectation in one run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome {
-    /// It held.
+    /// The expectation held.
     Held,
-    /// Nothing was asked: the event that starts a `within` never came.
+    /// The event that starts a `within` expectation never occurred.
     Vacuous,
-    /// It held, but was never put to the test, or there was no time for it.
+    /// The expectation was not violated, but the run never exercised it or was cut short. The string gives the reason.
     Untested(String),
-    /// It did not hold.
+    /// The expectation was violated.
     Violated(Violation),
-    /// The run ended before it could be decided.
+    /// The run ended before the expectation could be decided.
     Undecided(String),
-    /// For `sometimes`: which of its conditions were seen.
+    /// For `sometimes`: whether each of its conditions was ever true.
     Seen(Vec<bool>),
-    /// For `ratio`: whether this run counts.
+    /// For `ratio`: whether the condition was true at the end of this run.
     Counts(bool),
 }
 
-/// More events than this that wait for their condition at once are merged: the oldest decides.
+/// The maximum number of events that can wait for their `within` condition at once. Later events are dropped, so the
+/// older ones decide the outcome.
 const WAITING_MAX: usize = 1_000;
 
 #[derive(Debug)]
@@ -62,19 +63,19 @@ enum State {
     Ratio(Expr),
 }
 
-/// One expectation of one run.
+/// Checks one expectation during one run.
 #[derive(Debug)]
 pub struct Monitor {
     id: String,
     state: State,
     memory: Memory,
-    /// Of `always`, `never` and `at_end`.
+    /// For `always`, `never` and `at_end`: tracks whether the run exercised the expectation.
     tested: Option<Tested>,
     violated: Option<Violation>,
 }
 
 impl Monitor {
-    /// A monitor for a resolved expectation.
+    /// Creates a monitor for a resolved expectation.
     pub fn new(expect: &Expect) -> Monitor {
         let state = match expect.kind.clone() {
             ExpectKind::Always(expr) => State::Always(expr),
@@ -99,12 +100,14 @@ impl Monitor {
         &self.id
     }
 
-    /// Looks at the present moment; says so once when the expectation is violated.
+    /// Checks the expectation at the current moment. Returns the violation when it is first detected, and `None`
+    /// afterwards.
     pub fn observe(&mut self, probes: &dyn Probes) -> Result<Option<Violation>, EvalError> {
         if self.violated.is_some() {
             return Ok(None);
         }
-        // What is judged at the end is looked at then, unless it speaks of the times of a state.
+        // An `at_end` condition is examined only at the end, unless it depends on the periods in which a state was
+        // true.
         let looks = if let State::AtEnd(expr) = &self.state { eval::follows_states(expr) } else { true };
         if let Some(tested) = self.tested.as_mut().filter(|_| looks) {
             tested.observe(probes)?;
@@ -134,7 +137,8 @@ impl Monitor {
                 }
                 None
             }
-            // When the states went on that they speak of is known only if somebody looked.
+            // The periods in which a state was true are recorded only if the expression is evaluated throughout the
+            // run.
             State::AtEnd(expr) | State::Ratio(expr) => {
                 if eval::follows_states(expr) {
                     eval::condition(expr, probes, &mut self.memory, None)?;
@@ -146,23 +150,23 @@ impl Monitor {
         Ok(self.violated.clone())
     }
 
-    /// Whether something has still to come true: a `within` that waits for its condition, or one whose time has not
-    /// begun.
+    /// Returns whether this is a `within` expectation that is still waiting for its first event or for its condition.
     pub fn waits(&self) -> bool {
         matches!(&self.state, State::Within { seen, waiting, .. } if *seen == 0 || !waiting.is_empty())
     }
 
-    /// Whether something must come true in time.
+    /// Returns whether this is a `within` expectation.
     pub fn has_deadline(&self) -> bool {
         matches!(self.state, State::Within { .. })
     }
 
-    /// Whether only the end of a run can tell: of one that ended early it says nothing.
+    /// Returns whether the expectation is decided only at the end of a run, so that a run that ends early says nothing
+    /// about it.
     pub fn needs_the_end(&self) -> bool {
         matches!(self.state, State::AtEnd(_) | State::Ratio(_))
     }
 
-    /// Looks at the last moment and decides.
+    /// Checks the expectation at the last moment of the run and returns its outcome.
     pub fn finish(&mut self, probes: &dyn Probes) -> Result<Outcome, EvalError> {
         self.observe(probes)?;
         if let Some(violation) = &self.violated {
@@ -200,8 +204,8 @@ impl Monitor {
     }
 }
 
-/// Drops the events whose condition has come true; returns one that waits for too long. The condition sees the time
-/// since its event, and must be true at one moment not later than the deadline.
+/// Removes the waiting events whose condition has become true, and returns the time of one whose deadline has passed.
+/// The condition is evaluated over the time since its event, and must be true at some moment up to the deadline.
 fn overdue(
     probes: &dyn Probes,
     memory: &mut Memory,
@@ -226,7 +230,8 @@ fn overdue(
     Ok(None)
 }
 
-/// Whether the condition is about a stretch of time only, so that it can be decided after its deadline.
+/// Returns whether the condition uses only events and aggregates over time, so that it can still be decided after its
+/// deadline.
 fn only_past(expr: &Expr) -> bool {
     let mut past = true;
     expr.walk(&mut |part| {
@@ -237,7 +242,7 @@ fn only_past(expr: &Expr) -> bool {
     past
 }
 
-/// Why a condition has this value: the part that decides, and the values compared.
+/// Explains why a condition has this value, by naming the deciding subexpression and the compared value.
 fn explain(expr: &Expr, value: bool, probes: &dyn Probes) -> String {
     let truth = |expr: &Expr| eval::condition(expr, probes, &mut Memory::default(), None).ok().flatten();
     let splits = match &expr.node {
@@ -258,7 +263,7 @@ fn explain(expr: &Expr, value: bool, probes: &dyn Probes) -> String {
     format!("`{expr}` is {value}")
 }
 
-/// The trigger `when`: a condition or an event, and which time of it counts.
+/// Evaluates a step's `when` trigger, which fires on the n-th occurrence of a condition or an event.
 #[derive(Debug)]
 pub struct Watch {
     condition: Expr,
@@ -268,13 +273,14 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits for the n-th time, from 1.
+    /// Creates a trigger for the n-th occurrence, counted from 1.
     pub fn new(condition: &Expr, nth: u64) -> Watch {
-        assert!(nth > 0, "times are counted from 1");
+        assert!(nth > 0, "nth is counted from 1");
         Watch { condition: condition.clone(), left: nth, was: false, memory: Memory::default() }
     }
 
-    /// Looks at the present moment; true exactly once. Events are counted; a state counts when it becomes true.
+    /// Checks the trigger at the current moment, and returns true at most once. An event counts each time it occurs,
+    /// and a condition counts each time it changes from false to true.
     pub fn observe(&mut self, probes: &dyn Probes) -> Result<bool, EvalError> {
         if self.left == 0 {
             return Ok(false);

@@ -1,23 +1,23 @@
-//! What is wrong with a file, said so that the reader can mend it: file, line, column, message, the line itself with
-//! a mark under the offending part, and the nearest name that would have been right.
+//! Validation errors. Each error shows the file, line, column and message, followed by the source line with the
+//! offending part underlined. Errors about unknown names suggest the closest valid name.
 
 use std::fmt;
 use std::ops::Range;
 
-/// One reason why a scenario file is not accepted.
+/// One validation error in a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// The file, as it was named by the caller.
+    /// The file name that the caller supplied.
     pub file: String,
-    /// Line, from 1.
+    /// The line number, starting at 1.
     pub line: usize,
-    /// Column in characters, from 1.
+    /// The column in characters, starting at 1.
     pub column: usize,
-    /// What is wrong, in one sentence.
+    /// The error message.
     pub message: String,
     /// The text of the line.
     pub source_line: String,
-    /// How many characters to mark, at least 1.
+    /// The number of characters to underline, at least 1.
     pub width: usize,
 }
 
@@ -31,17 +31,17 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A file's text and name, to turn byte positions into lines and columns.
+/// A file's name and text, used to convert byte offsets to lines and columns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Source {
     /// The name used in messages.
     pub file: String,
-    /// The whole text.
+    /// The file's contents.
     pub text: String,
 }
 
 impl Source {
-    /// The problem `message` at the bytes `span`.
+    /// Creates an error with `message` for the byte range `span`.
     pub fn problem(&self, span: Range<usize>, message: impl Into<String>) -> Problem {
         let start = floor_boundary(&self.text, span.start);
         let line_start = self.text[..start].rfind('\n').map_or(0, |at| at + 1);
@@ -57,7 +57,7 @@ impl Source {
         }
     }
 
-    /// The line, from 1, of a byte position.
+    /// Returns the line number of a byte offset, starting at 1.
     pub fn line_of(&self, at: usize) -> usize {
         self.text[..floor_boundary(&self.text, at)].matches('\n').count() + 1
     }
@@ -71,15 +71,16 @@ fn floor_boundary(text: &str, at: usize) -> usize {
     at
 }
 
-/// At most this many valid names are listed when none is near.
+/// The maximum number of valid names that an error lists when none of them is close.
 const LISTED_NAMES_MAX: usize = 30;
 
-/// `unknown verb "restrat", did you mean "restart"?`, or the list of valid names when none is near.
+/// Returns a message such as `unknown action "restrat", did you mean "restart"?`. If no valid name is close, the
+/// message lists the valid names instead, unless there are too many.
 pub fn unknown<'a>(what: &str, name: &str, valid: impl IntoIterator<Item = &'a str>) -> String {
     let valid: Vec<&str> = valid.into_iter().collect();
     match nearest(name, valid.iter().copied()) {
         Some(near) => format!("unknown {what} \"{name}\", did you mean \"{near}\"?"),
-        None if valid.is_empty() => format!("unknown {what} \"{name}\": there is none in this file"),
+        None if valid.is_empty() => format!("unknown {what} \"{name}\": there are none to choose from"),
         None if valid.len() <= LISTED_NAMES_MAX => {
             format!("unknown {what} \"{name}\", expected one of: {}", valid.join(", "))
         }
@@ -87,10 +88,10 @@ pub fn unknown<'a>(what: &str, name: &str, valid: impl IntoIterator<Item = &'a s
     }
 }
 
-/// The valid name with the smallest edit distance, when it is near enough to be a slip.
+/// Returns the valid name with the smallest edit distance, if it is close enough for `name` to be a typo of it.
 pub fn nearest<'a>(name: &str, valid: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let limit = match name.chars().count() {
-        // One number is not a slip for another.
+        // A number is never treated as a typo of another number.
         _ if !name.contains(char::is_alphabetic) => 0,
         0..=1 => 0,
         2..=4 => 1,
@@ -105,7 +106,7 @@ pub fn nearest<'a>(name: &str, valid: impl IntoIterator<Item = &'a str>) -> Opti
         .map(|(_, candidate)| candidate)
 }
 
-/// Insertions, deletions, replacements and swaps of neighbours; upper and lower case count as equal.
+/// Returns the case-insensitive edit distance, which counts insertions, deletions, substitutions and transpositions.
 fn distance(a: &str, b: &str) -> usize {
     let a: Vec<char> = a.to_lowercase().chars().collect();
     let b: Vec<char> = b.to_lowercase().chars().collect();

@@ -1,7 +1,8 @@
-//! Reading tables: every key is asked for by name, and what was never asked for is a problem.
+//! Helpers for parsing TOML tables. The parser requests each key by name, and any key that it never requests is
+//! reported as unknown.
 //!
-//! `Cx` collects the problems of a whole file, so that one run of `lint` shows them all, and knows the names that
-//! the file itself defines (clients, steps, bound selectors, matrix parameters).
+//! `Cx` collects the errors of the entire file, so that one run of `lint` shows all of them. It also holds the names
+//! that the file defines: clients, steps, bound selectors and matrix parameters.
 
 use crate::matrix::Param;
 use crate::problem::{Problem, Source, unknown};
@@ -14,7 +15,7 @@ use std::ops::Range;
 /// The names a file defines.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
-    /// The smallest cluster size that a seed may draw: a selector such as `n3` must exist in all of them.
+    /// The smallest cluster size of any run. A selector such as `n3` must be valid at that size.
     pub nodes: u64,
     pub clients: Vec<String>,
     pub steps: Vec<String>,
@@ -25,12 +26,12 @@ pub struct Names {
     pub constants: BTreeMap<String, Value>,
 }
 
-/// The file being read, its problems so far, and its names.
+/// The parsing context: the file, the errors found so far, and the names that the file defines.
 pub struct Cx<'s> {
     pub source: &'s Source,
     pub problems: Vec<Problem>,
     pub names: Names,
-    /// Points in the code that were mentioned, and where.
+    /// The failpoints that the file refers to, with their positions.
     pub points: Vec<(String, Range<usize>)>,
 }
 
@@ -39,7 +40,7 @@ impl Cx<'_> {
         self.problems.push(self.source.problem(span, message));
     }
 
-    /// Reports that `node` is not `expected`. Always `None`, for use as a result.
+    /// Reports that `node` is not of the `expected` type. Always returns `None`, so that callers can return the result.
     pub fn wrong_type<T>(&mut self, node: &Node, expected: &str) -> Option<T> {
         self.problem(node.span.clone(), format!("expected {expected}, found {}", node.found()));
         None
@@ -52,7 +53,7 @@ impl Cx<'_> {
         }
     }
 
-    /// A list of texts, or one text.
+    /// Parses a list of strings or a single string.
     pub fn texts<'n>(&mut self, node: &'n Node, expected: &str) -> Option<Vec<(&'n str, &'n Node)>> {
         match &node.tree {
             Tree::List(items) => items.iter().map(|item| Some((self.text(item, expected)?, item))).collect(),
@@ -60,13 +61,13 @@ impl Cx<'_> {
         }
     }
 
-    /// Where in the file the text of `node` begins, when the text stands there unescaped.
+    /// Returns the file offset at which the string of `node` starts, if the string is written without escapes.
     pub fn text_start(&self, node: &Node) -> Option<usize> {
         let Tree::Text(text) = &node.tree else { return None };
         Some(node.span.start + self.source.text.get(node.span.clone())?.find(text.as_str())?)
     }
 
-    /// A name that expressions can mention: letters, digits and `_`.
+    /// Parses an identifier that expressions can refer to: a letter followed by letters, digits and `_`.
     pub fn ident(&mut self, node: &Node, what: &str) -> Option<String> {
         let text = self.text(node, what)?;
         if is_ident(text) {
@@ -85,7 +86,7 @@ pub fn is_ident(text: &str) -> bool {
         && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// One table being read.
+/// Reads one table and tracks which keys have been requested.
 pub struct Reader<'n> {
     entries: &'n [Entry],
     what: String,
@@ -94,7 +95,7 @@ pub struct Reader<'n> {
 }
 
 impl<'n> Reader<'n> {
-    /// Begins to read `node` as the table `what`.
+    /// Starts reading `node`. `what` names the table in error messages.
     pub fn new(cx: &mut Cx<'_>, node: &'n Node, what: impl Into<String>) -> Option<Reader<'n>> {
         let what = what.into();
         match &node.tree {
@@ -103,22 +104,22 @@ impl<'n> Reader<'n> {
         }
     }
 
-    /// What this table is, for messages.
+    /// Returns the table's name for error messages.
     pub fn what(&self) -> &str {
         &self.what
     }
 
-    /// Says more exactly what this table is, once that is known.
+    /// Replaces the table's name in error messages with a more specific one.
     pub fn rename(&mut self, what: impl Into<String>) {
         self.what = what.into();
     }
 
-    /// The table's place: for a section its header.
+    /// Returns the table's position. For a section, this is the position of its header.
     pub fn span(&self) -> Range<usize> {
         self.span.clone()
     }
 
-    /// The value of `key`, which is from now on a known key.
+    /// Returns the value of `key` and records the key as known.
     pub fn get(&mut self, key: &str) -> Option<&'n Node> {
         self.entry(key).map(|entry| &entry.value)
     }
@@ -130,7 +131,7 @@ impl<'n> Reader<'n> {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
-    /// Like `get`, but the key must be there.
+    /// Like `get`, but reports an error if the key is missing.
     pub fn need(&mut self, cx: &mut Cx<'_>, key: &str) -> Option<&'n Node> {
         let node = self.get(key);
         if node.is_none() {
@@ -139,14 +140,14 @@ impl<'n> Reader<'n> {
         node
     }
 
-    /// All entries that nobody asked for so far.
+    /// Returns all entries that have not been requested yet, and records their keys as known.
     pub fn rest(&mut self) -> Vec<&'n Entry> {
         let rest: Vec<&Entry> = self.entries.iter().filter(|entry| !self.asked.contains(&entry.key)).collect();
         self.asked.extend(rest.iter().map(|entry| entry.key.clone()));
         rest
     }
 
-    /// Reports every key that nobody asked for.
+    /// Reports every key that was never requested as unknown.
     pub fn finish(self, cx: &mut Cx<'_>) {
         for entry in self.entries {
             if !self.asked.contains(&entry.key) {

@@ -1,4 +1,4 @@
-//! The reference of the language, generated from what the code accepts.
+//! Generates the reference of the scenario language (`REFERENCE.md`) from the definitions that the parser uses.
 
 use crate::client::ClientKnobs;
 use crate::cluster::{Clock, Cluster, Disk, Net};
@@ -9,37 +9,94 @@ use crate::swarm::Swarm;
 use crate::verb;
 use std::fmt::Write;
 
-/// What no table says.
-const HEAD: &str = "# The scenario language
+/// The introduction, which covers the parts of the language that have no generated table.
+const HEAD: &str = "# Scenario language reference
 
-Generated from the code; do not edit. One TOML file per story.
+This file is generated from the code; do not edit it. For an introduction with examples, see
+[Deterministic simulation testing](../../docs/testing/scenarios.md).
 
-- It begins with `scn = 1`, `name`, `about`, and may `opt_out` of default expectations. Sections: `[cluster]`, `[matrix]`
-  (parameters with lists of values; the cells are all combinations; a parameter named like a key of `[cluster]` sets it),
-  `[seeds]` (`count`, `first`), `[run]` (`for`, `settle`), `[swarm]`, and any number of `[[client]]`, `[[step]]`, `[[expect]]`.
-- A value may be given as a range `\"1ms..20ms\"` (both ends included) or as a choice `[a, b]`, drawn once per seed, the
-  same in every cell. Where the tables say \"drawn for each …\", a range is drawn from again and again while the run
-  goes on, and a choice of ranges is drawn once per seed.
-- `settle` ends a run early: so long after `quiesce`, once every expectation that waits for something has seen it.
-- A step has an optional `id` and `only`, one trigger (`at`; `after` an event, a verb or a step, with `delay`; `when` a
-  condition or event, with `nth` and `delay`), `do` with the keys of its verb, and may `repeat = { every, times }`.
-- An expect has an `id`, an optional `only`, and one kind: `always`, `never`, `within` + `after` + `that`, `at_end`,
-  `sometimes` (+ `sometimes_too`), `ratio` + `at_least` | `at_most` | `between`, or `across` + `where` + `compare`. An
-  expect named like a default expectation replaces it.
-- Selectors: `n1`, `leader`, `follower`, `followers`, `others`, `all`, `any`, `random(2)`, `random(follower)`,
-  `minority`, `self`, names given by `bind`, and several of them: `n1, n2`. Links: `a -> b`, `a -/- b`; `link.by` names a
-  parameter, with one `link.VALUE` for each of its values.
-- Expressions, weakest first: `unless` `while` `during`; `||`; `&&`; comparisons, `in [..]`, `subset`; `+ -`; `* /`;
-  `!` and minus; `in 10s..60s` (a window), `from EVENT`, `on SELECTOR`. Parameters and plain settings of the cluster
-  are names. In a comparison between cells, functions name the cells: `p50(true: time_to(leader) from restart)`.
-- `while` and `during` limit a claim to the time in which a state holds or a step goes on: `log_match while cut1`,
-  `max_unavail(w) < 1s during cut1`, `fault.kill during roll`. A `mark` with `for` names any other stretch of time. A fault
-  without `for` goes on until `quiesce`.
-- A claim that no run put to the test is told as such: its moment never came, its step hit nobody, or what it limits never
-  came to a tenth of the limit. With `--strict` that is a failure.
+## File structure
+
+A scenario is one TOML file. It starts with `scn = 1` (the language version), `name` and an optional `about`. The
+optional `opt_out` lists the default expectations to disable. The sections are:
+
+| Section | Contents |
+|---|---|
+| `[cluster]` | The members' configuration and their simulated network, disks and clocks |
+| `[matrix]` | Parameters, each with a list of values. Every combination of values is a *cell* |
+| `[seeds]` | The number of seeds to run in each cell (`count`) and the first seed (`first`) |
+| `[run]` | The duration of a run (`for`) and an optional early end (`settle`) |
+| `[swarm]` | Random faults to inject in addition to the steps |
+| `[[client]]` | Any number of client groups, each with an `id` and a workload |
+| `[[step]]` | Any number of faults and operations, each with a trigger |
+| `[[expect]]` | Any number of expectations |
+
+A matrix parameter that has the name of a `[cluster]` key also sets that key. With `settle`, a run ends that long after
+`quiesce`, once no expectation is still waiting for its condition.
+
+## Random values
+
+A value can be a range such as `\"1ms..20ms\"`, which includes both ends, or a choice such as `[a, b]`. The simulator
+picks one value per seed and uses it in every cell. If a key's description says \"sampled for each …\", a range is
+instead sampled repeatedly during the run, and a choice of ranges picks one range per seed.
+
+## Steps
+
+A step has one trigger, and an action in `do` with that action's keys. The triggers are:
+
+- `at`: a simulated time.
+- `after`: an event, an action or a step ID, with an optional `delay`.
+- `when`: a condition or an event, with an optional `nth` and `delay`.
+
+A step can also have an `id`, a `repeat = { every, times }`, and an `only` condition that restricts it to some cells. A
+fault without `for` lasts until `quiesce`.
+
+## Selectors and links
+
+A selector chooses members: `n1`, `leader`, `follower`, `followers`, `others`, `all`, `any`, `random(2)`,
+`random(follower)`, `minority`, `self`, a name defined by `bind`, or a list of selectors such as `n1, n2`.
+
+A link is `a -> b` for one direction or `a -/- b` for both directions, where `a` and `b` are selectors. To vary a link
+by cell, set `link.by` to a matrix parameter and add one `link.VALUE` key for each value of that parameter.
+
+## Expectations
+
+An expectation has an `id`, an optional `only` condition, and exactly one of these kinds:
+
+- `always`, `never` or `at_end`.
+- `within`, with `after` and `that`.
+- `sometimes`, with an optional `sometimes_too`.
+- `ratio`, with one of `at_least`, `at_most` and `between`.
+- `across`, with `compare` and an optional `where`.
+
+An expectation that has the name of a default expectation replaces it.
+
+An expectation is reported as `NEVER TESTED` if it passed vacuously in every run: its condition never applied, its step
+affected no member, or the value that it bounds never reached a tenth of the bound. `--strict` makes this a failure.
+
+## Expressions
+
+The operators, from lowest to highest precedence, are:
+
+1. `unless`, `while`, `during`
+2. `||`
+3. `&&`
+4. Comparisons, `in [..]`, `subset`
+5. `+`, `-`
+6. `*`, `/`
+7. `!`, unary minus
+8. `in 10s..60s` (a time window), `from EVENT`, `on SELECTOR`
+
+Expressions can refer by name to matrix parameters and to basic cluster settings, such as `nodes` and `tick`. In a
+comparison between cells, a label in each function selects the cells by their value of the `across` parameter, as in
+`p50(true: time_to(leader) from restart)`.
+
+`while` and `during` restrict a condition to the time in which another condition is true or a step is in progress:
+`log_match while cut1`, `max_unavail(w) < 1s during cut1`, `fault.kill during roll`. To define any other period, use a
+`mark` step with `for`.
 ";
 
-/// All sections, verbs, probes, events, functions and default expectations as Markdown.
+/// Returns the reference as Markdown: all sections, actions, probes, events, functions and default expectations.
 pub fn markdown() -> String {
     let mut out = HEAD.to_owned();
     let sections = [
@@ -57,14 +114,14 @@ pub fn markdown() -> String {
             put(&mut out, &format!("\n### Operations\n\n{}", crate::ops::GRAMMAR));
         }
     }
-    put(&mut out, "\n## Verbs");
+    put(&mut out, "\n## Step actions");
     for verb in verb::docs() {
         put(&mut out, &format!("\n### `{}`\n\n{}", verb.verb, verb.doc));
         if !verb.keys.is_empty() {
             key_table(&mut out, &verb.keys);
         }
     }
-    put(&mut out, "\n## Probes\n\n| Probe | Gives | Meaning |\n|---|---|---|");
+    put(&mut out, "\n## Probes\n\n| Probe | Result | Meaning |\n|---|---|---|");
     for probe in PROBES {
         let args: Vec<&str> = probe.args.iter().map(argument).collect();
         let args = if args.is_empty() { String::new() } else { format!("({})", args.join(", ")) };
@@ -87,7 +144,13 @@ pub fn markdown() -> String {
     }
     let inside: Vec<String> =
         DEFAULTS.iter().filter(|default| default.inside).map(|default| format!("`{}`", default.name)).collect();
-    put(&mut out, &format!("| `{WHITE_BOX}` | | all that look inside members: {} |", inside.join(", ")));
+    put(
+        &mut out,
+        &format!(
+            "| `{WHITE_BOX}` | | In `opt_out`, disables all checks that inspect the members' internal state: {}. |",
+            inside.join(", ")
+        ),
+    );
     out
 }
 
@@ -103,7 +166,7 @@ fn key_table(out: &mut String, keys: &[KeyDoc]) {
     put(out, "\n| Key | Value | Default | Meaning |\n|---|---|---|---|");
     for key in keys {
         let default = match (key.needed, key.default.as_str()) {
-            (true, _) => "*needed*".to_owned(),
+            (true, _) => "*required*".to_owned(),
             (false, "") => String::new(),
             (false, default) => format!("`{default}`"),
         };
@@ -112,5 +175,5 @@ fn key_table(out: &mut String, keys: &[KeyDoc]) {
 }
 
 fn put(out: &mut String, text: &str) {
-    writeln!(out, "{text}").expect("a string takes everything");
+    writeln!(out, "{text}").expect("writing to a String cannot fail");
 }

@@ -1,85 +1,86 @@
-//! Every name an expression may use: probes, events, functions. An unknown name is a load error with the nearest one.
+//! The registry of the probes, events and functions that expressions can use. An unknown name is a load error, which
+//! suggests the closest valid name.
 //!
-//! A *probe* has a value at a moment. An *event* happens at moments; where a yes or no is wanted it means "it has
-//! happened" (in the window, when one is given). Some names are both: `leader` is a member now, and the event that
-//! one was elected. A probe of members or clients without arguments is the list of all of them: `all(release ==
-//! '3.5')`.
+//! A *probe* has a value at each moment. An *event* occurs at particular moments. Used as a condition, an event is true
+//! once it has occurred (within the window, if there is one). Some names are both: the probe `leader` is the current
+//! leader, and the event `leader` is the election of one. A probe of members or clients that has no arguments returns a
+//! list with a value for each of them, as in `all(release == '3.5')`.
 
-/// What a value is.
+/// The type of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// True or false.
     Bool,
     /// A number.
     Number,
-    /// A length of time.
+    /// A duration.
     Duration,
-    /// A text.
+    /// A string.
     Text,
 }
 
 impl Kind {
-    /// The kind in words.
+    /// Returns the type's name for error messages and the reference.
     pub fn words(self) -> &'static str {
         match self {
             Kind::Bool => "true or false",
             Kind::Number => "a number",
             Kind::Duration => "a duration",
-            Kind::Text => "a text",
+            Kind::Text => "a string",
         }
     }
 }
 
-/// What an argument of a probe is.
+/// The type of a probe's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArgKind {
-    /// Members, by selector. Left out: all.
+    /// A member selector. The default is all members.
     Nodes,
-    /// Clients, by id, or `all`. Left out: all.
+    /// The ID of a client group, or `all`, which is the default.
     Clients,
-    /// One of these words; may be left out.
+    /// One of these keywords. The argument is optional.
     Word(&'static [&'static str]),
-    /// One of these words, which must be given.
+    /// One of these keywords. The argument is required.
     NeededWord(&'static [&'static str]),
 }
 
-/// A probe.
+/// The definition of a probe.
 #[derive(Clone, Copy, Debug)]
 pub struct ProbeDoc {
-    /// Its name.
+    /// The name used in expressions.
     pub name: &'static str,
-    /// Its arguments in order.
+    /// The positional arguments.
     pub args: &'static [ArgKind],
-    /// Properties that can be asked for by name: `leader(release: '3.6')`.
+    /// The properties that can be tested by name, as in `leader(release: '3.6')`.
     pub tests: &'static [(&'static str, Kind)],
-    /// What it answers, for one member or client.
+    /// The type of the result for one member or client group.
     pub kind: Kind,
-    /// The texts that it may answer; empty when there are others.
+    /// The strings that the probe can return. Empty if they are not a fixed set.
     pub values: &'static [&'static str],
-    /// Whether it sums up a stretch of time, so that `in A..B` limits it.
+    /// Whether the probe aggregates over time, so that `in A..B` can restrict it to a window.
     pub windowed: bool,
-    /// One line.
+    /// A one-line description for the reference.
     pub doc: &'static str,
 }
 
-/// An event.
+/// The definition of an event.
 #[derive(Clone, Copy, Debug)]
 pub struct EventDoc {
-    /// Its name.
+    /// The name used in expressions.
     pub name: &'static str,
-    /// Whether it happens at a member: `step_down(leader)`, `fp(point) on n2`.
+    /// Whether the event occurs on a particular member, as in `step_down(leader)` or `fp(point) on n2`.
     pub at_node: bool,
-    /// The property a bare argument means: `swapped(1)` is `swapped(n: 1)`.
+    /// The property that an unnamed argument tests: `swapped(1)` means `swapped(n: 1)`.
     pub positional: Option<(&'static str, Kind)>,
-    /// Properties that can be asked for by name.
+    /// The properties that can be tested by name.
     pub tests: &'static [(&'static str, Kind)],
-    /// The event it is another name for.
+    /// The event for which this name is an alias.
     pub alias_of: Option<&'static str>,
-    /// Whether it belongs to a step: `down.swapped(1)`.
+    /// Whether the event belongs to a step, as in `down.swapped(1)`.
     pub of_step: bool,
-    /// Whether it takes its time, so that others happen meanwhile.
+    /// Whether the event has a duration, so that it can follow `during` or `while`.
     pub lasts: bool,
-    /// One line.
+    /// A one-line description for the reference.
     pub doc: &'static str,
 }
 
@@ -100,29 +101,33 @@ pub enum Function {
     P50,
     /// The 99th percentile.
     P99,
-    /// The total.
+    /// The sum.
     Sum,
-    /// Never smaller than at the moment before.
+    /// True unless the value has decreased since the previous observation.
     Monotone,
-    /// How often an event happened, or how many elements are true.
+    /// The number of occurrences of an event, or the number of true elements.
     Count,
-    /// From the first `from` event (or the start) to the first event after it.
+    /// The time from the first `from` event (or the start of the run) to the next matching event.
     TimeTo,
 }
 
-/// The functions with their names and one line each.
+/// All functions, with their names and one-line descriptions.
 pub const FUNCTIONS: &[(&str, Function, &str)] = &[
-    ("all", Function::All, "true for every element of a list"),
-    ("any", Function::Any, "true for at least one element of a list"),
-    ("min", Function::Min, "the smallest element of a list, or value of the runs of a cell"),
-    ("max", Function::Max, "the largest element of a list, or value of the runs of a cell"),
-    ("mean", Function::Mean, "the average of a list, or over the runs of a cell"),
-    ("p50", Function::P50, "the median of a list, or over the runs of a cell"),
-    ("p99", Function::P99, "the 99th percentile of a list, or over the runs of a cell"),
-    ("sum", Function::Sum, "the total of a list, or over the runs of a cell"),
-    ("monotone", Function::Monotone, "never smaller than at the moment before"),
-    ("count", Function::Count, "how often an event happened, or how many elements of a list are true"),
-    ("time_to", Function::TimeTo, "time from the first `from` event (else the start) to the first such event after it"),
+    ("all", Function::All, "Whether every element of a list is true."),
+    ("any", Function::Any, "Whether at least one element of a list is true."),
+    ("min", Function::Min, "The minimum of a list, or over the runs of a cell."),
+    ("max", Function::Max, "The maximum of a list, or over the runs of a cell."),
+    ("mean", Function::Mean, "The mean of a list, or over the runs of a cell."),
+    ("p50", Function::P50, "The median of a list, or over the runs of a cell."),
+    ("p99", Function::P99, "The 99th percentile of a list, or over the runs of a cell."),
+    ("sum", Function::Sum, "The sum of a list, or over the runs of a cell."),
+    ("monotone", Function::Monotone, "True unless the value has decreased since it was last evaluated."),
+    ("count", Function::Count, "The number of occurrences of an event, or of true elements in a list."),
+    (
+        "time_to",
+        Function::TimeTo,
+        "The time from the first `from` event (by default, the start of the run) to the next matching event.",
+    ),
 ];
 
 const fn probe(
@@ -141,7 +146,8 @@ const PERCENTILES: &[&str] = &["p50", "p90", "p99", "max"];
 const ROLES: &[&str] = &["leader", "follower", "candidate", "pre_candidate", "learner"];
 const BRANCHES: &[&str] = &["then", "else"];
 const RELEASES: &[&str] = &["3.5", "3.6", "3.7"];
-/// The last two are told as `unavailable`, and were never refused.
+/// The error kinds that `errors` can be compared with. The probe reports the last two as `unavailable`; they are listed
+/// so that files that use them remain valid.
 const ERRORS: &[&str] = &[
     "timeout",
     "unavailable",
@@ -160,59 +166,73 @@ const ERRORS: &[&str] = &[
 pub const PROBES: &[ProbeDoc] = &[
     ProbeDoc {
         tests: &[("release", Kind::Text)],
-        ..probe("leader", &[], Kind::Text, false, "the leader of the highest term, such as 'n2'; none counts as false")
+        ..probe(
+            "leader",
+            &[],
+            Kind::Text,
+            false,
+            "The leader of the highest term, such as 'n2'. As a condition, it is false if there is no leader.",
+        )
     },
     probe(
         "who",
         NODE,
         Kind::Text,
         false,
-        "a member's own name, such as 'n2'; a name given by `bind` alone means the same",
+        "A member's name, such as 'n2'. A name from `bind`, used on its own, has the same value.",
     ),
-    probe("term", NODE, Kind::Number, false, "the term a member is in"),
-    ProbeDoc { values: ROLES, ..probe("role", NODE, Kind::Text, false, "what a member is") },
-    probe("commit", NODE, Kind::Number, false, "the commit index of a member"),
-    probe("applied", NODE, Kind::Number, false, "the applied index of a member"),
-    probe("revision", NODE, Kind::Number, false, "the store revision of a member"),
-    ProbeDoc { values: RELEASES, ..probe("release", NODE, Kind::Text, false, "the release level a member runs at") },
+    probe("term", NODE, Kind::Number, false, "A member's current Raft term."),
+    ProbeDoc { values: ROLES, ..probe("role", NODE, Kind::Text, false, "A member's Raft role.") },
+    probe("commit", NODE, Kind::Number, false, "A member's commit index."),
+    probe("applied", NODE, Kind::Number, false, "A member's applied index."),
+    probe("revision", NODE, Kind::Number, false, "A member's store revision."),
     ProbeDoc {
         values: RELEASES,
-        ..probe("storage_version", NODE, Kind::Text, false, "the version of the stored schema of a member")
+        ..probe("release", NODE, Kind::Text, false, "The etcd release that a member behaves as.")
     },
     ProbeDoc {
         values: RELEASES,
-        ..probe("cluster_version", &[], Kind::Text, false, "the version the cluster agreed on")
+        ..probe("storage_version", NODE, Kind::Text, false, "A member's storage schema version.")
     },
-    probe("downgrade.enabled", &[], Kind::Bool, false, "whether a downgrade is under way"),
+    ProbeDoc { values: RELEASES, ..probe("cluster_version", &[], Kind::Text, false, "The cluster version.") },
+    probe("downgrade.enabled", &[], Kind::Bool, false, "Whether a downgrade is in progress."),
     probe(
         "progress",
         CLIENT,
         Kind::Bool,
         true,
-        "whether a client had an operation acknowledged (since the trigger, in a `that`)",
+        "Whether an operation of a client has succeeded. In a `that` condition, only operations since the `after` \
+         event count.",
     ),
     probe(
         "served",
         CLIENT,
         Kind::Bool,
         true,
-        "whether a client had a write and a linearizable read acknowledged, of those it asks for (since the trigger, in a `that`)",
+        "Whether both a write and a linearizable read of a client have succeeded, if its workload includes them. In \
+         a `that` condition, only operations since the `after` event count.",
     ),
-    probe("stall", CLIENT, Kind::Duration, true, "the longest time so far without an acknowledged operation"),
+    probe("stall", CLIENT, Kind::Duration, true, "The longest time so far without a successful operation."),
     probe(
         "watch_stall",
         CLIENT,
         Kind::Duration,
         false,
-        "the longest time so far that a stream of watches, resumed or not, was without events",
+        "The longest time so far that a watch stream received no events, whether or not it was resumed.",
     ),
-    probe("max_unavail", CLIENT, Kind::Duration, true, "the longest gap between two acknowledged operations"),
+    probe(
+        "max_unavail",
+        CLIENT,
+        Kind::Duration,
+        true,
+        "The longest time without a successful operation (the same as `stall`).",
+    ),
     probe(
         "latency",
         &[ArgKind::Clients, ArgKind::NeededWord(PERCENTILES)],
         Kind::Duration,
         true,
-        "a percentile of the latency of acknowledged operations",
+        "A latency percentile of successful operations: `p50`, `p90`, `p99` or `max`.",
     ),
     ProbeDoc {
         values: ERRORS,
@@ -221,113 +241,150 @@ pub const PROBES: &[ProbeDoc] = &[
             CLIENT,
             Kind::Text,
             true,
-            "the kinds of errors a client saw; what the data refuses (a compacted revision) is an answer",
+            "The kinds of errors that a client received. A rejection caused by the stored data, such as a compacted \
+             revision, is not counted as an error.",
         )
     },
-    probe("reads", CLIENT, Kind::Number, true, "acknowledged reads"),
-    probe("writes", CLIENT, Kind::Number, true, "acknowledged writes"),
-    probe("acks", CLIENT, Kind::Number, true, "acknowledged operations"),
-    probe("wal_appends", NODE, Kind::Number, true, "entries a member appended to its log on disk"),
-    probe("fsyncs", NODE, Kind::Number, true, "syncs of a member's disk"),
-    probe("log_entries", NODE, Kind::Number, false, "the most entries a member's log has held in memory so far"),
-    probe("log_bytes", NODE, Kind::Number, false, "the most payload bytes a member's log has held in memory so far"),
-    probe("disk_bytes", NODE, Kind::Number, false, "bytes of all files on a member's disk"),
-    probe("snapshots_sent", &[], Kind::Number, true, "snapshots sent to members that lagged"),
-    probe("snapshots_installed", &[], Kind::Number, true, "snapshots installed by members that lagged"),
-    probe("restarts", &[], Kind::Number, true, "boots of members after their first"),
-    probe("leaders_per_term", &[], Kind::Number, false, "the largest number of leaders any term has had"),
-    probe("log_match", &[], Kind::Bool, false, "equal index and term mean equal entries up to there, in all members"),
-    probe("committed_never_lost", &[], Kind::Bool, false, "every committed entry is in the log of every later leader"),
-    probe("linearizable", &[ArgKind::Word(&["kv"])], Kind::Bool, false, "the history so far is linearizable"),
-    probe("watch_ok", &[], Kind::Bool, false, "every watch so far kept its guarantees"),
-    probe("lease_ok", &[], Kind::Bool, false, "no lease ended early, none lived on too long"),
+    probe("reads", CLIENT, Kind::Number, true, "The number of successful reads."),
+    probe("writes", CLIENT, Kind::Number, true, "The number of successful writes."),
+    probe("acks", CLIENT, Kind::Number, true, "The number of successful operations."),
+    probe("wal_appends", NODE, Kind::Number, true, "The number of entries that a member appended to its WAL."),
+    probe("fsyncs", NODE, Kind::Number, true, "The number of fsync calls on a member's disk."),
+    probe("log_entries", NODE, Kind::Number, false, "The peak number of Raft log entries in a member's memory."),
+    probe("log_bytes", NODE, Kind::Number, false, "The peak payload size of the Raft log in a member's memory."),
+    probe("disk_bytes", NODE, Kind::Number, false, "The total size of the files on a member's disk."),
+    probe("snapshots_sent", &[], Kind::Number, true, "The number of Raft snapshots sent to lagging members."),
+    probe("snapshots_installed", &[], Kind::Number, true, "The number of Raft snapshots that members installed."),
+    probe("restarts", &[], Kind::Number, true, "The number of member restarts."),
+    probe("leaders_per_term", &[], Kind::Number, false, "The largest number of leaders in any one term."),
+    probe(
+        "log_match",
+        &[],
+        Kind::Bool,
+        false,
+        "Raft's Log Matching property: logs that have an entry with the same index and term are identical up to that \
+         entry.",
+    ),
+    probe(
+        "committed_never_lost",
+        &[],
+        Kind::Bool,
+        false,
+        "Raft's Leader Completeness property: every committed entry is in the log of every later leader.",
+    ),
+    probe(
+        "linearizable",
+        &[ArgKind::Word(&["kv"])],
+        Kind::Bool,
+        false,
+        "Whether the history of client operations so far is linearizable.",
+    ),
+    probe("watch_ok", &[], Kind::Bool, false, "Whether all watch guarantees have held so far."),
+    probe("lease_ok", &[], Kind::Bool, false, "Whether no lease has expired too early or too late."),
     probe(
         "hash_agree",
         &[ArgKind::Word(&["index", "revision"])],
         Kind::Bool,
         false,
-        "members have equal state hashes at equal index (or revision)",
+        "Whether members have the same state hash at the same index (or revision).",
     ),
-    probe("ledger", &[], Kind::Bool, false, "nothing was promised before it was durable"),
-    probe("converged", &[], Kind::Bool, false, "all live members have the same log, commit, applied index and state"),
+    probe("ledger", &[], Kind::Bool, false, "The durability check: nothing was acknowledged before it was durable."),
+    probe(
+        "converged",
+        &[],
+        Kind::Bool,
+        false,
+        "Whether all members are up and have the same term, commit index, applied index and state. Under load, it is \
+         enough that they have a leader, are in the same term, and have applied everything that was committed at the \
+         previous check.",
+    ),
 ];
 
 const fn event(name: &'static str, at_node: bool, doc: &'static str) -> EventDoc {
     EventDoc { name, at_node, positional: None, tests: &[], alias_of: None, of_step: false, lasts: false, doc }
 }
 
-/// The event of a point in the code.
+/// The name of the event that occurs when a member reaches a failpoint.
 pub const POINT: &str = "fp";
 
-/// The events. Every verb of a step is an event too (when a step with it has fired, or finished if it takes long),
-/// and so is the id of a step.
+/// The events. Each action name and each step ID is also an event, which occurs when the step fires or, for a
+/// long-running step, when it finishes.
 pub const EVENTS: &[EventDoc] = &[
     EventDoc {
         tests: &[("release", Kind::Text), ("term", Kind::Number)],
-        ..event("elected", true, "a member became leader")
+        ..event("elected", true, "A member became the leader.")
     },
     EventDoc {
         alias_of: Some("elected"),
         tests: &[("release", Kind::Text), ("term", Kind::Number)],
-        ..event("leader", true, "a member became leader (the same as elected)")
+        ..event("leader", true, "An alias of `elected`.")
     },
-    event("step_down", true, "a leader became something else"),
+    event("step_down", true, "A leader stepped down."),
     EventDoc {
         tests: &[("from", Kind::Text), ("to", Kind::Text)],
-        ..event("snapshot", true, "a member installed a snapshot; releases of sender and receiver")
+        ..event(
+            "snapshot",
+            true,
+            "A member installed a Raft snapshot. The properties `from` and `to` are the releases of the sender and \
+             the receiver.",
+        )
     },
-    event("snapshot_begin", true, "a leader began to send a snapshot, or began anew"),
-    event("heal", false, "the fault of a step ended"),
-    event("boot", true, "a member started"),
-    event("fault.power_loss", true, "a member lost power"),
-    event("fault.corrupt_tail", true, "the newest write of a member's WAL was corrupted"),
-    event("wal.tail_dropped", true, "a member dropped a last batch that it may have acknowledged"),
-    event("fault.kill", true, "a member was killed"),
-    event("panic", true, "a member panicked"),
-    EventDoc { tests: &[("code", Kind::Number)], ..event("exit", true, "a member ended by itself") },
-    event("login", true, "a user logged in"),
-    event("denied", false, "a user was denied an operation"),
-    event("lease_expired", false, "a lease expired"),
-    event("repaired", true, "a member has repaired its damaged data from the others, durably"),
-    event("state_repaired", true, "the leader's whole state takes the place of a damaged one"),
-    event("auto_compaction", true, "a leader compacts history by itself"),
-    event("watch_resumed", false, "a watch was opened again where it had broken off"),
-    event("watch_compacted", false, "a watch was told that compaction has passed it"),
-    event("watch_cancelled", false, "the server cancelled a watch, for whatever reason"),
+    event("snapshot_begin", true, "A leader started or restarted sending a Raft snapshot."),
+    event("heal", false, "A step's fault ended."),
+    event("boot", true, "A member started."),
+    event("fault.power_loss", true, "A member lost power."),
+    event("fault.corrupt_tail", true, "The newest write of a member's WAL was corrupted."),
+    event("wal.tail_dropped", true, "A member discarded the last batch of its WAL, which it may have acknowledged."),
+    event("fault.kill", true, "A member was killed."),
+    event("panic", true, "A member panicked."),
+    EventDoc { tests: &[("code", Kind::Number)], ..event("exit", true, "A member exited on its own.") },
+    event("login", true, "A user logged in."),
+    event("denied", false, "A user was denied permission for an operation."),
+    event("lease_expired", false, "A lease expired."),
+    event("repaired", true, "A member repaired its corrupt data from other members, and the repair is durable."),
+    event("state_repaired", true, "A member replaced its corrupt state with the leader's state."),
+    event("auto_compaction", true, "A leader started an automatic compaction."),
+    event("watch_resumed", false, "An interrupted watch was resumed where it had stopped."),
+    event("watch_compacted", false, "A watch was notified that its next revision had been compacted."),
+    event("watch_cancelled", false, "The server cancelled a watch, for any reason."),
     EventDoc {
         positional: Some(("branch", Kind::Text)),
-        ..event("txn", false, "a client was told which branch of its transaction was taken")
+        ..event(
+            "txn",
+            false,
+            "A client received a transaction response. The argument is the branch that ran: `then` or `else`.",
+        )
     },
-    event("watch_fragment", false, "a watch response came in pieces, for the first time on its stream"),
-    event("checkpoint", true, "a member wrote a checkpoint"),
-    event("downgrade.enabled", false, "a downgrade was enabled"),
+    event("watch_fragment", false, "A watch stream received its first fragmented response."),
+    event("checkpoint", true, "A member wrote a checkpoint."),
+    event("downgrade.enabled", false, "A downgrade was enabled."),
     EventDoc {
         lasts: true,
-        ..event("storage.migrate", true, "a migration of the stored schema, from its begin to its end")
+        ..event("storage.migrate", true, "A storage schema migration. The event lasts until the migration ends.")
     },
-    EventDoc { of_step: true, ..event("done", false, "what a step asked the cluster for was done") },
+    EventDoc { of_step: true, ..event("done", false, "The cluster carried out the step's request.") },
     EventDoc {
         positional: Some(("reason", Kind::Text)),
         of_step: true,
-        ..event("refused", false, "the cluster refused what a step asked for, with this error")
+        ..event("refused", false, "The cluster rejected the step's request. The argument is the error.")
     },
     EventDoc {
         positional: Some(("point", Kind::Text)),
-        ..event(POINT, true, "a named point in the code (`cargo sim points`) was reached")
+        ..event(POINT, true, "A member reached the given failpoint (see `cargo sim points`).")
     },
     EventDoc {
         positional: Some(("n", Kind::Number)),
         of_step: true,
-        ..event("swapped", true, "the n-th member of a roll runs its new release")
+        ..event("swapped", true, "The n-th member of a `roll` is running its new release.")
     },
 ];
 
-/// The probe `name`.
+/// Looks up a probe by name.
 pub fn find_probe(name: &str) -> Option<&'static ProbeDoc> {
     PROBES.iter().find(|probe| probe.name == name)
 }
 
-/// The texts that a property of an event or a probe may have; empty when there are others.
+/// Returns the strings that a property of an event or probe can have. The result is empty if they are not a fixed set.
 pub fn property_values(name: &str) -> &'static [&'static str] {
     match name {
         "release" | "from" | "to" => RELEASES,
@@ -336,18 +393,18 @@ pub fn property_values(name: &str) -> &'static [&'static str] {
     }
 }
 
-/// The event `name`, not counting verbs and step ids.
+/// Looks up an event by name. Action names and step IDs are not included.
 pub fn find_event(name: &str) -> Option<&'static EventDoc> {
     EVENTS.iter().find(|event| event.name == name)
 }
 
-/// The function `name`.
+/// Looks up a function by name.
 pub fn find_function(name: &str) -> Option<Function> {
     FUNCTIONS.iter().find(|(function, ..)| *function == name).map(|(_, function, _)| *function)
 }
 
 impl Function {
-    /// Its name.
+    /// The name used in expressions.
     pub fn name(self) -> &'static str {
         FUNCTIONS.iter().find(|(_, function, _)| *function == self).expect("every function is listed").0
     }

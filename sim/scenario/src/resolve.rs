@@ -1,7 +1,8 @@
-//! One run: a cell and a seed, every range and choice drawn. Printed, it is itself a scenario: that is the repro.
+//! Resolves a scenario to one run: one matrix cell and one seed, with a value picked for every range and choice. The
+//! printed form of a resolved run is itself a scenario, which repro files use.
 //!
-//! What stays open is what the simulator draws while the run goes on: spreads (latencies, offsets) and selectors.
-//! Comparisons between cells are no matter of one run and are left out.
+//! Values that the simulator picks during the run stay unresolved: spreads (such as latencies and clock offsets) and
+//! selectors. Comparisons between cells involve several runs, so they are omitted.
 
 use crate::client::Client;
 use crate::cluster::Cluster;
@@ -21,72 +22,72 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// How long a run takes.
+/// The duration of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunLength {
-    /// This long.
+    /// A fixed duration.
     For(Nanos),
-    /// Until the script is done, and then some: some steps wait for events whose time nobody knows.
+    /// Until some time after the last step. This is used when steps wait for events whose time is not known in advance.
     Settled {
-        /// How long after the last step fired (and its fault ended).
+        /// The time to continue after the last step has fired and its fault has ended.
         after_last: Nanos,
-        /// Not shorter than this: windows of expectations reach so far.
+        /// The minimum duration, which covers the time windows of the expectations.
         at_least: Nanos,
-        /// And not longer than this, even when steps still wait.
+        /// The maximum duration, which applies even if steps are still waiting for their triggers.
         at_most: Nanos,
     },
 }
 
 impl RunLength {
-    /// The longest that a run may take by its own account.
+    /// Returns the maximum duration of the run.
     pub fn at_most(self) -> Duration {
         let (RunLength::For(length) | RunLength::Settled { at_most: length, .. }) = self;
         Duration::from_nanos(u64::try_from(length.0).unwrap_or(0))
     }
 }
 
-/// Time after the last step.
+/// The time that a run continues after its last step.
 const AFTER_LAST_STEP: Nanos = Nanos::from_secs(10);
-/// Time after `quiesce`, when the default expectations need no more.
+/// The time that a run continues after `quiesce`, unless the default expectations need longer.
 const AFTER_QUIESCE: Nanos = Nanos::from_secs(15);
-/// Time on top of what the default expectations need.
+/// The margin added to the time that the expectations need.
 const SLACK: Nanos = Nanos::from_secs(1);
-/// Length of a run without steps.
+/// The duration of a run without steps.
 const WITHOUT_STEPS: Nanos = Nanos::from_secs(30);
 /// How long steps may wait for their triggers.
 const PATIENCE: Nanos = Nanos::from_secs(300);
 
-/// One run.
+/// One run of a scenario, with all per-seed random values resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Resolved {
     /// The scenario's name.
     pub name: String,
-    /// What it is about.
+    /// The scenario's description.
     pub about: String,
     /// The seed.
     pub seed: u64,
-    /// The cell.
+    /// The matrix cell.
     pub cell: Cell,
-    /// Default expectations it does not want.
+    /// The default expectations to disable.
     pub opt_out: Vec<String>,
-    /// The cluster.
+    /// The cluster's settings.
     pub cluster: Cluster,
-    /// Load.
+    /// The client groups.
     pub clients: Vec<Client>,
-    /// The steps that take part in this cell.
+    /// The steps that apply in this cell.
     pub steps: Vec<Step>,
-    /// What a generator may add.
+    /// The settings for random fault injection.
     pub swarm: Option<Swarm>,
-    /// The file's own expectations that are made in this cell.
+    /// The file's own expectations that apply in this cell.
     pub expects: Vec<Expect>,
-    /// How long it takes.
+    /// The duration of the run.
     pub run: RunLength,
-    /// It may end this long after `quiesce`, once everything is as it should be again.
+    /// The run may end this long after `quiesce`, once no expectation is pending.
     pub settle: Option<Nanos>,
 }
 
 impl Scenario {
-    /// Draws everything that is drawn once per seed. `cell` must be one of `cells()`.
+    /// Picks every value that is chosen once per seed. `cell` must be one of `cells()`.
     pub fn resolve(&self, cell: &Cell, decisions: &mut Decisions) -> Resolved {
         let seed = decisions.seed();
         let mut dice = Dice { decisions, cell };
@@ -101,7 +102,8 @@ impl Scenario {
             .collect();
         let mut values = constants(&cluster);
         values.extend(cell.values());
-        // A step draws its values in every cell, so that the cells in which it takes part agree.
+        // A step's values are drawn even in cells that exclude it, so that they are the same in all cells that include
+        // it.
         let mut steps = Vec::new();
         for spec in &self.steps {
             let mut step = spec.draw(&mut dice);
@@ -112,7 +114,7 @@ impl Scenario {
                 steps.push(step);
             }
         }
-        // What a step does that takes no part in this cell never happens.
+        // The events of a step that is excluded from this cell never occur.
         let is_absent =
             |event: &EventFilter| event.step.as_ref().is_some_and(|id| !steps.iter().any(|step: &Step| step.id == *id));
         let settled = |part: &Expr| {
@@ -157,8 +159,8 @@ impl Scenario {
         }
     }
 
-    /// What each run of a cell has to measure for comparisons between cells: names and expressions, to be evaluated
-    /// at the end of the run and handed to `campaign::judge` under their names.
+    /// Returns the named expressions that this run must measure for comparisons between cells. The caller evaluates
+    /// them at the end of the run and passes the values to `campaign::judge` under these names.
     pub fn metrics(&self, resolved: &Resolved) -> Vec<(String, crate::expr::Expr)> {
         let mut values = constants(&resolved.cluster);
         values.extend(resolved.cell.values());
@@ -176,10 +178,10 @@ impl Scenario {
     }
 }
 
-/// When each step fires first, where that can be known beforehand.
+/// Returns the time at which each step first fires, or `None` for a step whose time is not known in advance.
 fn start_times(steps: &[Step]) -> Vec<Option<Nanos>> {
     let mut times: Vec<Option<Nanos>> = vec![None; steps.len()];
-    // Each round settles at least one more step of a chain.
+    // Each pass determines the time of at least one more step in a chain of `after` triggers.
     for _ in 0..steps.len() {
         for (i, step) in steps.iter().enumerate() {
             times[i] = match &step.trigger {
@@ -192,7 +194,7 @@ fn start_times(steps: &[Step]) -> Vec<Option<Nanos>> {
     times
 }
 
-/// The moment of the event of a step, when it comes the moment the step fires.
+/// Returns the time of a step's event, if the event occurs as soon as the step fires and that time is known.
 fn caused_at(event: &EventFilter, steps: &[Step], times: &[Option<Nanos>]) -> Option<Nanos> {
     let instant = |action: &Action| {
         !matches!(action, Action::Roll(_) | Action::Member(_) | Action::Downgrade(_) | Action::Disarm(_))
@@ -230,7 +232,7 @@ fn run_length(steps: &[Step], expects: &[Expect], cluster: &Cluster, clients: &[
 }
 
 impl Resolved {
-    /// The default expectations of this run. An expectation of the file with the same name takes their place.
+    /// Returns the default expectations of this run, except those that the file replaces with one of the same name.
     pub fn default_expects(&self) -> Vec<Expect> {
         let calls = defaults::slowest_calls(self.clients.iter().map(|group| &group.knobs));
         let mut defaults = defaults::expects(&self.cluster, &self.opt_out, calls);
@@ -238,12 +240,12 @@ impl Resolved {
         defaults
     }
 
-    /// When each step fires first, where that can be known beforehand.
+    /// Returns the time at which each step first fires, or `None` for a step whose time is not known in advance.
     pub fn start_times(&self) -> Vec<Option<Nanos>> {
         start_times(&self.steps)
     }
 
-    /// Whether an expectation or a trigger speaks of events of this name.
+    /// Returns whether an expectation or a trigger refers to an event with this name.
     pub fn mentions(&self, event: &str) -> bool {
         let is_it = |filter: &EventFilter| filter.name == event;
         let speaks = |expr: &Expr| {
@@ -268,12 +270,12 @@ impl Resolved {
             || self.steps.iter().any(triggered)
     }
 
-    /// Only what a client could see is judged.
+    /// Returns whether only behavior that clients can observe is checked.
     pub fn is_black_box(&self) -> bool {
         self.opt_out.iter().any(|out| out == defaults::WHITE_BOX)
     }
 
-    /// The run as a scenario of one cell and one seed.
+    /// Returns the run as a scenario file with one cell and one seed.
     pub fn to_toml(&self) -> String {
         let mut out = String::new();
         let mut line = |text: &str| {
@@ -337,7 +339,7 @@ impl Resolved {
 
 fn step_toml(step: &Step) -> String {
     let mut out = format!("id = {}\n", quote(&step.id));
-    let mut key = |name: &str, value: &str| writeln!(out, "{name} = {value}").expect("a string takes everything");
+    let mut key = |name: &str, value: &str| writeln!(out, "{name} = {value}").expect("writing to a String cannot fail");
     match &step.trigger {
         Trigger::At(at) => key("at", &at.toml()),
         Trigger::After(event, delay) => {

@@ -1,4 +1,4 @@
-//! The single values of the language: numbers, shares, sizes, durations, yes and no.
+//! The scalar types of the language: numbers, fractions, sizes, durations and booleans.
 
 use crate::decision::{between, nanos_between, unit};
 use crate::field::{Dice, Field, Scalar, Setting, Spread, draw_setting, read_setting, setting_schema};
@@ -8,7 +8,7 @@ use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 
 fn bad_number(text: &str, kind: &str) -> String {
-    format!("bad end of a range \"{text}\": expected {kind}")
+    format!("bad range bound \"{text}\": expected {kind}")
 }
 
 impl Scalar for u64 {
@@ -22,7 +22,7 @@ impl Scalar for u64 {
             Tree::Integer(number) => match u64::try_from(*number) {
                 Ok(number) => Some(number),
                 Err(_) => {
-                    cx.problem(node.span.clone(), format!("{number} is below 0"));
+                    cx.problem(node.span.clone(), format!("{number} must not be negative"));
                     None
                 }
             },
@@ -111,7 +111,7 @@ impl Scalar for bool {
     }
 }
 
-/// A probability.
+/// A fraction or probability between 0 and 1.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 pub struct Share(pub f64);
 
@@ -120,13 +120,13 @@ impl Share {
         if (0.0..=1.0).contains(&number) {
             Ok(Share(number))
         } else {
-            Err(format!("{number} is not a share between 0 and 1"))
+            Err(format!("{number} is not a fraction between 0 and 1"))
         }
     }
 }
 
 impl Scalar for Share {
-    const KIND: &'static str = "a share between 0 and 1";
+    const KIND: &'static str = "a fraction between 0 and 1";
     const END: Option<&'static str> = f64::END;
     fn single() -> Value {
         json!({ "type": "number", "minimum": 0, "maximum": 1 })
@@ -168,8 +168,9 @@ impl Bytes {
             _ => None,
         };
         let size = scale.and_then(|scale: u64| text[..split].parse::<u64>().ok()?.checked_mul(scale));
-        size.map(Bytes)
-            .ok_or_else(|| format!("bad size \"{text}\": write a number of bytes, or such as \"64KiB\" or \"1MiB\""))
+        size.map(Bytes).ok_or_else(|| {
+            format!("bad size \"{text}\": write a number of bytes, or a size such as \"64KiB\" or \"1MiB\"")
+        })
     }
 }
 

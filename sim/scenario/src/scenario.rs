@@ -1,4 +1,4 @@
-//! A whole file: read, checked, and asked for its cells, seeds and runs.
+//! A complete scenario file: its parsing and validation, and access to its cells and seeds.
 
 use crate::client::{self, ClientSpec};
 use crate::cluster::{self, Cluster, ClusterSpec};
@@ -20,59 +20,59 @@ use crate::verb::{ActionSpec, covers};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The version of the language.
+/// The version of the scenario language.
 pub const VERSION: i64 = 1;
-/// The seeds of a campaign.
+/// The range of seeds that a scenario runs in each cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
-    /// The first.
+    /// The first seed.
     pub first: u64,
-    /// How many.
+    /// The number of seeds.
     pub count: u64,
 }
 
-/// Seeds of a file that says nothing about them.
+/// The seeds of a file that has no `[seeds]` section.
 const SEEDS_DEFAULT: Seeds = Seeds { first: 0, count: 100 };
 
-/// A checked file.
+/// A parsed and validated scenario file.
 #[derive(Clone, Debug)]
 pub struct Scenario {
-    /// Its name.
+    /// The scenario's name.
     pub name: String,
-    /// What it is about, in a sentence.
+    /// A one-sentence description.
     pub about: String,
-    /// Default expectations it does not want.
+    /// The default expectations to disable.
     pub opt_out: Vec<String>,
-    /// The cluster.
+    /// The cluster's settings.
     pub cluster: ClusterSpec,
-    /// The matrix.
+    /// The matrix parameters.
     pub params: Vec<Param>,
-    /// Seeds to run.
+    /// The seeds to run.
     pub seeds: Seeds,
-    /// How long a run takes, when the file says so.
+    /// The duration of a run, if the file sets it.
     pub run_for: Option<Setting<Nanos>>,
-    /// How long after calm has returned a run may end, when the file says so.
+    /// The time after `quiesce` at which a run may end early, if the file sets it.
     pub settle: Option<Setting<Nanos>>,
-    /// Load.
+    /// The client groups.
     pub clients: Vec<ClientSpec>,
-    /// The script.
+    /// The steps.
     pub steps: Vec<StepSpec>,
-    /// What a generator may add.
+    /// The settings for random fault injection.
     pub swarm: Option<SwarmSpec>,
-    /// What is expected.
+    /// The expectations that the file defines.
     pub expects: Vec<ExpectSpec>,
     pub(crate) source: Source,
-    /// Points in the code that it mentions, and where.
+    /// The failpoints that the file refers to, with their positions.
     points: Vec<(String, Range<usize>)>,
     /// Settings with a fixed value, for comparisons between cells.
     pub(crate) constants: BTreeMap<String, Value>,
-    /// For parameters named like a key of `[cluster]`: that key, once per value.
+    /// For each matrix parameter that sets a `[cluster]` key, one spec per value, with that key set.
     overlays: BTreeMap<String, Vec<ClusterSpec>>,
 }
 
 impl Scenario {
-    /// Reads and checks a file; `file_name` is used in messages only. All problems come back, in the order of the
-    /// file.
+    /// Parses and validates a file. `file_name` is used only in error messages. On failure, it returns all errors in
+    /// file order.
     pub fn parse(source: &str, file_name: &str) -> Result<Scenario, Vec<Problem>> {
         let source = Source { file: file_name.to_owned(), text: source.to_owned() };
         let root = tree::parse(&source)?;
@@ -83,54 +83,54 @@ impl Scenario {
         match scenario {
             Some(scenario) if problems.is_empty() => Ok(scenario),
             _ => {
-                assert!(!problems.is_empty(), "a file was refused without a reason");
+                assert!(!problems.is_empty(), "a file was rejected without an error");
                 Err(problems)
             }
         }
     }
 
-    /// The file's name, as given to `parse`.
+    /// Returns the file name that was passed to `parse`.
     pub fn file(&self) -> &str {
         &self.source.file
     }
 
-    /// Every cell of the matrix, in the order of the file; one empty cell without a matrix.
+    /// Returns all matrix cells in file order. A scenario without a matrix has one empty cell.
     pub fn cells(&self) -> Vec<Cell> {
         matrix::cells(&self.params)
     }
 
-    /// The seeds of a campaign.
+    /// Returns the seeds to run in each cell.
     pub fn seed_range(&self) -> Range<u64> {
         self.seeds.first..self.seeds.first.saturating_add(self.seeds.count)
     }
 
-    /// A problem for each planted bug and each switched-off mechanism that is not among the known ones.
+    /// Returns an error for each mutant that is not in `mutants` and each switch that is not in `switches`.
     pub fn check_planted(&self, mutants: &[&str], switches: &[&str]) -> Vec<Problem> {
         let mut problems = self.cluster.mutants.check(&self.source, "mutant", mutants);
         problems.extend(self.cluster.switches.check(&self.source, "switch", switches));
         problems
     }
 
-    /// A problem for each limit that is not among the known ones, or less than the least that stands beside its name.
+    /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check_limits(&self, known: &[(&str, u64)]) -> Vec<Problem> {
         self.cluster.limits.check(&self.source, known)
     }
 
-    /// A problem for each point in the code, or part of it, that is not among the known ones.
+    /// Returns an error for each failpoint name or pattern that matches none of the `known` failpoints.
     pub fn check_points(&self, known: &[&str]) -> Vec<Problem> {
         let is_known = |name: &str| known.iter().any(|point| covers(name, point));
         let strangers = self.points.iter().filter(|(name, _)| !is_known(name));
         strangers
             .map(|(name, span)| {
-                let message = unknown("point in the code", name, known.iter().copied());
+                let message = unknown("failpoint", name, known.iter().copied());
                 self.source.problem(span.clone(), message)
             })
             .collect()
     }
 
-    /// A problem for each step whose moment comes only when calm has begun: nothing fires any more then.
+    /// Returns an error for each step that is due only after `quiesce` and therefore never fires.
     ///
-    /// Written down runs may have such steps: what is left of a run when it is shrunk need not make sense to a reader.
+    /// This check is separate from `parse` because a saved run may contain such steps after it has been shrunk.
     pub fn check_moments(&self) -> Vec<Problem> {
         let is_calm = |step: &&StepSpec| matches!(step.action, ActionSpec::Quiesce(_)) && step.only.is_none();
         let calms: Vec<&StepSpec> = self.steps.iter().filter(is_calm).collect();
@@ -148,12 +148,12 @@ impl Scenario {
         };
         let problem = |step: &StepSpec| {
             let place = step.verb_at.start..step.verb_at.end;
-            self.source.problem(place, "this never fires: `quiesce` ends the script")
+            self.source.problem(place, "this step never fires: no step starts after `quiesce`")
         };
         self.steps.iter().filter(never).map(problem).collect()
     }
 
-    /// The cluster of one cell and seed.
+    /// Resolves the cluster's settings for one cell and seed.
     pub(crate) fn draw_cluster(&self, dice: &mut Dice<'_>) -> Cluster {
         let mut spec = self.cluster.clone();
         for (name, value) in &dice.cell.0 {
@@ -166,13 +166,13 @@ impl Scenario {
         spec.draw(dice, "cluster")
     }
 
-    /// Whether something limited by `only` takes part in a cell.
+    /// Returns whether a step or expectation with this `only` condition applies in `cell`.
     pub(crate) fn takes_part(only: Option<&crate::expr::Expr>, cell: &Cell) -> bool {
         only.is_none_or(|only| eval::cell_condition(only, &cell.values()))
     }
 }
 
-/// The settings of a drawn cluster that expressions may name.
+/// Returns the settings of a resolved cluster that expressions can refer to.
 pub(crate) fn constants(cluster: &Cluster) -> BTreeMap<String, Value> {
     let number = |n: u64| Value::Number(n as f64);
     let value = |name: &str| match name {
@@ -191,13 +191,16 @@ pub(crate) fn constants(cluster: &Cluster) -> BTreeMap<String, Value> {
     CONSTANTS.iter().map(|(name, _)| ((*name).to_owned(), value(name))).collect()
 }
 
-/// The entries `[[name]]`.
+/// Returns the tables of the array `[[name]]`.
 fn tables<'n>(cx: &mut Cx<'_>, root: &mut Reader<'n>, name: &str) -> &'n [Node] {
     match root.get(name) {
         None => &[],
         Some(Node { tree: Tree::List(items), .. }) => items,
         Some(node) => {
-            cx.problem(node.span.clone(), format!("write [[{name}]]: there can be several"));
+            cx.problem(
+                node.span.clone(),
+                format!("write [[{name}]], with double brackets: this section is an array of tables"),
+            );
             &[]
         }
     }
@@ -218,7 +221,7 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
     let matrix = root.get("matrix").map_or(Some(Matrix::default()), |node| matrix::read(cx, node, cluster_node, &base));
     let Matrix { params, overlays } = matrix.clone().unwrap_or_default();
 
-    // What later sections may mention.
+    // Collect the names that later sections can refer to.
     let clients = tables(cx, &mut root, "client");
     let steps = tables(cx, &mut root, "step");
     let expects = tables(cx, &mut root, "expect");
@@ -269,10 +272,10 @@ fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Scenario> {
 
 fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) {
     match root.get("scn") {
-        None => cx.problem(0..1, format!("a scenario begins with `scn = {VERSION}`, the version of the language")),
+        None => cx.problem(0..1, format!("a scenario must begin with `scn = {VERSION}`, the version of the language")),
         Some(Node { tree: Tree::Integer(VERSION), .. }) => {}
         Some(node) => {
-            cx.problem(node.span.clone(), format!("this version of the language is unknown; write `scn = {VERSION}`"))
+            cx.problem(node.span.clone(), format!("unsupported version of the language: write `scn = {VERSION}`"))
         }
     }
 }
@@ -289,7 +292,7 @@ fn read_opt_out(cx: &mut Cx<'_>, node: &Node) -> Option<Vec<String>> {
 }
 
 fn read_cluster(cx: &mut Cx<'_>, node: &Node) -> Option<ClusterSpec> {
-    // Selectors of planted bugs are checked against the size once the matrix is known.
+    // The selectors of mutants are checked against the cluster size later, once the matrix is known.
     cx.names.nodes = cluster::NODES_MAX;
     let spec = <Cluster as Field>::read(cx, node)?;
     let mut reader = Reader::new(cx, node, "[cluster]")?;
@@ -297,7 +300,7 @@ fn read_cluster(cx: &mut Cx<'_>, node: &Node) -> Option<ClusterSpec> {
     Some(spec)
 }
 
-/// Reads `mutants` and `switches` again, now that the smallest size is known.
+/// Parses `mutants` and `switches` again, now that the smallest cluster size is known.
 fn check_planted_selectors(cx: &mut Cx<'_>, cluster: &Node) {
     let before = cx.problems.len();
     let Tree::Table(entries) = &cluster.tree else { return };
@@ -310,7 +313,7 @@ fn check_planted_selectors(cx: &mut Cx<'_>, cluster: &Node) {
     cx.problems.extend(fresh);
 }
 
-/// Constants with the same value in every run: neither drawn nor a parameter of the matrix.
+/// Returns the constants that have the same value in every run, because they are neither random nor matrix parameters.
 fn fixed_constants(base: &ClusterSpec, params: &[Param]) -> BTreeMap<String, Value> {
     let cell = Cell::default();
     let mut decisions = Decisions::new(0);
@@ -337,7 +340,7 @@ fn read_seeds(cx: &mut Cx<'_>, node: &Node) -> Option<Seeds> {
     Some(Seeds { first: first?, count: count? })
 }
 
-/// Its length, and how soon after the calm it may end.
+/// The duration of a run and its `settle` time.
 type RunSpec = (Option<Setting<Nanos>>, Option<Setting<Nanos>>);
 
 fn read_run(cx: &mut Cx<'_>, node: &Node) -> Option<RunSpec> {
@@ -351,14 +354,14 @@ fn read_run(cx: &mut Cx<'_>, node: &Node) -> Option<RunSpec> {
     };
     let length = reader.need(cx, "for").and_then(|node| positive(cx, node, "a run must be longer than 0s"));
     let settle = match reader.get("settle") {
-        Some(node) => positive(cx, node, "calm must have some time to settle").map(Some),
+        Some(node) => positive(cx, node, "`settle` must be longer than 0s").map(Some),
         None => Some(None),
     };
     reader.finish(cx);
     Some((Some(length?), settle?))
 }
 
-/// The text values of a key in each table that has it.
+/// Returns the string value of `key` from each table that has one.
 fn values_of(nodes: &[Node], key: &str) -> Vec<(String, Range<usize>)> {
     let text = |node: &Node| {
         let Tree::Table(entries) = &node.tree else { return None };
@@ -382,12 +385,12 @@ fn check_ids(cx: &mut Cx<'_>, clients: &[Node], steps: &[Node], expects: &[Node]
     check_unique(cx, "expect id", &ids(expects));
     for (id, span) in clients.iter().chain(&steps) {
         if is_reserved(id) {
-            cx.problem(span.clone(), format!("\"{id}\" is a selector already: choose another id"));
+            cx.problem(span.clone(), format!("\"{id}\" is already a selector: choose another id"));
         }
     }
 }
 
-/// The names that `bind` steps give.
+/// Returns the names that `bind` steps define.
 fn bound_names(steps: &[Node]) -> Vec<Bound> {
     const COMMON: &[&str] = &["id", "only", "at", "after", "when", "delay", "nth", "repeat", "do"];
     let names = |step: &Node| -> Vec<(String, String)> {

@@ -1,11 +1,12 @@
-//! The language as a JSON Schema, for editors: completion, a word on each key, and most mistakes as they are typed.
+//! Generates a JSON Schema of the scenario language, which editors use for completion, key descriptions and validation.
 //!
-//! Made of the tables that also make the reference and the reading itself, so that a new key is known everywhere at
-//! once. Draft 7, which is what editors understand for TOML. Every type says by `Field::schema` what it takes; what
-//! occurs often becomes a definition.
+//! The schema is built from the same definitions as the parser and the reference, so a new key appears in all three. It
+//! uses draft 7, the version that TOML editors support. Each type describes its values in `Field::schema`, and
+//! frequently used schemas become named definitions.
 //!
-//! Deliberately absent: what needs more than one place of a file (names, limits that depend on each other) and the
-//! grammar of expressions. A file that the schema lets pass may still be refused by `lint`; the other way round is a bug.
+//! The schema does not cover the grammar of expressions or constraints that involve several parts of a file, such as
+//! names and limits that depend on each other. `lint` may therefore reject a file that the schema accepts. If the
+//! schema rejects a file that `lint` accepts, that is a bug.
 
 use crate::client::ClientKnobs;
 use crate::cluster::Cluster;
@@ -23,7 +24,7 @@ use crate::tree::{self, Node, Tree};
 use crate::verb::{self, VerbDoc};
 use serde_json::{Map, Value, json};
 
-/// The schema as the file that editors are pointed to.
+/// Returns the schema as the text of the `schema.json` file.
 pub fn text() -> String {
     format!("{:#}\n", schema())
 }
@@ -38,7 +39,7 @@ pub fn schema() -> Value {
     schema
 }
 
-/// What occurs often, by a name. None holds another.
+/// Returns the frequently used schemas with their names. No definition contains another.
 fn definitions() -> Vec<(&'static str, Value)> {
     vec![
         ("whole", u64::schema()),
@@ -59,7 +60,7 @@ fn definitions() -> Vec<(&'static str, Value)> {
     ]
 }
 
-/// Puts references in the place of what is defined.
+/// Replaces every occurrence of a definition with a `$ref` to it.
 fn refer(value: &mut Value, definitions: &[(&str, Value)]) {
     if let Some((name, _)) = definitions.iter().find(|(_, defined)| defined == value) {
         *value = json!({ "$ref": format!("#/definitions/{name}") });
@@ -74,24 +75,24 @@ fn refer(value: &mut Value, definitions: &[(&str, Value)]) {
 
 fn root() -> Value {
     let mut root = table(vec![
-        ("scn", "The version of the language.", json!({ "const": VERSION })),
-        ("name", "The name of the file, without `.toml`.", name()),
-        ("about", "The claim, in one sentence.", json!({ "type": "string" })),
-        ("opt_out", "Default expectations that are not made.", {
+        ("scn", "The version of the scenario language.", json!({ "const": VERSION })),
+        ("name", "The scenario's name: the file name without `.toml`.", name()),
+        ("about", "The property that the scenario tests, in one sentence.", json!({ "type": "string" })),
+        ("opt_out", "Default expectations to disable.", {
             let word = json!({ "enum": opt_outs().collect::<Vec<_>>() });
             json!({ "anyOf": [word, { "type": "array", "items": word }] })
         }),
-        ("cluster", "The members and the world around them.", Cluster::schema()),
-        ("matrix", "Parameters with their values; the cells are all combinations.", matrix()),
-        ("seeds", "Which seeds a campaign runs.", seeds()),
-        ("run", "How long a run takes.", run()),
-        ("swarm", "Faults that a generator may add.", Swarm::schema()),
-        ("client", "Load: one group of equal clients.", list(&client())),
-        ("step", "The script: when something is done, and what.", list(&step())),
-        ("expect", "What must hold.", list(&expect())),
+        ("cluster", "The members' configuration and their simulated network, disks and clocks.", Cluster::schema()),
+        ("matrix", "Parameters with lists of values. Each combination of values is a cell.", matrix()),
+        ("seeds", "The seeds to run in each cell.", seeds()),
+        ("run", "The duration of a run.", run()),
+        ("swarm", "Random faults to inject in addition to the steps.", Swarm::schema()),
+        ("client", "The workload. Each entry is a group of identical clients.", list(&client())),
+        ("step", "The faults and operations to run, each with a trigger.", list(&step())),
+        ("expect", "The expectations that the runs must satisfy.", list(&expect())),
     ]);
     root["$schema"] = json!("http://json-schema.org/draft-07/schema#");
-    root["title"] = json!("A scenario of the simulator");
+    root["title"] = json!("Evenkeel simulator scenario");
     root["required"] = json!(["scn", "name"]);
     root
 }
@@ -103,8 +104,8 @@ fn matrix() -> Value {
 
 fn seeds() -> Value {
     let mut seeds = table(vec![
-        ("count", "How many, in each cell.", json!({ "type": "integer", "minimum": 1 })),
-        ("first", "The first.", json!({ "type": "integer", "minimum": 0, "default": 0 })),
+        ("count", "The number of seeds to run in each cell.", json!({ "type": "integer", "minimum": 1 })),
+        ("first", "The first seed.", json!({ "type": "integer", "minimum": 0, "default": 0 })),
     ]);
     seeds["required"] = json!(["count"]);
     seeds
@@ -112,8 +113,8 @@ fn seeds() -> Value {
 
 fn run() -> Value {
     let mut run = table(vec![
-        ("for", "The length of a run.", Nanos::schema()),
-        ("settle", "A run ends so long after `quiesce`, once all expectations are met.", Nanos::schema()),
+        ("for", "The duration of a run, in simulated time.", Nanos::schema()),
+        ("settle", "Ends a run early, this long after `quiesce`, once no expectation is pending.", Nanos::schema()),
     ]);
     run["required"] = json!(["for"]);
     run
@@ -121,24 +122,25 @@ fn run() -> Value {
 
 fn client() -> Value {
     let mut client = object(&ClientKnobs::keys());
-    client["properties"]["id"] = described("The name that expressions use.", name());
+    client["properties"]["id"] = described("The ID by which expressions refer to this group.", name());
     client["required"] = json!(["id"]);
     client
 }
 
-/// All keys of all verbs are known in each step, for completion; which of them go with the verb is said after that.
+/// Returns the schema of a step. It lists the keys of all actions, so that editors can complete them, and then
+/// restricts the keys by action.
 fn step() -> Value {
     let verbs = verb::docs();
     let common = [
-        ("id", "Its name, for events and as the label of what it draws.", name()),
-        ("only", "The cells in which it takes part.", cell()),
-        ("at", "Fires at this moment.", Nanos::schema()),
-        ("after", "Fires once this has happened: an event, a verb, a step.", event()),
-        ("when", "Fires when this becomes true, or happens.", expression()),
-        ("delay", "So much later; with `after` and `when`.", Nanos::schema()),
-        ("nth", "For the n-th time, from 1; with `when`.", u64::schema()),
-        ("repeat", "Fires again.", Repeat::schema()),
-        ("do", "What is done.", json!({ "enum": verb::names().collect::<Vec<_>>() })),
+        ("id", "The step's ID, which names its events and labels its random choices.", name()),
+        ("only", "Runs the step only in the matrix cells that satisfy this condition.", cell()),
+        ("at", "Fires the step at this simulated time.", Nanos::schema()),
+        ("after", "Fires the step after this event, action or step.", event()),
+        ("when", "Fires the step when this condition becomes true or this event occurs.", expression()),
+        ("delay", "With `after` or `when`: the delay between the trigger and the step.", Nanos::schema()),
+        ("nth", "With `when`: the occurrence that fires the step, counted from 1.", u64::schema()),
+        ("repeat", "Repeats the step.", Repeat::schema()),
+        ("do", "The step's action.", json!({ "enum": verb::names().collect::<Vec<_>>() })),
     ];
     let names: Vec<&str> = common.iter().map(|(name, ..)| *name).collect();
     let mut step = table(common.to_vec());
@@ -160,10 +162,10 @@ fn step() -> Value {
     step
 }
 
-/// The verb whose keys are the writer's own names.
+/// The action whose keys are names chosen by the scenario's author.
 const BIND: &str = "bind";
 
-/// What goes with one verb.
+/// Returns the conditional schema for the keys of one action.
 fn arguments(verb: &VerbDoc, common: &[&str]) -> Value {
     let then = if verb.verb == BIND {
         let rest: Map<String, Value> = common.iter().map(|name| ((*name).to_owned(), json!(true))).collect();
@@ -183,23 +185,31 @@ fn arguments(verb: &VerbDoc, common: &[&str]) -> Value {
 
 fn expect() -> Value {
     let mut expect = table(vec![
-        ("id", "Its name.", json!({ "type": "string" })),
-        ("only", "The cells in which it is made.", cell()),
-        ("always", "True at every moment.", expression()),
-        ("never", "True at no moment.", expression()),
-        ("within", "So soon after each such event the condition becomes true.", Nanos::schema()),
-        ("after", "With `within`: the event.", event()),
-        ("that", "With `within`: the condition.", expression()),
-        ("at_end", "True at the end.", expression()),
-        ("sometimes", "True at some moment of at least one run.", expression()),
-        ("sometimes_too", "More of the kind.", json!({ "type": "array", "items": expression() })),
-        ("ratio", "True at the end of a share of the runs.", expression()),
-        ("at_least", "With `ratio`: the smallest share.", share()),
-        ("at_most", "With `ratio`: the largest share.", share()),
-        ("between", "With `ratio`: both.", json!({ "type": "array", "items": share(), "minItems": 2, "maxItems": 2 })),
-        ("across", "The parameter by which cells are compared.", name()),
-        ("where", "With `across`: the cells that take part.", cell()),
-        ("compare", "With `across`: what holds between them.", expression()),
+        ("id", "The expectation's name.", json!({ "type": "string" })),
+        ("only", "Checks the expectation only in the matrix cells that satisfy this condition.", cell()),
+        ("always", "A condition that must be true at every moment.", expression()),
+        ("never", "A condition that must never be true.", expression()),
+        ("within", "The time after each `after` event within which `that` must become true.", Nanos::schema()),
+        ("after", "With `within`: the event that starts the timer.", event()),
+        ("that", "With `within`: the condition that must become true.", expression()),
+        ("at_end", "A condition that must be true at the end of the run.", expression()),
+        ("sometimes", "A condition that must be true at some moment in at least one run.", expression()),
+        (
+            "sometimes_too",
+            "With `sometimes`: further conditions, each checked in the same way.",
+            json!({ "type": "array", "items": expression() }),
+        ),
+        ("ratio", "A condition that must be true at the end of a given fraction of the runs.", expression()),
+        ("at_least", "With `ratio`: the minimum fraction.", share()),
+        ("at_most", "With `ratio`: the maximum fraction.", share()),
+        (
+            "between",
+            "With `ratio`: the minimum and the maximum fraction.",
+            json!({ "type": "array", "items": share(), "minItems": 2, "maxItems": 2 }),
+        ),
+        ("across", "The matrix parameter whose values are compared.", name()),
+        ("where", "With `across`: a condition that selects the cells to compare.", cell()),
+        ("compare", "With `across`: the comparison that must be true.", expression()),
     ]);
     let one_of = |keys: &[&str]| -> Value { keys.iter().map(|key| json!({ "required": [key] })).collect() };
     expect["required"] = json!(["id"]);
@@ -233,29 +243,29 @@ fn expression() -> Value {
 }
 
 fn event() -> Value {
-    json!({ "type": "string", "minLength": 1, "title": "an event, a verb, or a step's id" })
+    json!({ "type": "string", "minLength": 1, "title": "an event, an action or a step ID" })
 }
 
 fn cell() -> Value {
-    json!({ "type": "string", "minLength": 1, "title": "a condition over the matrix" })
+    json!({ "type": "string", "minLength": 1, "title": "a condition on matrix parameters" })
 }
 
 fn list(items: &Value) -> Value {
     json!({ "type": "array", "items": items })
 }
 
-/// Keys that no table lists.
+/// Returns the schema of a table whose keys are not declared with `section!`.
 fn table(keys: Vec<(&str, &str, Value)>) -> Value {
     let properties = keys.into_iter().map(|(key, doc, schema)| (key.to_owned(), described(doc, schema)));
     json!({ "type": "object", "properties": Map::from_iter(properties), "additionalProperties": false })
 }
 
-/// A reference may have no neighbours, hence the list of one.
+/// Adds a description to a schema. Draft 7 ignores the siblings of a `$ref`, so the schema is wrapped in `allOf`.
 fn described(doc: &str, schema: Value) -> Value {
     json!({ "description": doc, "allOf": [schema] })
 }
 
-/// A table with these keys and no others.
+/// Returns the schema of a table that allows only these keys.
 pub(crate) fn object(keys: &[KeyDoc]) -> Value {
     let properties = keys.iter().map(|key| {
         let mut schema = described(&key.doc, key.schema.clone());
@@ -273,7 +283,7 @@ pub(crate) fn object(keys: &[KeyDoc]) -> Value {
     object
 }
 
-/// The value of a TOML literal.
+/// Converts a TOML literal to JSON.
 fn literal(text: &str) -> Option<Value> {
     let source = Source { file: String::new(), text: format!("value = {text}") };
     let root = tree::parse(&source).ok()?;

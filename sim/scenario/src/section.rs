@@ -1,29 +1,29 @@
-//! `section!`: one list of keys gives the open form, the resolved form, reading, drawing, printing,
-//! the reference and the schema.
+//! The `section!` macro. From one list of keys, it generates a section's unresolved and resolved types, the code to
+//! parse, resolve and print it, and its entries in the reference and the JSON Schema.
 
-/// One key, for the reference.
+/// The reference entry of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyDoc {
     /// The key.
     pub key: &'static str,
-    /// Its type in words.
+    /// A description of the key's type.
     pub kind: String,
     /// The default as TOML; empty when the key has none.
     pub default: String,
-    /// Whether the key must be given.
+    /// Whether the key is required.
     pub needed: bool,
-    /// One line.
+    /// The key's description.
     pub doc: String,
-    /// What it takes, as JSON Schema.
+    /// The JSON Schema of the key's values.
     pub schema: serde_json::Value,
 }
 
-/// The default of a key that must be given.
+/// The default of a required key.
 pub(crate) fn needed<T>() -> Option<T> {
     None
 }
 
-/// The default of a key that may be left out without meaning anything.
+/// The default of an optional key, which is unset if it is omitted.
 pub(crate) fn unset<T>() -> Option<Option<T>> {
     Some(None)
 }
@@ -38,7 +38,7 @@ macro_rules! section {
         #[derive(Clone, Debug, PartialEq)]
         pub struct $fixed { $($(#[doc = $fdoc])* pub $name: $ty,)* }
 
-        #[doc = concat!("`", stringify!($fixed), "` as a file gives it, with ranges and choices not yet drawn.")]
+        #[doc = concat!("`", stringify!($fixed), "` as written in a file, with unresolved ranges and choices.")]
         #[derive(Clone, Debug, PartialEq)]
         pub struct $open { $($(#[doc = $fdoc])* pub $name: <$ty as $crate::field::Field>::Open,)* }
 
@@ -66,7 +66,7 @@ macro_rules! section {
                 }
             }
 
-            /// Takes the value of one key from `other`; false when there is no such key.
+            /// Copies the value of one key from `other`. Returns false if there is no such key.
             pub fn copy_key(&mut self, key: &str, other: &$open) -> bool {
                 $(if key == $crate::section::key!($name $(, $key)?) {
                     self.$name = other.$name.clone();
@@ -78,18 +78,18 @@ macro_rules! section {
 
         #[allow(dead_code)]
         impl $fixed {
-            /// With the default of every key; `None` when a key must be given.
+            /// Returns the section with every key at its default, or `None` if a key is required.
             pub fn defaults() -> Option<$fixed> {
                 $(let $name: Option<$ty> = $default;)*
                 Some($fixed { $($name: $name?,)* })
             }
 
-            /// Every key with TOML that reads back as its value.
+            /// Returns every key with TOML that parses back to its value.
             pub fn literals(&self) -> Vec<(&'static str, Option<String>)> {
                 vec![$(($crate::section::key!($name $(, $key)?), <$ty as $crate::field::Field>::literal(&self.$name)),)*]
             }
 
-            /// The keys, for the reference.
+            /// Returns the reference entries of the keys.
             pub fn keys() -> Vec<$crate::section::KeyDoc> {
                 vec![$({
                     let default: Option<$ty> = $default;

@@ -1,6 +1,6 @@
-//! Who is meant: members, links between members, and kinds of messages.
+//! Selectors for members, links between members and message types.
 //!
-//! A selector is evaluated each time its step fires, unless a `bind` step gave the result a name.
+//! A selector is evaluated each time its step fires. To keep the result, a `bind` step can give it a name.
 
 use crate::field::{Dice, Field, Plain, Word, plain_fields, quote};
 use crate::problem::unknown;
@@ -9,43 +9,43 @@ use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 use std::fmt;
 
-/// One or several members.
+/// Selects one or more members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Selector {
-    /// `n2`: the member with this number, from 1.
+    /// `n2`: the member with this number, counted from 1.
     Node(u64),
     /// The leader of the highest term, when there is one.
     Leader,
     /// One follower: the one with the lowest number.
     Follower,
-    /// Every member but the leader.
+    /// Every member except the leader.
     Followers,
     /// Every member that is not on the other side of the link.
     Others,
     /// Every member.
     All,
-    /// Any member: for clients one drawn per connection, in expressions "for at least one".
+    /// Any member. A client picks one at random for each connection. In an event filter, it matches every member.
     Any,
-    /// `random(3)`: this many members, drawn.
+    /// `random(3)`: this many members, chosen at random.
     Random(u64),
-    /// `random(follower)`: one follower, drawn.
+    /// `random(follower)`: one follower, chosen at random.
     RandomFollower,
-    /// The largest set of members, drawn, that is no majority.
+    /// A random set of members, as large as possible without being a majority.
     Minority,
-    /// The member at which the trigger fired.
+    /// The member on which the step's trigger fired.
     SelfNode,
-    /// A name given by a `bind` step.
+    /// A name defined by a `bind` step.
     Bound(Bound),
-    /// `n1, n2`: all of these.
+    /// `n1, n2`: the union of these selectors.
     Several(Vec<Selector>),
 }
 
-/// A name given by a `bind` step.
+/// A name defined by a `bind` step.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bound {
     /// The name.
     pub name: String,
-    /// It stands for a set of members, such as those of one data centre.
+    /// Whether the name refers to a set of members, such as those of one data center.
     pub many: bool,
 }
 
@@ -61,7 +61,7 @@ const NAMED: &[(&str, Selector)] = &[
     ("random(follower)", Selector::RandomFollower),
 ];
 
-/// Words that no client, step, bound selector or matrix parameter may take.
+/// Returns whether `name` is a selector keyword, which cannot name a client, step, binding or matrix parameter.
 pub fn is_reserved(name: &str) -> bool {
     name == "random" || NAMED.iter().any(|(word, _)| *word == name) || node_number(name).is_some()
 }
@@ -72,7 +72,7 @@ fn node_number(text: &str) -> Option<u64> {
 }
 
 impl Selector {
-    /// Reads a selector; `nodes` is the smallest cluster size and `bound` the names given by `bind` steps.
+    /// Parses a selector. `nodes` is the smallest cluster size, and `bound` lists the names that `bind` steps define.
     pub fn parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Selector, String> {
         let text = text.trim();
         if text.contains(',') {
@@ -109,12 +109,13 @@ impl Selector {
         Err(unknown("selector", text, names))
     }
 
-    /// Whether a text that is to be bound means a set of members. What cannot be read is refused later.
+    /// Returns whether the selector `text` of a `bind` step can select several members. An invalid selector is reported
+    /// later.
     pub(crate) fn text_means_several(text: &str, bound: &[Bound]) -> bool {
         Selector::parse(text, crate::cluster::NODES_MAX, bound).is_ok_and(|selector| !selector.is_single())
     }
 
-    /// Whether the selector always means exactly one member (when it means any).
+    /// Returns whether the selector selects at most one member.
     pub fn is_single(&self) -> bool {
         match self {
             Selector::Node(_)
@@ -176,7 +177,7 @@ pub struct Link {
     pub from: Selector,
     /// The receivers.
     pub to: Selector,
-    /// Whether the opposite direction is meant too (`-/-`).
+    /// Whether the link includes the opposite direction (`-/-`).
     pub both: bool,
 }
 
@@ -210,7 +211,7 @@ pub enum LinkSpec {
     By {
         /// The parameter.
         param: String,
-        /// For each of its values, as printed, the link.
+        /// The link for each value of the parameter, keyed by the printed value.
         links: Vec<(String, Link)>,
     },
 }
@@ -293,28 +294,28 @@ fn read_link(cx: &mut Cx<'_>, node: &Node) -> Option<Link> {
 }
 
 crate::field::words! {
-    /// What a message between two parties is about.
+    /// The type of a network message.
     pub enum MessageKind, "message type" {
-        /// Heartbeats and their answers.
+        /// Heartbeats and their responses.
         Heartbeat = "raft.heartbeat",
-        /// Entries and their acknowledgements.
+        /// Appended Raft log entries and their acknowledgements.
         Append = "raft.append",
-        /// Votes and pre-votes, asked and given.
+        /// Vote and pre-vote requests and their responses.
         Vote = "raft.vote",
-        /// State sent to a member too far behind.
+        /// Raft snapshots, sent to a member that is too far behind.
         Snapshot = "raft.snapshot",
-        /// Confirmations of leadership for linearizable reads.
+        /// Leadership confirmations for linearizable reads.
         Read = "raft.read",
-        /// Proposals passed on to the leader.
+        /// Proposals forwarded to the leader.
         Propose = "raft.propose",
-        /// Questions between members outside Raft, such as renewals of leases.
+        /// Peer RPCs outside Raft, such as forwarded lease keep-alives.
         Ask = "peer.ask",
-        /// Requests and answers of clients.
+        /// Client requests and their responses.
         Client = "client",
     }
 }
 
-/// The message types a network step is limited to: `"raft.heartbeat, raft.append"` or a list.
+/// The message types that a network fault is restricted to, written as `"raft.heartbeat, raft.append"` or as a list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Messages(pub Vec<MessageKind>);
 

@@ -1,12 +1,12 @@
-//! Averages, percentiles, and how sure a share is.
+//! Aggregate functions and confidence intervals.
 
 use crate::registry::Function;
 use crate::time::Nanos;
 use crate::value::Value;
 use std::cmp::Ordering;
 
-/// Gathers values into one. A missing value (an event that never came) counts as worse than every other: it sorts
-/// last in percentiles and in `max`, and an average or total with it is missing too.
+/// Aggregates the values with `function`. A missing value, such as the time to an event that never occurred, counts as
+/// the worst value: it sorts last for percentiles and `max`, and it makes a mean or sum missing.
 pub fn gather(function: Function, items: &[Value]) -> Value {
     let mut sorted: Vec<&Value> = items.iter().collect();
     sorted.sort_by(|a, b| match (a, b) {
@@ -31,7 +31,8 @@ pub fn gather(function: Function, items: &[Value]) -> Value {
     }
 }
 
-/// The nearest rank: the smallest value that at least this share of the values does not exceed.
+/// Returns the nearest-rank percentile: the smallest value that at least the fraction `share` of the values does not
+/// exceed.
 fn percentile(sorted: &[&Value], share: f64) -> Value {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     sorted[rank.clamp(1, sorted.len()) - 1].clone()
@@ -49,22 +50,22 @@ fn total(items: &[Value]) -> Value {
     })
 }
 
-/// A share of runs with its 95 % interval.
+/// The proportion of runs that satisfied a condition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Proportion {
-    /// Runs in which it was so.
+    /// The number of runs that satisfied the condition.
     pub hits: u64,
-    /// All runs.
+    /// The total number of runs.
     pub runs: u64,
 }
 
 impl Proportion {
-    /// The share seen; 0 without runs.
+    /// Returns the observed proportion, or 0 if there are no runs.
     pub fn share(self) -> f64 {
         if self.runs == 0 { 0.0 } else { self.hits as f64 / self.runs as f64 }
     }
 
-    /// The exact (Clopper-Pearson) interval that holds the true share with 95 % confidence.
+    /// Returns the exact (Clopper-Pearson) 95% confidence interval of the true proportion.
     pub fn interval(self) -> (f64, f64) {
         const TAIL: f64 = 0.025;
         let low = if self.hits == 0 { 0.0 } else { bisect(|p| 1.0 - self.at_most(self.hits - 1, p) < TAIL) };
@@ -72,7 +73,7 @@ impl Proportion {
         (low, high)
     }
 
-    /// The probability of at most `hits` hits when the true share is `p`.
+    /// Returns the probability of at most `hits` hits if the true proportion is `p`.
     fn at_most(self, hits: u64, p: f64) -> f64 {
         if p <= 0.0 {
             return 1.0;
@@ -80,7 +81,7 @@ impl Proportion {
         if p >= 1.0 {
             return if hits >= self.runs { 1.0 } else { 0.0 };
         }
-        // log of n choose k, stepped up from k = 0.
+        // The logarithm of n choose k, computed incrementally from k = 0.
         let mut log_choose = 0.0;
         let mut sum = 0.0;
         for k in 0..=hits {
@@ -91,7 +92,7 @@ impl Proportion {
     }
 }
 
-/// The point in 0..1 up to which `below` holds.
+/// Finds by bisection the point in 0..1 up to which `below` is true.
 fn bisect(below: impl Fn(f64) -> bool) -> f64 {
     let (mut low, mut high) = (0.0, 1.0);
     for _ in 0..60 {

@@ -1,4 +1,4 @@
-//! `[[step]]`: when something is done, and what.
+//! The `[[step]]` section: an action and the trigger that starts it.
 
 use crate::expr::{At, EventFilter, Expr, Mode, read as read_expr, read_event};
 use crate::field::{Dice, Field, Setting};
@@ -9,34 +9,34 @@ use crate::tree::{Node, Tree};
 use crate::verb::{self, Action, ActionSpec};
 
 section! {
-    /// Firing again and again.
+    /// The repetition of a step.
     RepeatSpec => Repeat, "repeat" {
-        /// Time between two firings.
+        /// Interval between the starts of two repetitions.
         every: Nanos = needed(),
-        /// How often it fires in all.
+        /// Total number of times that the step fires.
         times: u64 = needed(),
     }
 }
 
-/// When a step fires, in one run.
+/// The trigger of a step in one run, with all random values resolved.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trigger {
-    /// At this moment.
+    /// Fires at this simulated time.
     At(Nanos),
-    /// This long after the first such event.
+    /// Fires this long after the first matching event.
     After(EventFilter, Nanos),
-    /// This long after the condition becomes true, or the event happens, for the n-th time.
+    /// Fires after the condition has become true, or the event has occurred, for the n-th time.
     When {
         /// The condition or event.
         condition: Expr,
-        /// Which time, from 1.
+        /// The occurrence that fires the step, counted from 1.
         nth: u64,
-        /// How much later.
+        /// The delay between that occurrence and the step.
         delay: Nanos,
     },
 }
 
-/// When a step fires, as the file gives it.
+/// The trigger of a step as written in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TriggerSpec {
     /// `at`
@@ -54,40 +54,40 @@ pub enum TriggerSpec {
     },
 }
 
-/// A step as the file gives it.
+/// A step as written in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepSpec {
-    /// Its name: given, or made of its verb and a number.
+    /// The step's ID. By default, it is the action's name followed by a counter.
     pub id: String,
-    /// The cells in which it takes part.
+    /// The condition that selects the matrix cells in which the step runs.
     pub only: Option<Expr>,
-    /// When it fires.
+    /// The step's trigger.
     pub trigger: TriggerSpec,
-    /// Whether it fires again.
+    /// The step's repetition, if any.
     pub repeat: Option<RepeatSpec>,
-    /// What it does.
+    /// The step's action.
     pub action: ActionSpec,
-    /// Where the verb stands in the file.
+    /// The position of the `do` value in the file.
     pub verb_at: At,
 }
 
 /// A step of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Step {
-    /// Its name: the label of what it draws when it fires, and of its events.
+    /// The step's ID, which labels its random choices and its events.
     pub id: String,
-    /// When it fires.
+    /// The step's trigger.
     pub trigger: Trigger,
-    /// Whether it fires again.
+    /// The step's repetition, if any.
     pub repeat: Option<Repeat>,
-    /// What it does.
+    /// The step's action.
     pub action: Action,
 }
 
-/// The most times a step may fire.
+/// The maximum number of times that a step can fire.
 pub const REPEATS_MAX: u64 = 10_000;
 
-/// The names of all steps of a file: those without an `id` are called after their verb, `cut1`, `cut2` …
+/// Returns the IDs of all steps in a file. A step without an `id` is named after its action: `cut1`, `cut2` and so on.
 pub(crate) fn step_ids(steps: &[Node]) -> Vec<String> {
     let texts = |key: &str| -> Vec<Option<String>> {
         let text = |step: &Node| {
@@ -159,20 +159,20 @@ fn read_trigger(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<TriggerSpec>
             return None;
         }
         [.., last] => {
-            cx.problem(last.key_span.clone(), "a step has only one of the keys `at`, `after`, `when`");
+            cx.problem(last.key_span.clone(), "a step can have only one of the keys `at`, `after`, `when`");
             return None;
         }
     }
     if let Some(nth) = nth.filter(|_| when.is_none()) {
-        cx.problem(nth.key_span.clone(), "`nth` goes with `when`");
+        cx.problem(nth.key_span.clone(), "`nth` requires `when`");
     }
     if let Some(delay) = delay.filter(|_| at.is_some()) {
-        cx.problem(delay.key_span.clone(), "`delay` goes with `after` or `when`");
+        cx.problem(delay.key_span.clone(), "`delay` requires `after` or `when`");
     }
     let moment = |cx: &mut Cx<'_>, node: &Node| {
         let moment = <Nanos as Field>::read(cx, node)?;
         if moment.extremes().into_iter().any(|moment| *moment < Nanos::ZERO) {
-            cx.problem(node.span.clone(), "a step cannot fire before its trigger");
+            cx.problem(node.span.clone(), "this time must not be negative: a step cannot fire before its trigger");
         }
         Some(moment)
     };
@@ -220,7 +220,7 @@ impl StepSpec {
     }
 }
 
-/// Problems of ids that must be unique: `what` names the things that have them.
+/// Reports duplicate IDs. `what` names the type of ID in the message.
 pub(crate) fn check_unique(cx: &mut Cx<'_>, what: &str, ids: &[(String, std::ops::Range<usize>)]) {
     for (i, (id, span)) in ids.iter().enumerate() {
         if ids[..i].iter().any(|(earlier, _)| earlier == id) {

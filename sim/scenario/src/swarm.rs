@@ -1,4 +1,5 @@
-//! `[swarm]`: the fault families a generator may add around the script. Without the section: exactly the script.
+//! The `[swarm]` section: the families of random faults that may be injected in addition to the scenario's steps.
+//! Without this section, only the steps run.
 
 use crate::field::{Plain, Share, Word, plain_fields, quote, words};
 use crate::read::Cx;
@@ -7,21 +8,21 @@ use crate::tree::Node;
 use serde_json::{Value, json};
 
 words! {
-    /// Faults that belong together.
+    /// A group of related faults.
     pub enum FaultFamily, "fault family" {
-        /// Cuts, delays, losses.
+        /// Partitions, delays and message loss.
         Network = "network",
-        /// Kills and clean restarts.
+        /// Process kills and graceful restarts.
         Crash = "crash",
         /// Power losses.
         Power = "power",
-        /// Stalls.
+        /// Process pauses and stalls.
         Pause = "pause",
         /// Slow and failing disks.
         Disk = "disk",
-        /// Jumps and drifts.
+        /// Clock jumps and clock drift.
         Clock = "clock",
-        /// Hand-overs of leadership.
+        /// Leadership transfers.
         Leadership = "leadership",
         /// Compactions and defragmentations.
         Maintenance = "maintenance",
@@ -58,15 +59,15 @@ impl Plain for Families {
 plain_fields!(Families);
 
 section! {
-    /// What the generator may add.
+    /// The settings for random fault injection.
     SwarmSpec => Swarm, "[swarm]" {
-        /// The families; each is on or off per seed.
+        /// The fault families to inject. Each family is enabled or disabled at random for each seed.
         faults: Families = Some(Families(FaultFamily::ALL.iter().map(|(_, family)| *family).collect())),
-        /// How strong: 0 is hardly anything, 1 is twice as much as in generated runs.
+        /// Fault intensity: 0 injects almost no faults, and 1 injects twice as many as a generated scenario has.
         strength: Share = Some(Share(0.5)),
-        /// Whether settings of the cluster are varied too.
+        /// Whether cluster settings that the file leaves at their defaults are also randomized, using small values.
         knobs: bool = Some(false),
-        /// Share of seeds with a calm workload.
+        /// Fraction of seeds that run a light workload, at one fifth of each client group's `rate`.
         calm: Share = Some(Share(0.33)),
     }
 }

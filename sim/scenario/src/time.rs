@@ -1,7 +1,7 @@
-//! Simulated time: one signed type for moments since the start of a run and for lengths of time.
+//! Simulated time. One signed type represents both durations and moments since the start of a run.
 //!
-//! Written as a number and a unit: `250us`, `1.5s`, `-20ms`. Printed back in the largest unit that is exact, so that
-//! reading a printed value gives the same value.
+//! A value is written as a number and a unit, such as `250us`, `1.5s` or `-20ms`. It is printed in the largest unit, up
+//! to seconds, that represents it exactly, so a printed value parses back to the same value.
 
 use std::fmt;
 use std::ops::{Add, Sub};
@@ -17,12 +17,12 @@ const UNITS: &[(&str, i64)] = &[
     ("h", 3_600_000_000_000),
 ];
 
-/// Nanoseconds: a length of time, or a moment since the start of the run.
+/// A duration, or a moment since the start of the run, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Nanos(pub i64);
 
 impl Nanos {
-    /// No time, or the start of the run.
+    /// The zero duration, or the start of the run.
     pub const ZERO: Nanos = Nanos(0);
     /// Later than every moment of every run.
     pub const MAX: Nanos = Nanos(i64::MAX);
@@ -37,7 +37,7 @@ impl Nanos {
         Nanos(secs * 1_000_000_000)
     }
 
-    /// Reads `10ms`, `1.5s`, `-2us`; the error says what is wrong with the text.
+    /// Parses a duration such as `10ms`, `1.5s` or `-2us`. The error is a message for the user.
     pub fn parse(text: &str) -> Result<Nanos, String> {
         let bad =
             || format!("bad duration \"{text}\": write a number and a unit, such as \"250us\", \"10ms\" or \"2s\"");
@@ -59,30 +59,30 @@ impl Nanos {
         i64::try_from(total).map(|nanos| Nanos(sign * nanos)).map_err(|_| bad())
     }
 
-    /// The same length as the standard library's type; a negative length becomes zero.
+    /// Converts to a `Duration`. A negative value becomes zero.
     pub fn to_std(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
 
-    /// Seconds, with a fraction.
+    /// Returns the value in fractional seconds.
     pub fn as_secs_f64(self) -> f64 {
         self.0 as f64 / 1e9
     }
 
-    /// The length times a number, clamped to what fits.
+    /// Multiplies the value by `factor`, saturating on overflow.
     #[must_use]
     pub fn times(self, factor: f64) -> Nanos {
         Nanos((self.0 as f64 * factor).round() as i64)
     }
 
-    /// To the millisecond, or, below ten of them, to the microsecond: nobody reads more.
+    /// Rounds the value for display: to the millisecond, or to the microsecond if it is below 10 ms.
     #[must_use]
     pub fn rounded(self) -> Nanos {
         let unit = if self.0.abs() < 10_000_000 { 1_000 } else { 1_000_000 };
         Nanos(self.0.saturating_add(self.0.signum() * unit / 2) / unit * unit)
     }
 
-    /// In seconds, to the millisecond: for people. (As text that reads back, it is the exact one.)
+    /// Formats the value in seconds with millisecond precision. Use `Display` for exact text that can be parsed back.
     pub fn in_seconds(self) -> String {
         format!("{:.3}s", self.0 as f64 / 1e9)
     }

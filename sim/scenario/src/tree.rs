@@ -1,13 +1,13 @@
-//! The TOML text as a tree that owns its strings and knows where everything stood.
+//! Parses TOML into a tree that owns its strings and records the source position of every key and value.
 //!
-//! Tables keep the order of the file, since the order of matrix parameters and links matters.
+//! Tables preserve the file's order, because the order of matrix parameters and links is significant.
 
 use crate::problem::{Problem, Source};
 use std::ops::Range;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-/// A value and its place in the file.
+/// A value and its position in the file.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub span: Range<usize>,
@@ -22,7 +22,7 @@ pub enum Tree {
     Bool(bool),
     List(Vec<Node>),
     Table(Vec<Entry>),
-    /// A date or a number that does not fit: never valid in a scenario.
+    /// A date or an out-of-range number. Neither is valid in a scenario.
     Other,
 }
 
@@ -34,12 +34,12 @@ pub struct Entry {
 }
 
 impl Node {
-    /// What the value is, for messages.
+    /// Returns a description of the value's type, for error messages.
     pub fn found(&self) -> &'static str {
         match &self.tree {
-            Tree::Text(_) => "text",
+            Tree::Text(_) => "a string",
             Tree::Integer(_) => "an integer",
-            Tree::Float(_) => "a fraction",
+            Tree::Float(_) => "a floating-point number",
             Tree::Bool(_) => "true or false",
             Tree::List(_) => "a list",
             Tree::Table(_) => "a table",
@@ -48,7 +48,7 @@ impl Node {
     }
 }
 
-/// Reads the whole text; syntax errors come back as problems.
+/// Parses the file, or returns its syntax errors.
 pub fn parse(source: &Source) -> Result<Node, Vec<Problem>> {
     let (table, errors) = DeTable::parse_recoverable(&source.text);
     if !errors.is_empty() {

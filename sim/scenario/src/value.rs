@@ -1,33 +1,34 @@
-//! What probes answer and expressions compute.
+//! The values that probes return and expressions compute.
 
 use crate::time::Nanos;
 use std::cmp::Ordering;
 use std::fmt;
 
-/// One value.
+/// The value of a probe or an expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Nothing: no leader, or an event that never came. Every comparison with it is false.
+    /// No value, for example because there is no leader or an event never occurred. Every comparison with it is false.
     Missing,
     /// True or false.
     Bool(bool),
-    /// A count, a term, a share.
+    /// A number, such as a count, a term or a fraction.
     Number(f64),
-    /// A length of time.
+    /// A duration.
     Duration(Nanos),
-    /// A name, a release, a role. Texts of digits and dots compare as versions: `3.10` is above `3.9`.
+    /// A string, such as a name, a release or a role. Strings of digits and dots compare as versions, so `3.10` is
+    /// greater than `3.9`.
     Text(String),
     /// One value for each of several members, or the elements of a list.
     List(Vec<Value>),
 }
 
 impl Value {
-    /// A text.
+    /// Creates a string value.
     pub fn text(text: impl Into<String>) -> Value {
         Value::Text(text.into())
     }
 
-    /// The order of two single values; `None` when there is none.
+    /// Compares two scalar values. Returns `None` if they are not comparable.
     pub fn order(&self, other: &Value) -> Option<Ordering> {
         match (self, other) {
             (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
@@ -41,7 +42,7 @@ impl Value {
         }
     }
 
-    /// A number, or a length of time in seconds.
+    /// Returns the value of a number, or of a duration in seconds.
     pub fn as_f64(&self) -> Option<f64> {
         match self {
             Value::Number(value) => Some(*value),
@@ -50,7 +51,7 @@ impl Value {
         }
     }
 
-    /// The same for people: a length of time has no more than three digits of its largest unit, or milliseconds.
+    /// Returns the value with its durations rounded for display by `Nanos::rounded`.
     #[must_use]
     pub fn rounded(&self) -> Value {
         match self {
@@ -60,7 +61,7 @@ impl Value {
         }
     }
 
-    /// Whether the value counts as true where a yes or no is wanted.
+    /// Returns whether the value counts as true when it is used as a condition.
     pub fn is_true(&self) -> bool {
         match self {
             Value::Missing => false,
@@ -71,7 +72,7 @@ impl Value {
     }
 }
 
-/// The parts of a version such as `3.6`.
+/// Parses a version such as `3.6` into its components.
 fn version(text: &str) -> Option<Vec<u64>> {
     if !text.contains('.') {
         return None;
@@ -80,7 +81,7 @@ fn version(text: &str) -> Option<Vec<u64>> {
 }
 
 impl fmt::Display for Value {
-    /// As the expression language writes it.
+    /// Formats the value in the syntax of the expression language.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Value::Missing => f.write_str("missing"),

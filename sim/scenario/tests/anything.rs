@@ -1,4 +1,4 @@
-//! Whatever stands in a file, it is read or refused: nothing panics, and what is accepted can be run.
+//! Property tests with arbitrary input: the parser never panics, and every file that it accepts can be resolved.
 
 use evenkeel_scenario::{Decisions, Scenario};
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! What expressions mean: how they bind, and what they give at a moment of a run.
+//! Tests the precedence of operators and the evaluation of expressions at one moment of a run.
 
 mod common;
 

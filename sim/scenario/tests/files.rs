@@ -1,4 +1,5 @@
-//! Whole files: the three long examples are accepted, and every resolved run is itself a file that means the same.
+//! Tests with complete files: the three long examples are accepted, and every resolved run prints as an equivalent
+//! scenario.
 
 #![allow(clippy::disallowed_methods, reason = "reads files of the repository")]
 

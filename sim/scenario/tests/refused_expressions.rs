@@ -1,4 +1,4 @@
-//! Expressions that are refused, with the exact words: the place, the reason, and the name that was probably meant.
+//! Tests the exact error messages for invalid expressions: the position, the reason and the suggested name.
 
 use evenkeel_scenario::Scenario;
 use expect_test::{Expect, expect};

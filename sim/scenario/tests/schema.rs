@@ -1,4 +1,4 @@
-//! The JSON Schema for editors: it is up to date, lets every committed scenario pass, and refuses slips.
+//! Tests that the JSON Schema for editors is up to date, accepts every committed scenario and rejects typical mistakes.
 
 #![allow(clippy::disallowed_methods, reason = "reads files of the repository")]
 

@@ -1,4 +1,4 @@
-//! What monitors say while a run goes on, and what a campaign says about many runs.
+//! Tests the verdicts of monitors during a run, and the evaluation of expectations over many runs.
 
 mod common;
 

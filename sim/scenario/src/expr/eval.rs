@@ -1,7 +1,8 @@
-//! Expressions evaluated at a moment of a run.
+//! Evaluates expressions at one moment of a run.
 //!
-//! A condition is true, false, or does not apply (`None`): a state outside its window. Not applying is neither a
-//! violation of `always` nor of `never`, and passes through `&&`, `||` and `!` in the way that keeps that sense.
+//! A condition is true, false or not applicable (`None`). For example, a state is not applicable outside its window. A
+//! condition that is not applicable violates neither `always` nor `never`. `&&`, `||` and `!` use three-valued logic to
+//! preserve this.
 
 use super::{EventFilter, Expr, ExprNode, Op, ProbeCall, Window};
 use crate::registry::Function;
@@ -12,46 +13,48 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The run, as expressions see it. The simulator implements it.
+/// The view of a run that expressions are evaluated against. The simulator implements this trait.
 pub trait Probes {
-    /// The present moment.
+    /// Returns the current simulated time.
     fn now(&self) -> Nanos;
 
-    /// What a probe answers now. `call.window` limits probes that sum up a stretch of time; without one they cover
-    /// the run so far. A plural call (`ProbeCall::is_plural`) answers with a `Value::List`, leaving out members that
-    /// are down.
+    /// Returns the current value of a probe. `call.window` restricts probes that aggregate over time; without it, they
+    /// cover the run so far. A plural call (`ProbeCall::is_plural`) returns a `Value::List` that omits members that are
+    /// down.
     fn value(&self, call: &ProbeCall) -> Result<Value, EvalError>;
 
-    /// The events that `filter` means and that began inside `window` and not after now, in the order of time.
+    /// Returns, in chronological order, the events that match `filter` and that started inside `window` and no later
+    /// than now.
     fn events(&self, filter: &EventFilter, window: Window) -> Vec<Occurrence>;
 }
 
-/// When an event happened.
+/// The time span of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occurrence {
-    /// When it began.
+    /// The start time.
     pub at: Nanos,
-    /// When it ended; `None` while it goes on.
+    /// The end time, or `None` while the event is in progress.
     pub until: Option<Nanos>,
 }
 
 impl Occurrence {
-    /// An event without length.
+    /// Creates an occurrence without a duration.
     pub fn instant(at: Nanos) -> Occurrence {
         Occurrence { at, until: Some(at) }
     }
 }
 
-/// Why an expression has no value. Always a fault of the testbed, never of the system under test.
+/// An error in evaluating an expression. It always indicates a problem in the test setup, never in the system under
+/// test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EvalError {
-    /// The simulator does not provide this probe (yet).
+    /// The simulator does not provide this probe.
     Unsupported(String),
     /// A name that was not replaced by its value.
     Unbound(String),
-    /// A probe answered with a kind that the registry does not promise.
+    /// A probe returned a different type than the registry declares.
     WrongKind(String),
-    /// A window begins so long ago that not everything in it is known any more.
+    /// A window starts so early that some of its records have already been discarded.
     Forgotten(String),
 }
 
@@ -60,11 +63,12 @@ impl fmt::Display for EvalError {
         match self {
             EvalError::Unsupported(what) => write!(f, "the simulator has no probe {what}"),
             EvalError::Unbound(name) => write!(f, "the name {name} has no value here"),
-            EvalError::WrongKind(what) => write!(f, "{what} gave a value of an unexpected kind"),
+            EvalError::WrongKind(what) => write!(f, "{what} returned a value of an unexpected type"),
             EvalError::Forgotten(what) => {
                 write!(
                     f,
-                    "{what}: of so many answers the first are forgotten; give it a later window, or a shorter run"
+                    "{what}: the run has so many responses that the earliest were discarded; use a later window or a \
+                     shorter run"
                 )
             }
         }
@@ -73,29 +77,29 @@ impl fmt::Display for EvalError {
 
 impl std::error::Error for EvalError {}
 
-/// What one expression remembers between moments.
+/// The state that one expression keeps between evaluations.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Memory {
-    /// The earlier values of `monotone`.
+    /// The previous value of each `monotone` argument.
     before: BTreeMap<String, Value>,
-    /// When states went on that stand behind `while` and `during`, as far as they were looked at.
+    /// The observed periods in which each state after a `while` or `during` was true.
     spans: BTreeMap<String, Vec<Window>>,
 }
 
-/// Of a state so many stretches of time are remembered, the last ones.
+/// The maximum number of periods remembered for a state. The oldest are discarded first.
 const SPANS_MAX: usize = 1_000;
 
-/// What a claim about several stretches of time says.
+/// How a condition is combined over several periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quantity {
-    /// It is so in each of them.
+    /// The condition must be true in every period.
     Each,
-    /// It is so in one of them.
+    /// The condition must be true in at least one period.
     One,
 }
 
-/// The condition `expr` now; `None` where it does not apply. `window` limits events and sums that have none of
-/// their own.
+/// Evaluates the condition `expr` at the current moment. Returns `None` if it is not applicable. `window` restricts the
+/// events and aggregates that have no window of their own.
 pub fn condition(
     expr: &Expr,
     probes: &dyn Probes,
@@ -105,7 +109,7 @@ pub fn condition(
     quantified(expr, probes, memory, window, Quantity::Each)
 }
 
-/// The same; `quantity` says in how many stretches of time it must be so what stands before a `while` or `during`.
+/// Like `condition`, but `quantity` says in how many periods the left operand of a `while` or `during` must be true.
 pub fn quantified(
     expr: &Expr,
     probes: &dyn Probes,
@@ -116,7 +120,7 @@ pub fn quantified(
     Eval { probes, memory, window, quantity }.truth(expr)
 }
 
-/// The values of a sum in each stretch of time in which something went on.
+/// Returns the value of the aggregate `expr` for each period in which `what` was true or in progress.
 pub fn values_during(
     expr: &Expr,
     what: &Expr,
@@ -132,16 +136,16 @@ pub fn values_during(
     Ok(values)
 }
 
-/// The value of `expr` now.
+/// Evaluates `expr` at the current moment.
 pub fn value(expr: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<Value, EvalError> {
     Eval { probes, memory, window: None, quantity: Quantity::Each }.value(expr)
 }
 
-/// A condition over names only, such as `only`.
+/// Evaluates a condition that uses only matrix parameters, such as `only`.
 pub fn cell_condition(expr: &Expr, values: &BTreeMap<String, Value>) -> bool {
     let nothing = Nothing;
     let result = condition(&expr.substitute(values), &nothing, &mut Memory::default(), None);
-    result.expect("a condition on cells has only names of the matrix").expect("and no windows")
+    result.expect("a condition on cells has only names of the matrix").expect("a condition on cells has no windows")
 }
 
 /// A run without probes.
@@ -250,13 +254,15 @@ impl Eval<'_> {
         Ok(value)
     }
 
-    /// What is so while something else goes on: a state now, or events and sums of the stretches of time in which it does.
-    /// It does not apply when that is not now, or was never.
+    /// Evaluates `left during right`. A state is evaluated at the current moment, and is not applicable unless `right`
+    /// is in progress. Events and aggregates are evaluated over the periods of `right`, and are not applicable if there
+    /// were none.
     fn during(&mut self, left: &Expr, right: &Expr) -> Result<Option<bool>, EvalError> {
         if is_state(left) {
             return if self.goes_on(right)? { self.truth(left) } else { Ok(None) };
         }
-        // What is joined is limited part by part: a state beside a sum is one of the same time.
+        // Each operand of `&&` and `||` is restricted separately, so that a state combined with an aggregate refers to
+        // the same period.
         match &left.node {
             ExprNode::Binary(Op::And, a, b) => return Ok(both(self.during(a, right)?, self.during(b, right)?)),
             ExprNode::Binary(Op::Or, a, b) => return Ok(either(self.during(a, right)?, self.during(b, right)?)),
@@ -280,7 +286,7 @@ impl Eval<'_> {
         Ok(found)
     }
 
-    /// Whether a state holds now; a step goes on, or another event that takes its time.
+    /// Returns whether a state is true now, or whether a step or another event with a duration is in progress.
     fn goes_on(&mut self, what: &Expr) -> Result<bool, EvalError> {
         let now = self.probes.now();
         Ok(match &what.node {
@@ -295,7 +301,7 @@ impl Eval<'_> {
         })
     }
 
-    /// The stretches of time in which it went on, the last one to its end or without one.
+    /// Returns the periods in which `what` was true or in progress. The last period can be open-ended.
     fn spans(&mut self, what: &Expr) -> Result<Vec<Window>, EvalError> {
         if let ExprNode::Event(filter) = &what.node {
             let events = self.probes.events(filter, Window::ALL);
@@ -347,9 +353,9 @@ impl Eval<'_> {
         })
     }
 
-    /// Whether no element is below its value at the moment before: so a fall that is excused (`monotone(x) unless y`) is
-    /// excused for good. Lists are compared element by element only while
-    /// their length stays, since a member that is down leaves a gap.
+    /// Returns whether no element has decreased since the previous evaluation. Because only the previous value is
+    /// compared, a decrease that `monotone(x) unless y` excuses is not reported later. Lists are compared element by
+    /// element only if their length is unchanged, because members that are down are omitted.
     fn monotone(&mut self, of: &Expr, now: Value) -> bool {
         let key = of.to_string();
         let before = self.memory.before.get(&key);
@@ -376,7 +382,8 @@ fn either(a: Option<bool>, b: Option<bool>) -> Option<bool> {
     if a == Some(true) || b == Some(true) { Some(true) } else { a.and(b) }
 }
 
-/// Whether a window gates the expression by the present moment, instead of limiting events and sums in it.
+/// Returns whether the expression depends only on the current state. A window around such an expression determines when
+/// it applies, instead of restricting the events and aggregates in it.
 pub(crate) fn is_state(expr: &Expr) -> bool {
     let mut state = true;
     expr.walk(&mut |part| match &part.node {
@@ -389,7 +396,8 @@ pub(crate) fn is_state(expr: &Expr) -> bool {
     state
 }
 
-/// Whether it speaks of events or sums of the time in which a state went on, which has to be followed from the beginning.
+/// Returns whether the expression uses events or aggregates over the periods in which a state was true. Such an
+/// expression must be evaluated from the start of the run, so that the periods are recorded.
 pub(crate) fn follows_states(expr: &Expr) -> bool {
     let mut follows = false;
     expr.walk(&mut |part| {
@@ -407,7 +415,7 @@ fn each(value: &Value, f: &dyn Fn(&Value) -> Value) -> Value {
     }
 }
 
-/// Whether the comparison holds between two single values; with something missing it does not.
+/// Compares two scalar values. The result is false if either is missing.
 pub(crate) fn compare(op: Op, left: &Value, right: &Value) -> bool {
     let Some(order) = left.order(right) else { return false };
     match op {
@@ -421,8 +429,8 @@ pub(crate) fn compare(op: Op, left: &Value, right: &Value) -> bool {
     }
 }
 
-/// An operator between two values, element by element where one is a list. Lists of different lengths (a member
-/// went down between two probes) are compared as far as both go.
+/// Applies a binary operator, element by element if an operand is a list. If two lists differ in length, because a
+/// member went down between two probes, the extra elements are ignored.
 pub(crate) fn binary(op: Op, left: &Value, right: &Value) -> Value {
     match (op, left, right) {
         (Op::Subset, Value::List(left), Value::List(right)) => {

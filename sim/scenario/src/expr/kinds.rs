@@ -1,4 +1,4 @@
-//! Which kinds of values may meet.
+//! Type checking of expressions.
 
 use super::parse::Fail;
 use super::{At, Expr, ExprNode, Op, ProbeCall};
@@ -7,15 +7,15 @@ use crate::problem::unknown;
 use crate::registry::{Function, Kind, find_probe};
 use crate::value::Value;
 
-/// What an expression gives.
+/// The type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Ty {
     pub kind: Kind,
-    /// A list: one value per member or client, or written out.
+    /// Whether the value is a list: one value per member or client group, or a list literal.
     pub many: bool,
-    /// An event, which counts as true once it has happened.
+    /// Whether the expression is an event, which is true once it has occurred.
     pub event: bool,
-    /// Whether a window can limit it.
+    /// Whether a time window can restrict the expression.
     pub windowed: bool,
 }
 
@@ -25,11 +25,12 @@ impl Ty {
     }
 }
 
-/// A condition is true or false, an event, or something that may be missing (a leader).
+/// Checks that `expr` can be used as a condition: a boolean, an event, or `leader`, which is false if there is no
+/// leader.
 pub fn condition(expr: &Expr, ty: Ty) -> Result<(), Fail> {
     let leader = matches!(&expr.node, ExprNode::Probe(call) if call.name == "leader");
     if ty.many {
-        return Err((expr.at, "this is a list: gather it with all(…), any(…) or count(…)".to_owned()));
+        return Err((expr.at, "this is a list: aggregate it with all(…), any(…) or count(…)".to_owned()));
     }
     if ty.event || ty.kind == Kind::Bool || leader {
         return Ok(());
@@ -37,19 +38,22 @@ pub fn condition(expr: &Expr, ty: Ty) -> Result<(), Fail> {
     Err((expr.at, format!("expected a condition, found {}", ty.kind.words())))
 }
 
-/// What an operator gives between two operands.
+/// Checks the operands of a binary operator and returns the type of its result.
 pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&Expr, Ty)) -> Result<Ty, Fail> {
     let ((a, a_ty), (b, b_ty)) = (left, right);
     let windowed = a_ty.windowed || b_ty.windowed;
     let many = a_ty.many || b_ty.many;
     let mismatch = || {
         let (left, right) = (a_ty.kind.words(), b_ty.kind.words());
-        Err((op_at, format!("\"{}\" cannot go between {left} and {right}", op.symbol())))
+        Err((op_at, format!("\"{}\" cannot be applied to {left} and {right}", op.symbol())))
     };
     if !matches!(op, Op::And | Op::Or) {
         for (side, ty) in [left, right] {
             if ty.event {
-                return Err((side.at, format!("{side} is an event, not a value; count(…) says how often it happened")));
+                return Err((
+                    side.at,
+                    format!("{side} is an event, not a value; use count(…) for the number of occurrences"),
+                ));
             }
         }
     }
@@ -97,8 +101,8 @@ pub fn combine(params: &[Param], op: Op, op_at: At, left: (&Expr, Ty), right: (&
     Ok(Ty { many, windowed, ..Ty::one(kind) })
 }
 
-/// A matrix parameter, or a probe that gives certain words, may only be compared with a value that it has: with any other one
-/// a claim would hold, or fail, whatever happens.
+/// Checks that a matrix parameter, or a probe with a fixed set of results, is compared only with a value that it can
+/// have. Otherwise, the expectation would pass or fail regardless of what happens in the run.
 pub fn known_value(params: &[Param], of: &Expr, value: &Expr) -> Result<(), Fail> {
     let ExprNode::Literal(literal) = &value.node else { return Ok(()) };
     let name = match &of.node {
@@ -130,14 +134,14 @@ fn known_word(call: &ProbeCall, literal: &Value) -> Result<(), String> {
     Err(unknown(&format!("value of {}", call.name), text, probe.values.iter().copied()))
 }
 
-/// What a function gives for an argument; `labelled` in a comparison between cells.
+/// Checks a function's argument and returns the type of its result. `labelled` is true in a comparison between cells.
 pub fn apply_type(function: Function, labelled: bool, of: &Expr, ty: Ty) -> Result<Ty, Fail> {
     let list = |kinds: &[Kind], words: &str| {
         if !ty.many && !labelled {
             return Err((of.at, format!("{}(…) needs a list: one value per member or client", function.name())));
         }
         if labelled && ty.many {
-            return Err((of.at, "gather the list within a run first, such as max(…)".to_owned()));
+            return Err((of.at, "aggregate the list within each run first, for example with max(…)".to_owned()));
         }
         if ty.event || !kinds.contains(&ty.kind) {
             return Err((of.at, format!("{}(…) needs {words}", function.name())));
@@ -154,7 +158,7 @@ pub fn apply_type(function: Function, labelled: bool, of: &Expr, ty: Ty) -> Resu
             Kind::Number
         }
         Function::Min | Function::Max => {
-            list(&[Kind::Number, Kind::Duration, Kind::Text], "values that have an order")?;
+            list(&[Kind::Number, Kind::Duration, Kind::Text], "values that can be ordered")?;
             ty.kind
         }
         Function::Mean | Function::P50 | Function::P99 | Function::Sum => {
@@ -163,11 +167,11 @@ pub fn apply_type(function: Function, labelled: bool, of: &Expr, ty: Ty) -> Resu
         }
         Function::Monotone => {
             if ty.event || ty.kind == Kind::Bool {
-                return Err((of.at, "monotone(…) needs a value that has an order".to_owned()));
+                return Err((of.at, "monotone(…) needs a value that can be ordered".to_owned()));
             }
             Kind::Bool
         }
-        Function::TimeTo => unreachable!("read before"),
+        Function::TimeTo => unreachable!("time_to is parsed separately"),
     };
     Ok(Ty { windowed: ty.windowed, ..Ty::one(kind) })
 }

@@ -1,4 +1,4 @@
-//! Words of an expression.
+//! The lexer for expressions.
 
 use super::At;
 use crate::time::Nanos;
@@ -8,17 +8,17 @@ pub enum Token {
     Number(f64),
     Duration(Nanos),
     Text(String),
-    /// A name, with dots when it has several parts.
+    /// A name, which can have several parts separated by dots.
     Name(String),
     Symbol(&'static str),
     End,
 }
 
-/// Longer ones first.
+/// Longer symbols come first, so that the longest match wins.
 const SYMBOLS: &[&str] =
     &["&&", "||", "==", "!=", "<=", ">=", "..", "(", ")", "[", "]", ",", ":", "<", ">", "+", "-", "*", "/", "!"];
 
-/// Splits the text; the last token is `End`.
+/// Splits the text into tokens. The last token is `End`.
 pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
     let mut tokens = Vec::new();
     let mut rest = text;
@@ -41,7 +41,7 @@ pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
         } else if first == '\'' || first == '"' {
             match rest[1..].find(first) {
                 Some(len) => (Token::Text(rest[1..=len].to_owned()), len + 2),
-                None => return fail(rest.len(), "the text has no closing quote".to_owned()),
+                None => return fail(rest.len(), "the string has no closing quote".to_owned()),
             }
         } else if let Some(symbol) = SYMBOLS.iter().find(|symbol| rest.starts_with(**symbol)) {
             (Token::Symbol(symbol), symbol.len())
@@ -52,14 +52,14 @@ pub fn lex(text: &str) -> Result<Vec<(Token, At)>, (At, String)> {
                 '|' => ", did you mean \"||\"?",
                 _ => "",
             };
-            return fail(first.len_utf8(), format!("\"{first}\" means nothing here{meant}"));
+            return fail(first.len_utf8(), format!("unexpected character \"{first}\"{meant}"));
         };
         tokens.push((token, At { start, end: start + len }));
         rest = &rest[len..];
     }
 }
 
-/// `5`, `0.95`, `95%`, `10s`.
+/// Reads a number or a duration, such as `5`, `0.95`, `95%` or `10s`.
 fn number(text: &str) -> Result<(Token, usize), (usize, String)> {
     let digits = |text: &str| text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let mut len = digits(text);

@@ -1,9 +1,10 @@
-//! Expressions: what a scenario expects, said in terms of probes and events.
+//! The expression language, in which scenarios state conditions on probes and events.
 //!
-//! Weakest first: `unless` `while` `during`; `||`; `&&`; comparisons, `in [list]`, `subset`; `+ -`; `* /`; `!` and
-//! minus; and, tightest, `in A..B` (a stretch of time), `from EVENT`, `on SELECTOR` behind a probe or an event.
-//! Everything is checked when the file is loaded: names, arguments, and that values of a kind meet their own kind.
-//! Lists (one value per member) go through operators element by element and are gathered by `all`, `any`, `min` …
+//! The operators, from lowest to highest precedence, are: `unless`, `while` and `during`; `||`; `&&`; comparisons,
+//! `in [list]` and `subset`; `+` and `-`; `*` and `/`; `!` and unary minus; and the postfix operators `in A..B` (a time
+//! window), `from EVENT` and `on SELECTOR`. Names, arguments and types are checked when the file is loaded. Operators
+//! apply to lists (one value per member) element by element, and functions such as `all`, `any` and `min` aggregate
+//! them.
 
 pub mod eval;
 mod kinds;
@@ -21,7 +22,7 @@ use std::collections::BTreeMap;
 
 pub(crate) use parse::{CONSTANTS, Mode, parse_builtin, read, read_event};
 
-/// A place in a text that does not take part in comparisons.
+/// A byte range in the source text. All positions compare as equal, so they do not affect the equality of expressions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct At {
     /// First byte.
@@ -36,12 +37,12 @@ impl PartialEq for At {
     }
 }
 
-/// A checked expression.
+/// A parsed and type-checked expression.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Expr {
-    /// What it is.
+    /// The root node.
     pub node: ExprNode,
-    /// Where it stands in its text.
+    /// The position in the source text.
     pub at: At,
 }
 
@@ -56,18 +57,18 @@ pub enum ExprNode {
     Name(String),
     /// The value of a probe.
     Probe(ProbeCall),
-    /// An event has happened.
+    /// True if a matching event has occurred.
     Event(EventFilter),
-    /// How often an event happened.
+    /// The number of matching events.
     Count(EventFilter),
     /// The time to an event.
     TimeTo {
-        /// The event waited for.
+        /// The event that stops the timer.
         to: EventFilter,
-        /// The event that starts the clock; the start of the run without it.
+        /// The event that starts the timer. By default, the timer starts with the run.
         from: Option<EventFilter>,
     },
-    /// A function of a list, or, with a label, of the runs of a cell.
+    /// A function applied to a list or, if it has a label, to the runs of a cell.
     Apply {
         /// The function.
         function: Function,
@@ -80,20 +81,20 @@ pub enum ExprNode {
     Not(Box<Expr>),
     /// `-a`
     Negate(Box<Expr>),
-    /// Two operands.
+    /// A binary operator and its operands.
     Binary(Op, Box<Expr>, Box<Expr>),
     /// `a in 10s..60s`
     Within(Box<Expr>, Window),
 }
 
-/// The operators with two operands.
+/// The binary operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// `a unless b`: a, or b.
+    /// `a unless b`: equivalent to `a || b`.
     Unless,
-    /// `a while b`: what is so while a state holds or a step goes on; nothing is claimed of other times.
+    /// `a while b`: evaluates `a` only for the time in which the state `b` is true or the step `b` is in progress.
     While,
-    /// `a during b`: the same, as one rather says it of events.
+    /// `a during b`: a synonym of `while` that reads better with events.
     During,
     /// `||`
     Or,
@@ -125,7 +126,7 @@ pub enum Op {
     Div,
 }
 
-/// A stretch of the run, both ends included.
+/// A time window of the run, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     /// First moment.
@@ -138,7 +139,7 @@ impl Window {
     /// The whole run.
     pub const ALL: Window = Window { from: Nanos::ZERO, to: Nanos::MAX };
 
-    /// Whether the moment lies inside.
+    /// Returns whether `at` is inside the window.
     pub fn contains(self, at: Nanos) -> bool {
         self.from <= at && at <= self.to
     }
@@ -147,35 +148,35 @@ impl Window {
 /// A probe with its arguments.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProbeCall {
-    /// Its name in the registry.
+    /// The probe's name in the registry.
     pub name: &'static str,
-    /// Its arguments, with left-out ones filled in.
+    /// The arguments, with defaults filled in.
     pub args: Vec<Arg>,
-    /// Properties asked for.
+    /// The property tests, such as `release: '3.6'`.
     pub tests: Vec<Test>,
-    /// The stretch of time it is limited to; filled in when it is evaluated.
+    /// The window that the probe is restricted to. It is set during evaluation.
     pub window: Option<Window>,
 }
 
 impl ProbeCall {
-    /// The members asked about, when the probe is about members.
+    /// Returns the member selector, if the probe takes one.
     pub fn nodes(&self) -> Option<&Selector> {
         self.args.iter().find_map(|arg| if let Arg::Nodes(selector) = arg { Some(selector) } else { None })
     }
 
-    /// The client asked about: `Some(None)` for all of them.
+    /// Returns the client group, if the probe takes one. `Some(None)` means all groups.
     pub fn client(&self) -> Option<Option<&str>> {
         self.args.iter().find_map(|arg| if let Arg::Client(client) = arg { Some(client.as_deref()) } else { None })
     }
 
-    /// The word argument, when given.
+    /// Returns the keyword argument, if there is one.
     pub fn word(&self) -> Option<&str> {
         self.args.iter().find_map(|arg| if let Arg::Word(word) = arg { Some(word.as_str()) } else { None })
     }
 
-    /// Whether the answer is a list: one value per member or client. Otherwise it is a single value.
+    /// Returns whether the result is a list, with one value per member or client group, instead of a single value.
     pub fn is_plural(&self) -> bool {
-        // The errors of a client are several even for one client.
+        // `errors` returns a list even for a single client group.
         self.name == "errors"
             || self.args.iter().any(|arg| match arg {
                 Arg::Nodes(selector) => !selector.is_single(),
@@ -192,11 +193,11 @@ pub enum Arg {
     Nodes(Selector),
     /// A client by id, or all.
     Client(Option<String>),
-    /// A word.
+    /// A keyword.
     Word(String),
 }
 
-/// `release: '3.6'` or `code != 0`.
+/// A test of a property, such as `release: '3.6'` or `code != 0`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Test {
     /// The property.
@@ -208,16 +209,16 @@ pub struct Test {
 }
 
 impl Test {
-    /// Whether a value passes.
+    /// Returns whether `value` passes the test.
     pub fn holds(&self, value: &Value) -> bool {
         eval::compare(self.op, value, &self.value)
     }
 }
 
-/// Which events are meant.
+/// A filter that matches events.
 #[derive(Clone, Debug, PartialEq)]
 pub struct EventFilter {
-    /// The event's name, the verb of a step, or `step` for a step by id.
+    /// An event name, an action name, or `step` to match a step by its ID.
     pub name: String,
     /// Only events of the step with this id.
     pub step: Option<String>,
@@ -227,34 +228,35 @@ pub struct EventFilter {
     pub tests: Vec<Test>,
 }
 
-/// The name in a filter that means "the step with this id has fired (or finished, if it takes long)": any event named
-/// like a verb, of that step.
+/// The filter name that matches a step by its ID. It matches any event of that step that is named after an action. Such
+/// an event occurs when the step fires or, for a long-running step, when it finishes.
 pub const STEP_EVENT: &str = "step";
 
-/// Something that happened in a run, as the simulator records it.
+/// An event of a run, as recorded by the simulator.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// A name of the registry, or the verb of the step that has fired (or finished, if it takes long).
+    /// An event name from the registry, or the action name of a step that has fired or, if it is long-running,
+    /// finished.
     pub name: String,
-    /// When it began.
+    /// The start time.
     pub at: Nanos,
-    /// When it ended, for those that last.
+    /// The end time, for events that have a duration.
     pub until: Option<Nanos>,
-    /// The member at which it happened.
+    /// The member on which the event occurred.
     pub node: Option<u64>,
-    /// The id of the step that caused it.
+    /// The ID of the step that caused the event.
     pub step: Option<String>,
-    /// Its properties.
+    /// The event's properties.
     pub fields: BTreeMap<String, Value>,
 }
 
 impl EventFilter {
-    /// Every event of this name.
+    /// Creates a filter that matches every event with this name.
     pub fn named(name: impl Into<String>) -> EventFilter {
         EventFilter { name: name.into(), step: None, node: None, tests: Vec::new() }
     }
 
-    /// Whether `event` is meant; `members` evaluates selectors.
+    /// Returns whether the filter matches `event`. `members` evaluates selectors.
     pub fn matches(&self, event: &Event, members: impl Fn(&Selector) -> Vec<u64>) -> bool {
         let at_node = match &self.node {
             None | Some(Selector::Any | Selector::All) => true,
@@ -268,12 +270,12 @@ impl EventFilter {
 }
 
 impl Expr {
-    /// The value as an expression.
+    /// Creates a literal expression.
     pub fn literal(value: Value) -> Expr {
         Expr { node: ExprNode::Literal(value), at: At::default() }
     }
 
-    /// Every direct part.
+    /// Returns the direct subexpressions.
     pub fn parts(&self) -> Vec<&Expr> {
         match &self.node {
             ExprNode::Literal(_)
@@ -304,7 +306,7 @@ impl Expr {
         }
     }
 
-    /// This expression and all its parts.
+    /// Calls `visit` on this expression and on all of its subexpressions.
     pub fn walk(&self, visit: &mut dyn FnMut(&Expr)) {
         visit(self);
         for part in self.parts() {
@@ -312,7 +314,7 @@ impl Expr {
         }
     }
 
-    /// With names replaced by their values.
+    /// Returns a copy in which names are replaced with their values.
     #[must_use]
     pub fn substitute(&self, values: &BTreeMap<String, Value>) -> Expr {
         self.rewrite(&|part| match &part.node {
@@ -323,7 +325,7 @@ impl Expr {
         })
     }
 
-    /// With every part for which `replace` gives something replaced by that.
+    /// Returns a copy in which each subexpression is replaced with the result of `replace`, unless that is `None`.
     #[must_use]
     pub fn rewrite(&self, replace: &dyn Fn(&Expr) -> Option<Expr>) -> Expr {
         if let Some(replacement) = replace(self) {
@@ -336,7 +338,7 @@ impl Expr {
         expr
     }
 
-    /// The last moment any window in it ends, when one has an end.
+    /// Returns the latest end of the bounded windows in the expression, if there are any.
     pub fn last_moment(&self) -> Option<Nanos> {
         let mut last = None;
         self.walk(&mut |expr| {

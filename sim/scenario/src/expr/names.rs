@@ -1,4 +1,4 @@
-//! Names in expressions: functions, probes, events, parameters, and their arguments.
+//! Parses the names in expressions (functions, probes, events and parameters) and their arguments.
 
 use super::kinds::{Ty, apply_type, known_value};
 use super::lex::Token;
@@ -13,23 +13,24 @@ use crate::select::Selector;
 use crate::value::Value;
 use crate::verb;
 
-/// Verbs and events that the first release did not have. Where a file binds members to such a name, it means those.
+/// Actions and events that the first release did not have. If a file binds one of these names, the name refers to the
+/// bound members, so that older files keep their meaning.
 const LATER_WORDS: [&str; 4] = ["backup", "denied", "login", "users"];
 
 impl Parser<'_> {
-    /// A function, probe, event, matrix parameter or setting.
+    /// Parses a function, probe, event, matrix parameter or cluster setting.
     pub(super) fn named(&mut self, name: &str) -> Result<Typed, Fail> {
         let start = self.at();
         let called = matches!(self.peek_after(1), Token::Symbol("("));
         if called && let Some(function) = find_function(name) {
             return self.function(function);
         }
-        // About a run, `release` is what members run at, even where the matrix sets it.
+        // In an expression about a run, `release` refers to the probe, even if a matrix parameter has that name.
         let shadowed = self.mode != Mode::Cell && find_probe(name).is_some();
         if !shadowed && let Some(param) = self.names.params.iter().find(|param| param.name == name) {
             if matches!(self.mode, Mode::Compare(_)) && !self.in_label {
                 return self
-                    .fail(format!("{name} differs between cells: name its values as labels, such as mean(VALUE: …)"));
+                    .fail(format!("{name} differs between cells: use its values as labels, as in mean(VALUE: …)"));
             }
             let kind = match param.values.first().map(|value| &value.value) {
                 Some(Value::Bool(_)) => Kind::Bool,
@@ -49,24 +50,26 @@ impl Parser<'_> {
         }
         if let Some((_, kind)) = CONSTANTS.iter().find(|(constant, _)| *constant == name) {
             if matches!(self.mode, Mode::Compare(_)) && !self.in_label && !self.names.constants.contains_key(name) {
-                return self
-                    .fail(format!("{name} is drawn for each seed: a comparison between cells needs a fixed value"));
+                return self.fail(format!(
+                    "{name} is chosen at random for each seed, but a comparison between cells needs a fixed value"
+                ));
             }
             self.next();
             return Ok((Expr { node: ExprNode::Name(name.to_owned()), at: start }, Ty::one(*kind)));
         }
         if matches!(self.mode, Mode::Compare(_)) && !self.in_label {
-            return self
-                .fail(format!("{name} is about one run: gather it with a label, such as mean(VALUE: {name} …)"));
+            return self.fail(format!(
+                "{name} describes a single run: aggregate it with a labelled function, such as mean(VALUE: {name} …)"
+            ));
         }
         if find_probe(name).is_some() {
             return self.probe(name);
         }
-        // `leader != L`
+        // A member name can be used as a value, as in `leader != L`.
         let is_event = self.is_event(name);
         if !is_event && let Ok(member) = Selector::parse(name, self.names.nodes, &self.names.bound) {
             if !matches!(member, Selector::Node(_) | Selector::Bound(_)) {
-                return self.fail(format!("{name} is no value: ask a probe about it, such as role({name})"));
+                return self.fail(format!("{name} is a selector, not a value: pass it to a probe, as in role({name})"));
             }
             self.next();
             let call = ProbeCall { name: "who", args: vec![Arg::Nodes(member)], tests: Vec::new(), window: None };
@@ -101,7 +104,7 @@ impl Parser<'_> {
         is_word && !is_members || self.names.steps.iter().any(|step| step == name) || self.step_event(name).is_some()
     }
 
-    /// `down.swapped`: an event of a step.
+    /// Looks up an event of a step, such as `down.swapped`.
     fn step_event<'n>(&self, name: &'n str) -> Option<(&'n str, &'static EventDoc)> {
         let (step, event) = name.split_once('.')?;
         let event = find_event(event).filter(|event| event.of_step)?;
@@ -111,7 +114,7 @@ impl Parser<'_> {
     fn function(&mut self, function: Function) -> Result<Typed, Fail> {
         let start = self.at();
         if self.mode == Mode::Cell {
-            return self.fail("`only` and `where` hold nothing but matrix parameters and their values");
+            return self.fail("`only` and `where` can contain only matrix parameters and their values");
         }
         self.next();
         self.need("(")?;
@@ -139,7 +142,7 @@ impl Parser<'_> {
         Ok((Expr { node: result.0, at: self.since(start) }, result.1))
     }
 
-    /// `true:` at the head of a function in a `compare`.
+    /// Parses the label, such as `true:`, that starts a function's argument in a `compare`.
     fn label(&mut self, function: Function, at: At) -> Result<Option<Value>, Fail> {
         let Mode::Compare(param) = &self.mode else { return Ok(None) };
         if self.in_label {
@@ -152,7 +155,7 @@ impl Parser<'_> {
         if !gathers {
             return Err((
                 at,
-                format!("{}(…) does not gather runs: use min, max, mean, p50, p99 or sum", function.name()),
+                format!("{}(…) cannot aggregate runs: use min, max, mean, p50, p99 or sum", function.name()),
             ));
         }
         let param = param.clone();
@@ -166,7 +169,7 @@ impl Parser<'_> {
         let labelled = matches!(self.peek_after(1), Token::Symbol(":"));
         let Some(value) = value.filter(|_| labelled) else {
             return self.fail(format!(
-                "in a comparison say which cells are meant: {}(VALUE: …), a value of {param}",
+                "a comparison needs a label to select cells: write {}(VALUE: …) with a value of {param}",
                 function.name()
             ));
         };
@@ -195,7 +198,7 @@ impl Parser<'_> {
                 }
                 match wanted.next() {
                     Some(kind) => args.push(self.argument(name, *kind)?),
-                    None => return self.fail(format!("{name} takes no further argument here")),
+                    None => return self.fail(format!("{name} takes no more arguments")),
                 }
             }
         }
@@ -223,7 +226,7 @@ impl Parser<'_> {
             ArgKind::Nodes => self.selector().map(Arg::Nodes),
             ArgKind::Clients => {
                 let Token::Name(name) = self.peek().clone() else {
-                    return self.fail(format!("{probe} is about a client: name one"));
+                    return self.fail(format!("{probe} needs a client ID as its argument"));
                 };
                 if name != "all" && !self.names.clients.contains(&name) {
                     let known = self.names.clients.iter().map(String::as_str).chain(["all"]);
@@ -261,7 +264,7 @@ impl Parser<'_> {
         Selector::parse(&text, self.names.nodes, &self.names.bound).map_err(|message| (self.since(start), message))
     }
 
-    /// `name: value` or `name != value`.
+    /// Returns whether a property test, such as `name: value` or `name != value`, comes next.
     fn at_test(&self) -> bool {
         matches!(self.peek(), Token::Name(_))
             && matches!(self.peek_after(1), Token::Symbol(":" | "==" | "!=" | "<" | "<=" | ">" | ">="))
@@ -287,7 +290,7 @@ impl Parser<'_> {
             (Token::Number(value), Kind::Number) => Value::Number(value),
             (Token::Duration(value), Kind::Duration) => Value::Duration(value),
             (Token::Text(value), Kind::Text) => Value::Text(value),
-            // A point in the code may stand without quotes.
+            // A failpoint name does not need quotes.
             (Token::Name(value), Kind::Text) => Value::Text(value),
             _ => return self.fail(format!("expected {}", kind.words())),
         };
@@ -308,7 +311,7 @@ impl Parser<'_> {
             (EventFilter::named(doc.alias_of.unwrap_or(doc.name)), Some(doc))
         } else if verb::is_verb(&name) {
             if !self.names.verbs.contains(&name) {
-                return Err((at, format!("no step does \"{name}\", so this would never happen")));
+                return Err((at, format!("no step has the action \"{name}\", so this event can never occur")));
             }
             (EventFilter::named(name.clone()), None)
         } else if find_event(&name).is_some() {
@@ -357,7 +360,7 @@ impl Parser<'_> {
             } else if first && doc.is_none_or(|doc| doc.at_node) {
                 event.node = Some(self.selector()?);
             } else {
-                return self.fail(format!("{name} takes no such argument"));
+                return self.fail(format!("{name} does not accept this argument"));
             }
             first = false;
         }
@@ -376,5 +379,5 @@ fn known_property(field: &str, value: &Value) -> Result<(), String> {
 }
 
 fn of_step(event: &str) -> String {
-    format!("\"{event}\" happens to a step: write STEP.{event} with the step's id")
+    format!("\"{event}\" is an event of a step: write STEP.{event} with the step's id")
 }

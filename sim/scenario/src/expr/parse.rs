@@ -1,4 +1,5 @@
-//! Expressions from text: grammar, names and kinds in one pass, so that every message points at a place.
+//! The expression parser. It checks syntax, names and types in a single pass, so that every error has a source
+//! position.
 
 use super::kinds::{Ty, combine, condition};
 use super::lex::{Token, lex};
@@ -10,24 +11,24 @@ use crate::time::Nanos;
 use crate::tree::Node;
 use crate::value::Value;
 
-/// Where an expression stands, which decides what it may mention.
+/// The context of an expression, which determines the names that it can use.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Mode {
-    /// `only`, `where`: matrix parameters and values.
+    /// In `only` and `where`: matrix parameters and their values.
     Cell,
-    /// About one run.
+    /// In a condition on a single run.
     Run,
-    /// `compare`: functions over the runs of cells, labelled by the values of this parameter.
+    /// In `compare`: aggregates over the runs of cells, labelled with the values of this parameter.
     Compare(String),
 }
 
 pub type Fail = (At, String);
 pub type Typed = (Expr, Ty);
 
-/// How deep parentheses and operators may nest.
+/// The maximum nesting depth of parentheses and operators.
 const DEPTH_MAX: u32 = 64;
 
-/// Settings of the cluster that expressions may name.
+/// The cluster settings that expressions can refer to.
 pub const CONSTANTS: &[(&str, Kind)] = &[
     ("nodes", Kind::Number),
     ("tick", Kind::Duration),
@@ -41,7 +42,7 @@ pub const CONSTANTS: &[(&str, Kind)] = &[
     ("tick_advance", Kind::Bool),
 ];
 
-/// Reads the text of `node` as a condition; problems go to `cx`.
+/// Parses the string of `node` as a condition and reports errors to `cx`.
 pub fn read(cx: &mut Cx<'_>, node: &Node, mode: Mode) -> Option<Expr> {
     let text = cx.text(node, "an expression in quotes")?;
     let result = Parser::new(text, &cx.names, mode).and_then(|mut parser| {
@@ -53,7 +54,7 @@ pub fn read(cx: &mut Cx<'_>, node: &Node, mode: Mode) -> Option<Expr> {
     report(cx, node, result)
 }
 
-/// Reads the text of `node` as the name of an event, a verb or a step.
+/// Parses the string of `node` as an event, an action name or a step ID.
 pub fn read_event(cx: &mut Cx<'_>, node: &Node) -> Option<EventFilter> {
     let text = cx.text(node, "an event or a step")?;
     let result = Parser::new(text, &cx.names, Mode::Run).and_then(|mut parser| {
@@ -84,9 +85,9 @@ pub struct Parser<'a> {
     pub(super) position: usize,
     pub(super) names: &'a Names,
     pub(super) mode: Mode,
-    /// Inside a labelled function of a `compare`.
+    /// Whether the parser is inside a labelled function of a `compare`.
     pub(super) in_label: bool,
-    /// Points in the code that were mentioned, and where.
+    /// The failpoints that the expression refers to, with their positions.
     pub(super) points: Vec<(String, At)>,
     depth: u32,
 }
@@ -150,7 +151,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// From an earlier place to the end of the last token read.
+    /// Returns the range from `start` to the end of the last consumed token.
     pub(super) fn since(&self, start: At) -> At {
         let end = if self.position == 0 { start.end } else { self.tokens[self.position - 1].1.end };
         At { start: start.start, end: end.max(start.end) }
@@ -206,7 +207,7 @@ impl<'a> Parser<'a> {
         Some(op)
     }
 
-    /// Operators of at least this strength.
+    /// Parses binary operators whose precedence is at least `strength`.
     fn binary(&mut self, strength: u8) -> Result<Typed, Fail> {
         let start = self.at();
         let (mut left, mut ty) = self.unary()?;
@@ -220,7 +221,7 @@ impl<'a> Parser<'a> {
             if op.strength() == Op::Eq.strength()
                 && self.operator().is_some_and(|next| next.strength() == op.strength())
             {
-                return self.fail("comparisons do not chain: join two of them with &&");
+                return self.fail("comparisons cannot be chained: join them with &&");
             }
             left = Expr { node: ExprNode::Binary(op, Box::new(left), Box::new(right)), at: self.since(start) };
             ty = result;
@@ -263,7 +264,7 @@ impl<'a> Parser<'a> {
                 let state = !ty.windowed && !ty.event;
                 if state && (ty.kind != Kind::Bool || ty.many) {
                     let message =
-                        format!("{expr} is a value at a moment: put the window behind a condition in parentheses");
+                        format!("{expr} is an instantaneous value: put the window after a condition in parentheses");
                     return Err((expr.at, message));
                 }
                 expr = Expr { node: ExprNode::Within(Box::new(expr), window), at: self.since(start) };
@@ -278,7 +279,7 @@ impl<'a> Parser<'a> {
                 self.next();
                 let event = self.event()?;
                 let ExprNode::TimeTo { from, .. } = &mut expr.node else {
-                    return Err((from_at, "`from` only follows time_to(…)".to_owned()));
+                    return Err((from_at, "`from` can only follow time_to(…)".to_owned()));
                 };
                 *from = Some(event);
                 expr.at = self.since(start);
@@ -287,7 +288,7 @@ impl<'a> Parser<'a> {
                 self.next();
                 let selector = self.selector()?;
                 let ExprNode::Event(event) = &mut expr.node else {
-                    return Err((on_at, "`on` only follows an event".to_owned()));
+                    return Err((on_at, "`on` can only follow an event".to_owned()));
                 };
                 event.node = Some(selector);
                 expr.at = self.since(start);
@@ -346,10 +347,8 @@ impl<'a> Parser<'a> {
             }
             Token::Symbol("[") => self.list(),
             Token::Name(name) => self.named(&name),
-            Token::End => self.fail("the expression ends too early"),
-            Token::Symbol(symbol) => {
-                self.fail(format!("\"{symbol}\" cannot stand here: expected a value or a condition"))
-            }
+            Token::End => self.fail("unexpected end of the expression"),
+            Token::Symbol(symbol) => self.fail(format!("unexpected \"{symbol}\": expected a value or a condition")),
         }
     }
 
@@ -364,32 +363,32 @@ impl<'a> Parser<'a> {
             }
             let (item, ty) = self.binary(5)?;
             if ty.many || ty.event || kind.is_some_and(|kind| kind != ty.kind) {
-                return Err((item.at, "the elements of a list are single values of one kind".to_owned()));
+                return Err((item.at, "the elements of a list must be single values of the same type".to_owned()));
             }
             kind = Some(ty.kind);
             items.push(item);
         }
-        let Some(kind) = kind else { return Err((self.since(start), "an empty list".to_owned())) };
+        let Some(kind) = kind else { return Err((self.since(start), "a list must not be empty".to_owned())) };
         Ok((Expr { node: ExprNode::List(items), at: self.since(start) }, Ty { many: true, ..Ty::one(kind) }))
     }
 }
 
-/// Behind `while` and `during`, what is over at once would never apply.
+/// Rejects instantaneous events after `while` and `during`, because the condition would never apply.
 fn takes_time(expr: &Expr) -> Result<(), Fail> {
     if let ExprNode::Event(event) = &expr.node
         && find_event(&event.name).is_some_and(|event| !event.lasts)
     {
-        let message = format!("{event} is over at once, so nothing happens meanwhile: name a state, a step or a verb");
+        let message = format!("{event} has no duration: `while` and `during` need a state, a step or an action");
         return Err((expr.at, message));
     }
     expr.parts().into_iter().try_for_each(takes_time)
 }
 
-/// An expression of ours, which only uses registered names.
+/// Parses a built-in expression, which can use only names from the registry. Panics if it is invalid.
 pub fn parse_builtin(text: &str) -> Expr {
     let names = Names { nodes: 1, ..Names::default() };
-    let mut parser = Parser::new(text, &names, Mode::Run).expect("our own expressions have valid words");
-    let (expr, _) = parser.scope().expect("our own expressions are valid");
-    parser.expect_end().expect("our own expressions end");
+    let mut parser = Parser::new(text, &names, Mode::Run).expect("built-in expressions have valid tokens");
+    let (expr, _) = parser.scope().expect("built-in expressions are valid");
+    parser.expect_end().expect("built-in expressions have no trailing tokens");
     expr
 }

@@ -1,11 +1,11 @@
-//! Expressions back to text, with only the parentheses that are needed.
+//! Prints expressions, with only the necessary parentheses.
 
 use super::{Arg, EventFilter, Expr, ExprNode, Op, ProbeCall, STEP_EVENT, Test, Window};
 use crate::time::Nanos;
 use std::fmt;
 
 impl Op {
-    /// As it is written.
+    /// Returns the operator as written in an expression.
     pub fn symbol(self) -> &'static str {
         match self {
             Op::Unless => "unless",
@@ -28,7 +28,7 @@ impl Op {
         }
     }
 
-    /// How tightly it binds: a larger number binds tighter.
+    /// Returns the operator's precedence. A larger number binds more tightly.
     pub fn strength(self) -> u8 {
         match self {
             Op::Unless | Op::While | Op::During => 1,

@@ -1,29 +1,29 @@
-//! Whether a run put a claim to the test. A claim that holds says nothing when its moment never came, when nobody did what
-//! it is about, or when what it limits stayed far from the limit.
+//! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
+//! the list that it examines was always empty, or if the value that it bounds stayed far below the bound.
 
 use crate::expr::eval::{self, EvalError, Memory, Probes};
 use crate::expr::{Expr, ExprNode, Op};
 use crate::value::Value;
 
-/// A value that never came to this share of its limit says nothing about the limit.
+/// The fraction of its bound that a value must reach for the bound to count as tested.
 const NEAR: f64 = 0.1;
 
-/// One claim, in the parts that must all hold.
+/// Tracks whether one expectation was tested. The expectation is split into the parts that must all hold.
 #[derive(Debug)]
 pub struct Tested {
     parts: Vec<Part>,
 }
 
-/// What a part needs to be tested.
+/// What must happen for a part to count as tested.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "a claim has few parts")]
+#[allow(clippy::large_enum_variant, reason = "an expectation has few parts")]
 enum Needs {
-    /// That it applies at some moment.
+    /// The part must apply at some moment.
     Moment,
-    /// That the value comes near its limit, in the time of something else if that is given; the most that was seen so far, as
-    /// a share of it.
+    /// The value must come near its bound, while `during` is in progress if that is set. `most` is the largest value so
+    /// far, as a fraction of the bound.
     Near { value: Expr, limit: Expr, during: Option<Expr>, most: Option<f64> },
-    /// That there is something in the list.
+    /// The list must be non-empty at some moment.
     Element(Expr),
 }
 
@@ -36,7 +36,7 @@ struct Part {
 }
 
 impl Tested {
-    /// Of what must always be so, or, `negated`, never.
+    /// Tracks a condition that must always be true or, if `negated`, must never be true.
     pub fn new(claim: &Expr, negated: bool) -> Tested {
         let mut parts = Vec::new();
         split(claim, if negated { Op::Or } else { Op::And }, &mut |claim| {
@@ -46,7 +46,7 @@ impl Tested {
         Tested { parts }
     }
 
-    /// Looks at the present moment. Costs nothing once everything was tested.
+    /// Examines the current moment. Parts that are already tested are not evaluated again.
     pub fn observe(&mut self, probes: &dyn Probes) -> Result<(), EvalError> {
         for part in self.parts.iter_mut().filter(|part| !part.is_tested) {
             let Part { claim, needs, memory, is_tested } = part;
@@ -69,17 +69,17 @@ impl Tested {
         Ok(())
     }
 
-    /// What the run did not test.
+    /// Describes the first part that the run did not test, if there is one.
     pub fn missing(&self) -> Option<String> {
         let part = self.parts.iter().find(|part| !part.is_tested)?;
         let claim = &part.claim;
         Some(match &part.needs {
-            Needs::Moment => format!("`{claim}`: its moment never came"),
-            Needs::Near { value, most: None, .. } => format!("`{claim}`: there was never any `{value}`"),
+            Needs::Moment => format!("`{claim}`: the condition never applied"),
+            Needs::Near { value, most: None, .. } => format!("`{claim}`: `{value}` never had a value"),
             Needs::Near { value, most: Some(most), .. } => {
-                format!("`{claim}`: `{value}` never came near its limit, but to {:.1} % of it", most * 100.0)
+                format!("`{claim}`: `{value}` never came near its limit: it reached only {:.1} % of it", most * 100.0)
             }
-            Needs::Element(list) => format!("`{claim}`: there was never any `{list}`"),
+            Needs::Element(list) => format!("`{claim}`: `{list}` was always empty"),
         })
     }
 }
@@ -121,7 +121,7 @@ fn needs(claim: &Expr, negated: bool) -> Needs {
     }
 }
 
-/// Made of numbers and lengths of time alone.
+/// Returns whether the expression consists only of number and duration literals and operators.
 fn is_fixed(expr: &Expr) -> bool {
     let mut fixed = true;
     expr.walk(&mut |part| {
@@ -131,7 +131,7 @@ fn is_fixed(expr: &Expr) -> bool {
     fixed
 }
 
-/// How much of a limit a value is. Of nothing, or of less, there is no part.
+/// Returns `value` as a fraction of `limit`. A limit of zero or less always counts as reached.
 fn share(value: &Value, limit: &Value) -> Option<f64> {
     let (value, limit) = (value.as_f64()?, limit.as_f64()?);
     Some(if limit <= 0.0 { 1.0 } else { value / limit })

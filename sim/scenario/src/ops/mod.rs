@@ -1,10 +1,10 @@
-//! `ops` of a `[[client]]`: every operation by itself, instead of a random load.
+//! The `ops` key of a `[[client]]`: an explicit list of operations that replaces the random workload.
 //!
-//! One line of text per operation: when, at which member, what. `"1200ms n2 put k/0003"`. That is how a repro file
-//! keeps the few operations that matter, and how the event log tells what any client asked, so that a line of the log
-//! can become a line of a scenario. Reading what is printed gives the same operation.
+//! Each operation is one line of text with a time, a member and a request, such as `"1200ms n2 put k/0003"`. Repro
+//! files use this syntax for the few operations that cause a failure. The event log uses it for all client requests, so
+//! a logged request can be copied into a scenario. A printed operation parses back to the same operation.
 //!
-//! Deliberately absent: values. Each put writes one that nobody else writes, so that the checkers know the writer.
+//! Operations do not specify values. Each put writes a unique value, so that the checkers can identify its writer.
 
 mod parse;
 mod print;
@@ -16,66 +16,68 @@ use crate::time::Nanos;
 use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 
-/// The most operations that a group may list.
+/// The maximum number of operations in one client group.
 pub const OPS_MAX: usize = 100_000;
-/// How deep transactions may be nested.
+/// The maximum nesting depth of transactions.
 pub const DEPTH_MAX: usize = 4;
-/// The bytes of a value, when nothing is said.
+/// The default size of a value in bytes.
 pub const SIZE_DEFAULT: u64 = 16;
 
-/// How operations are written, for the reference.
+/// The description of the operation syntax in the reference.
 pub const GRAMMAR: &str = "\
-`AT [MEMBER] WHAT`, such as `\"1200ms n2 put k/0003\"`; without a member any may be asked. WHAT is one of
+Each entry of `ops` has the form `AT [MEMBER] WHAT`, such as `\"1200ms n2 put k/0003\"`. AT is the simulated time.
+Without a MEMBER, the request can go to any member. WHAT is one of the following:
 
-- `put KEY [lease=NAME] [size=BYTES] [prev_kv]`, `get KEY`, `range KEYS`, `delete KEYS [prev_kv]`. Reads may be
-  `serializable`, `count_only`, `keys_only`, `descending`, have a `limit=N`, and look at a revision: `rev=N`, or
-  `back=N`, so many before the newest that any client has seen.
-- `cas KEY`: reads it, and writes it if it has not changed; `cas KEY delete` deletes it.
-- `txn CLAUSE ; CLAUSE …`: operations; `if KEY version|created|modified = | > | < | != N` for a condition; `else`, after
-  which come the operations for when one fails; `( … )`, a transaction inside.
+- `put KEY [lease=NAME] [size=BYTES] [prev_kv]`, `get KEY`, `range KEYS` or `delete KEYS [prev_kv]`. Reads accept the
+  options `serializable`, `count_only`, `keys_only`, `descending` and `limit=N`. `rev=N` reads at revision N, and
+  `back=N` reads N revisions before the newest revision that any client has seen.
+- `cas KEY` reads the key and then writes it if it has not changed. `cas KEY delete` deletes it instead.
+- `txn CLAUSE ; CLAUSE …` is a transaction. A clause is an operation, a comparison
+  (`if KEY version|created|modified = | > | < | != N`), a nested transaction in `( … )`, or `else`. The operations after
+  `else` run if a comparison fails.
 - `compact back=N` or `compact rev=N`.
-- `grant NAME ttl=SECONDS [id=N]`, `keep_alive NAME`, `revoke NAME`, `time_to_live NAME`: leases, by names of this list;
-  and `leases`, which there are.
+- `grant NAME ttl=SECONDS [id=N]`, `keep_alive NAME`, `revoke NAME` and `time_to_live NAME` operate on a lease. NAME
+  identifies the lease within this list. `leases` lists all leases.
 - `watch KEYS [back=N | ahead=N | rev=N] [for=TIME] [prev_kv] [progress] [fragment] [no_put] [no_delete]`.
 
-KEYS is `KEY`, `FROM..TO`, `FROM..` or `..`. In a key, `%XX` is the byte XX.";
+KEYS is `KEY`, `FROM..TO`, `FROM..` or `..`. In a key, `%XX` is the byte with the hexadecimal value XX.";
 
-/// Keys: one, or a range.
+/// A single key or a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
-    /// The first.
+    /// The key, or the start of the range.
     pub from: Vec<u8>,
-    /// Up to, not including; nothing for one key. One zero byte for no end.
+    /// The exclusive end of the range. It is empty for a single key, and one zero byte for a range without an end.
     pub to: Vec<u8>,
 }
 
 impl Keys {
-    /// One key.
+    /// Creates a `Keys` for a single key.
     pub fn one(key: &[u8]) -> Keys {
         Keys { from: key.to_vec(), to: Vec::new() }
     }
-    /// Whether it is one key.
+    /// Returns whether this is a single key.
     pub fn is_one(&self) -> bool {
         self.to.is_empty()
     }
 }
 
-/// A point in the store's history.
+/// A revision of the store, given as an absolute or relative number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum When {
-    /// Now.
+    /// The current revision.
     #[default]
     Now,
     /// This revision.
     Revision(i64),
-    /// So many before the newest that any client has seen.
+    /// This many revisions before the newest revision that any client has seen.
     Back(i64),
-    /// So many after it.
+    /// This many revisions after the newest revision that any client has seen.
     Ahead(i64),
 }
 
 impl When {
-    /// The revision, with the newest that is known; 0 for now.
+    /// Returns the absolute revision, given the `newest` known one. `Now` yields 0.
     pub fn revision(self, newest: i64) -> i64 {
         match self {
             When::Now => 0,
@@ -86,147 +88,147 @@ impl When {
     }
 }
 
-/// A read.
+/// A range request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Read {
-    /// What is read.
+    /// The keys to read.
     pub keys: Keys,
-    /// As of when.
+    /// The revision to read at.
     pub when: When,
-    /// At most so many; 0 for all.
+    /// The maximum number of keys to return, or 0 for no limit.
     pub limit: i64,
-    /// Any member may answer from what it has.
+    /// Whether the read is serializable, so that a member can serve it from its local state.
     pub serializable: bool,
-    /// Only how many.
+    /// Whether to return only the number of keys.
     pub count_only: bool,
-    /// Without values.
+    /// Whether to omit the values.
     pub keys_only: bool,
-    /// The newest first.
+    /// Whether to sort by modification revision, newest first.
     pub descending: bool,
 }
 
-/// What a condition of a transaction compares.
+/// The field that a transaction's comparison examines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Of {
-    /// Puts since the key was created; 0 when there is none.
+    /// The key's version: the number of puts since it was created, or 0 if it does not exist.
     Version,
-    /// The revision of its creation.
+    /// The key's create revision.
     Created,
-    /// The revision of its last change.
+    /// The key's modification revision.
     Modified,
 }
 
-/// How a condition compares.
+/// The operator of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
-    /// The same.
+    /// Equal to the number.
     Equal,
-    /// Larger than the number.
+    /// Greater than the number.
     Greater,
-    /// Smaller than the number.
+    /// Less than the number.
     Less,
-    /// Different.
+    /// Not equal to the number.
     NotEqual,
 }
 
-/// A condition of a transaction.
+/// A comparison in a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guard {
     /// The key.
     pub key: Vec<u8>,
-    /// Which of its numbers.
+    /// The field to compare.
     pub of: Of,
-    /// How it is compared.
+    /// The operator.
     pub relation: Relation,
-    /// With this.
+    /// The number to compare with.
     pub number: i64,
 }
 
 /// A transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// All must hold …
+    /// The comparisons.
     pub guards: Vec<Guard>,
-    /// … for these,
+    /// The operations that run if all comparisons succeed.
     pub then: Vec<Ask>,
-    /// else these.
+    /// The operations that run if any comparison fails.
     pub otherwise: Vec<Ask>,
 }
 
 /// A watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchFor {
-    /// What is watched.
+    /// The keys to watch.
     pub keys: Keys,
-    /// From when on.
+    /// The start revision.
     pub when: When,
-    /// How long.
+    /// How long the watch stays open.
     pub hold: Nanos,
-    /// With the values before.
+    /// Whether events include the previous key-value pair.
     pub prev_kv: bool,
-    /// With progress notices.
+    /// Whether to request progress notifications.
     pub progress: bool,
-    /// Large answers may come in pieces.
+    /// Whether large responses can be fragmented.
     pub fragment: bool,
-    /// Without puts.
+    /// Whether to filter out put events.
     pub no_put: bool,
-    /// Without deletes.
+    /// Whether to filter out delete events.
     pub no_delete: bool,
 }
 
-/// How long a watch is kept, when nothing is said.
+/// The default time for which a watch stays open.
 pub const WATCH_FOR: Nanos = Nanos::from_secs(10);
 
-/// What is asked.
+/// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ask {
     /// Writes a key.
     Put {
         /// The key.
         key: Vec<u8>,
-        /// Attached to this lease.
+        /// The name of the lease to attach the key to.
         lease: Option<String>,
-        /// Bytes of the value.
+        /// The size of the value in bytes.
         size: u64,
-        /// Asks what was there.
+        /// Whether to return the previous key-value pair.
         prev_kv: bool,
     },
     /// Reads keys.
     Read(Read),
     /// Deletes keys.
     Delete {
-        /// Which.
+        /// The keys to delete.
         keys: Keys,
-        /// Asks what was there.
+        /// Whether to return the deleted key-value pairs.
         prev_kv: bool,
     },
-    /// Reads a key, then changes it if it is still as it was.
+    /// A compare-and-swap: reads a key, then changes it if it has not been modified since.
     Cas {
         /// The key.
         key: Vec<u8>,
-        /// The change is its deletion.
+        /// Whether to delete the key instead of writing it.
         delete: bool,
     },
     /// A transaction.
     Txn(Txn),
-    /// Forgets history.
+    /// Compacts the revision history.
     Compact(When),
-    /// A new lease.
+    /// Grants a lease.
     Grant {
-        /// What other operations call it.
+        /// The name by which other operations refer to the lease.
         name: String,
-        /// Seconds to live.
+        /// The TTL in seconds.
         ttl: i64,
-        /// The number that the client wishes for it; 0 leaves it to the server.
+        /// The requested lease ID. With 0, the server chooses one.
         id: i64,
     },
-    /// Keeps a lease.
+    /// Sends a keep-alive for a lease.
     KeepAlive(String),
-    /// Ends a lease.
+    /// Revokes a lease.
     Revoke(String),
-    /// Asks how long a lease has left.
+    /// Queries the remaining TTL of a lease.
     TimeToLive(String),
-    /// Asks which leases there are.
+    /// Lists all leases.
     Leases,
     /// Watches keys.
     Watch(WatchFor),
@@ -235,11 +237,11 @@ pub enum Ask {
 /// One operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Op {
-    /// When it is sent.
+    /// The time at which the request is sent.
     pub at: Nanos,
-    /// To whom.
+    /// The member to which the request is sent.
     pub on: Selector,
-    /// What.
+    /// The request.
     pub ask: Ask,
 }
 
@@ -312,21 +314,21 @@ mod tests {
     #[test]
     fn slips_are_named() {
         for (text, message) in [
-            ("", "an operation is `AT [MEMBER] WHAT`, such as \"1200ms n2 put k/0003\""),
+            ("", "an operation must have the form `AT [MEMBER] WHAT`, such as \"1200ms n2 put k/0003\""),
             (
                 "soon n1 put k",
                 "bad duration \"soon\": write a number and a unit, such as \"250us\", \"10ms\" or \"2s\"",
             ),
-            ("-1s n1 put k", "an operation cannot come before the run"),
+            ("-1s n1 put k", "the time of an operation must not be negative"),
             ("1s n4 put k", "there is no member n4: the cluster may have only 3 members"),
             ("1s n1 putt k", "unknown operation \"putt\", did you mean \"put\"?"),
             ("1s n1 put", "`put` needs a key"),
-            ("1s n1 put a..b", "`put` is about one key, not \"a..b\""),
+            ("1s n1 put a..b", "`put` takes a single key, not \"a..b\""),
             ("1s n1 get k leese=a", "`get` does not take \"leese=a\""),
             ("1s n1 grant a", "`grant` needs `ttl=SECONDS`"),
             ("1s n1 txn put k ; compact back=1", "`compact` cannot be part of a transaction"),
-            ("1s n1 txn ( put k", "a `(` without its `)`"),
-            ("1s n1 txn if k size = 1", "a condition is `if KEY version|created|modified =|>|<|!= N`"),
+            ("1s n1 txn ( put k", "a `(` has no matching `)`"),
+            ("1s n1 txn if k size = 1", "a comparison must have the form `if KEY version|created|modified =|>|<|!= N`"),
         ] {
             assert_eq!(Op::parse(text, 3, &[]).unwrap_err(), message, "{text}");
         }

@@ -1,4 +1,4 @@
-//! Operations from text: blanks between words, `;` and brackets are words.
+//! Parses operations. Tokens are separated by whitespace, so `;` and parentheses also need spaces around them.
 
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
@@ -27,15 +27,18 @@ const VERBS: [&str; 13] = [
 ];
 
 impl Op {
-    /// Reads one operation; `nodes` is the smallest cluster size and `bound` the names given by `bind` steps.
+    /// Parses one operation. `nodes` is the smallest cluster size, and `bound` lists the names that `bind` steps
+    /// define.
     pub fn parse(text: &str, nodes: u64, bound: &[Bound]) -> Result<Op, String> {
         let mut words = text.split_whitespace().peekable();
-        let at = words.next().ok_or("an operation is `AT [MEMBER] WHAT`, such as \"1200ms n2 put k/0003\"")?;
+        let at = words
+            .next()
+            .ok_or("an operation must have the form `AT [MEMBER] WHAT`, such as \"1200ms n2 put k/0003\"")?;
         let at = Nanos::parse(at)?;
         if at < Nanos::ZERO {
-            return Err("an operation cannot come before the run".to_owned());
+            return Err("the time of an operation must not be negative".to_owned());
         }
-        // A word that is neither an operation nor a member is rather a misspelt operation.
+        // A word that is neither an operation nor a selector is reported as a misspelled operation.
         let on = match words.peek().map(|word| (*word, Selector::parse(word, nodes, bound))) {
             Some((word, _)) if VERBS.contains(&word) => Selector::Any,
             Some((_, Ok(selector))) => {
@@ -48,19 +51,19 @@ impl Op {
         let ask = Ask::read(&mut words)?;
         match words.next() {
             None => Ok(Op { at, on, ask }),
-            Some(word) => Err(format!("nothing is expected after \"{word}\"")),
+            Some(word) => Err(format!("unexpected \"{word}\" after the end of the operation")),
         }
     }
 }
 
 impl Ask {
-    /// Reads what is asked, as the event log tells it.
+    /// Parses a request as it appears in the event log.
     pub fn parse(text: &str) -> Result<Ask, String> {
         Ask::read(&mut text.split_whitespace().peekable())
     }
 
     fn read(words: &mut Words<'_>) -> Result<Ask, String> {
-        let verb = words.next().ok_or("what is to be done is missing")?;
+        let verb = words.next().ok_or("the request is missing: add one such as `put KEY`")?;
         if verb == "txn" {
             return Ok(Ask::Txn(read_txn(words, 0)?));
         }
@@ -68,7 +71,7 @@ impl Ask {
     }
 }
 
-/// Everything but a transaction.
+/// Parses any request other than a transaction.
 fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
     if !VERBS.contains(&verb) {
         return Err(unknown("operation", verb, VERBS));
@@ -139,7 +142,7 @@ fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
     }
 }
 
-/// The words after what an operation is about.
+/// The options that follow an operation's key or lease name.
 struct Options<'t> {
     verb: &'t str,
     given: Vec<(&'t str, Option<&'t str>)>,
@@ -162,7 +165,7 @@ impl<'t> Options<'t> {
     fn number(&mut self, name: &str) -> Result<Option<i64>, String> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let number = text.parse::<i64>().ok().filter(|number| 0 <= *number);
-        number.map(Some).ok_or_else(|| format!("`{name}` of `{}` is a whole number, not \"{text}\"", self.verb))
+        number.map(Some).ok_or_else(|| format!("`{name}` of `{}` must be a whole number, not \"{text}\"", self.verb))
     }
 
     fn when(&mut self) -> Result<When, String> {
@@ -178,19 +181,19 @@ impl<'t> Options<'t> {
 
 fn read_txn(words: &mut Words<'_>, depth: usize) -> Result<Txn, String> {
     if DEPTH_MAX <= depth {
-        return Err(format!("transactions are nested at most {DEPTH_MAX} deep"));
+        return Err(format!("transactions can be nested at most {DEPTH_MAX} levels deep"));
     }
     let mut txn = Txn::default();
     let mut failed = false;
     loop {
         let branch = if failed { &mut txn.otherwise } else { &mut txn.then };
-        match words.next().ok_or("a transaction ends with an operation")? {
+        match words.next().ok_or("the transaction is incomplete: expected another clause")? {
             "if" => txn.guards.push(guard(words)?),
             "else" => failed = true,
             "(" => {
                 branch.push(Ask::Txn(read_txn(words, depth + 1)?));
                 if words.next() != Some(")") {
-                    return Err("a `(` without its `)`".to_owned());
+                    return Err("a `(` has no matching `)`".to_owned());
                 }
             }
             verb => match simple(verb, words)? {
@@ -205,7 +208,7 @@ fn read_txn(words: &mut Words<'_>, depth: usize) -> Result<Txn, String> {
 }
 
 fn guard(words: &mut Words<'_>) -> Result<Guard, String> {
-    let bad = "a condition is `if KEY version|created|modified =|>|<|!= N`";
+    let bad = "a comparison must have the form `if KEY version|created|modified =|>|<|!= N`";
     let key = one("if", words.next().ok_or(bad)?)?;
     let of = match words.next() {
         Some("version") => Of::Version,
@@ -226,7 +229,7 @@ fn guard(words: &mut Words<'_>) -> Result<Guard, String> {
 
 fn one(verb: &str, word: &str) -> Result<Vec<u8>, String> {
     let keys = keys(word)?;
-    if keys.is_one() { Ok(keys.from) } else { Err(format!("`{verb}` is about one key, not \"{word}\"")) }
+    if keys.is_one() { Ok(keys.from) } else { Err(format!("`{verb}` takes a single key, not \"{word}\"")) }
 }
 
 fn keys(word: &str) -> Result<Keys, String> {
@@ -242,7 +245,7 @@ fn bytes(word: &str) -> Result<Vec<u8>, String> {
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
     for part in parts {
         let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(byte.ok_or_else(|| format!("after % come two hexadecimal digits, not \"{part}\""))?);
+        bytes.push(byte.ok_or_else(|| format!("% must be followed by two hexadecimal digits, not \"{part}\""))?);
         bytes.extend_from_slice(&part.as_bytes()[2..]);
     }
     Ok(bytes)

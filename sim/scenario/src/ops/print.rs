@@ -1,10 +1,10 @@
-//! Operations as text.
+//! Prints operations in the syntax that the parser accepts.
 
 use std::fmt;
 
 use super::{Ask, Guard, Keys, Of, Op, Read, Relation, SIZE_DEFAULT, Txn, WATCH_FOR, WatchFor, When};
 
-/// Bytes of a key that stand for themselves.
+/// Returns whether a byte of a key is printed without escaping.
 fn is_plain(byte: u8) -> bool {
     byte.is_ascii_graphic() && !b"%;()=\"\\'".contains(&byte)
 }
@@ -41,7 +41,7 @@ impl fmt::Display for Keys {
 }
 
 impl fmt::Display for When {
-    /// With a blank before it.
+    /// Formats the option with a leading space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             When::Now => Ok(()),

@@ -1,4 +1,4 @@
-//! The arguments of every verb.
+//! The arguments of each step action (the verb in a step's `do` key).
 
 use crate::cluster::Release;
 use crate::field::{Dice, Plain, Share, Spread, plain_fields, quote, words};
@@ -10,41 +10,41 @@ use crate::tree::Node;
 use serde_json::{Value, json};
 
 words! {
-    /// How a member goes down.
-    pub enum RestartKind, "kind of restart" {
-        /// The process ends at once; what it wrote stays.
+    /// The way in which a member is stopped for a restart.
+    pub enum RestartKind, "restart kind" {
+        /// The process is killed immediately. The data that it wrote is preserved.
         Kill = "kill",
-        /// The process is asked to stop.
+        /// The process shuts down gracefully.
         Clean = "clean",
-        /// The process ends and unsynced bytes are lost.
+        /// The machine loses power, so the process ends and unsynced data is lost.
         PowerLoss = "power_loss",
     }
 }
 words! {
-    /// Which release a member boots with.
+    /// The release with which a member restarts during a `roll`.
     pub enum Boot, "release to boot" {
-        /// The one it had.
+        /// The release that the member ran before.
         Same = "same",
-        /// The older one of a roll.
+        /// The older of the two releases.
         Old = "old",
-        /// The newer one of a roll.
+        /// The newer of the two releases.
         New = "new",
-        /// One of both, drawn.
+        /// One of the two releases, chosen at random.
         Either = "either",
     }
 }
 words! {
-    /// What a failing disk answers.
+    /// The error that a failing disk returns.
     pub enum DiskError, "disk error" {
-        /// Input or output failed.
+        /// An I/O error.
         Eio = "eio",
-        /// No space left.
+        /// No space is left on the device.
         Enospc = "enospc",
     }
 }
 words! {
-    /// What happens to the newest write of a WAL.
-    pub enum TailFault, "fault of a WAL" {
+    /// The way in which the newest write of a WAL is corrupted.
+    pub enum TailFault, "WAL corruption type" {
         /// One of its bits is flipped.
         Flip = "flip",
         /// Its first block reads as zeros.
@@ -54,68 +54,68 @@ words! {
     }
 }
 words! {
-    /// In which order members are taken.
+    /// The order in which a `roll` restarts the members.
     pub enum Order, "order" {
-        /// The leader last.
+        /// The followers first, then the leader.
         FollowersThenLeader = "followers-then-leader",
-        /// The leader first.
+        /// The leader first, then the followers.
         LeaderFirst = "leader-first",
-        /// By number.
+        /// In order of member number.
         ByNumber = "by-number",
-        /// Drawn.
+        /// In random order.
         Random = "random",
     }
 }
 words! {
-    /// What is waited for between two members.
+    /// The condition that a step waits for after it has changed a member.
     pub enum Wait, "condition to wait for" {
         /// All members are up and agree on a leader.
         Healthy = "healthy",
-        /// Nothing.
+        /// The step does not wait.
         None = "none",
     }
 }
 words! {
-    /// What to do with a downgrade.
+    /// The action of a downgrade request.
     pub enum DowngradeAction, "downgrade action" {
-        /// Ask whether it is possible.
+        /// Checks whether the downgrade is possible.
         Validate = "validate",
-        /// Begin.
+        /// Starts the downgrade.
         Enable = "enable",
-        /// Give up.
+        /// Cancels the downgrade.
         Cancel = "cancel",
     }
 }
 words! {
-    /// A change of the membership.
+    /// A membership change.
     pub enum MemberChange, "member change" {
-        /// A new voter.
+        /// Adds a voting member.
         Add = "add",
-        /// A new learner.
+        /// Adds a learner.
         AddLearner = "add-learner",
-        /// A learner becomes a voter.
+        /// Promotes a learner to a voting member.
         Promote = "promote",
-        /// A member leaves.
+        /// Removes a member.
         Remove = "remove",
-        /// A member changes its addresses.
+        /// Updates a member's peer URLs.
         Update = "update",
-        /// A member with an empty disk takes the place of one that left.
+        /// Replaces a member with a new one that has an empty disk.
         Replace = "replace",
     }
 }
 words! {
-    /// A direction between clients and a member.
-    pub enum Way, "way" {
-        /// There and back.
+    /// A direction of traffic between clients and a member.
+    pub enum Way, "direction" {
+        /// Both directions.
         Both = "both",
-        /// From the clients.
+        /// Requests from the clients.
         Requests = "requests",
-        /// To the clients.
+        /// Responses to the clients.
         Answers = "answers",
     }
 }
 
-/// A name for later steps and expressions.
+/// A name that later steps and expressions can refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Name(pub String);
 
@@ -133,11 +133,11 @@ impl Plain for Name {
 }
 plain_fields!(Name);
 
-/// A point in the code by name, or all points of one part of it: `wal.*`.
+/// The name of a failpoint, or a pattern such as `wal.*` that matches all failpoints of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Point(pub String);
 
-/// Whether `name`, of a point or of a part of the code, means this point.
+/// Returns whether `name`, a failpoint name or a pattern such as `wal.*`, matches the failpoint `point`.
 pub fn covers(name: &str, point: &str) -> bool {
     match name.strip_suffix('*') {
         Some(part) => part.ends_with('.') && point.starts_with(part),
@@ -146,7 +146,7 @@ pub fn covers(name: &str, point: &str) -> bool {
 }
 
 impl Plain for Point {
-    const KIND: &'static str = "a point in the code (`cargo sim points`), or all of a part, such as `wal.*`";
+    const KIND: &'static str = "a failpoint (see `cargo sim points`) or a pattern such as `wal.*`";
     fn plain_schema() -> Value {
         json!({ "type": "string", "minLength": 1 })
     }
@@ -162,334 +162,353 @@ impl Plain for Point {
 plain_fields!(Point);
 
 section! {
-    /// Messages on a link are lost.
+    /// The arguments of `cut`, which drops all messages on a link.
     CutSpec => Cut, "the step `cut`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Only these messages.
+        /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Messages on a link take longer.
+    /// The arguments of `slow`, which delays the messages on a link.
     SlowSpec => Slow, "the step `slow`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Only these messages.
+        /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// Added to the latency of each message; it builds up, by at most half a second per second.
+        /// Latency added to each message. The delay builds up gradually, by at most 0.5 s per second.
         add: Spread<Nanos> = needed(),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// A share of the messages on a link is lost.
+    /// The arguments of `drop`, which drops a fraction of the messages on a link.
     DropSpec => Drop, "the step `drop`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Only these messages.
+        /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// The share.
+        /// Fraction of messages that are dropped.
         share: Share = needed(),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// A share of the messages on a link arrives twice.
+    /// The arguments of `dup`, which duplicates a fraction of the messages on a link.
     DupSpec => Dup, "the step `dup`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Only these messages.
+        /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// The share.
+        /// Fraction of messages that are delivered twice.
         share: Share = Some(Share(1.0)),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// A share of the messages on a link arrives after later ones.
+    /// The arguments of `reorder`, which delivers a fraction of the messages on a link out of order.
     ReorderSpec => Reorder, "the step `reorder`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Only these messages.
+        /// The affected message types. By default, all peer messages are affected.
         matching as "match": Option<Messages> = unset(),
-        /// The share.
+        /// Fraction of messages that are reordered.
         share: Share = Some(Share(0.5)),
-        /// How much later.
+        /// Delay of a reordered message.
         by: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(1), high: Nanos::from_millis(50) }),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Connections break and are made again at once: what is under way is lost, and nobody is gone.
+    /// The arguments of `reset`, which breaks the connections on a link. Messages in flight are lost, and the members
+    /// reconnect immediately.
     ResetSpec => Reset, "the step `reset`" {
-        /// The link.
+        /// The affected link.
         link: Link = needed(),
-        /// Whether the next attempt to connect is refused, as if the process were gone.
+        /// Whether the next connection attempt is refused, as if the process had exited.
         refused: bool = Some(false),
     }
 }
 section! {
-    /// Nothing gets through between members and their clients, and nobody is told. A connection that both ends keep goes on afterwards.
+    /// The arguments of `cut_clients`, which silently blocks traffic between members and their clients. A connection
+    /// that neither end has closed resumes afterwards.
     CutClientsSpec => CutClients, "the step `cut_clients`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// Which way. No new connection is made while either is cut.
+        /// The blocked direction (`answers` means responses). No new connection can be established while either
+        /// direction is blocked.
         way: Way = Some(Way::Both),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Bytes between members and their clients take longer.
+    /// The arguments of `slow_clients`, which delays traffic between members and their clients.
     SlowClientsSpec => SlowClients, "the step `slow_clients`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// Which way.
+        /// The delayed direction (`answers` means responses).
         way: Way = Some(Way::Both),
-        /// Added to the latency, drawn for each write.
+        /// Added latency, sampled for each write to a connection.
         add: Spread<Nanos> = needed(),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// The connections between members and their clients break: what is under way is lost. New ones work.
+    /// The arguments of `reset_clients`, which breaks the connections between members and their clients. Data in flight
+    /// is lost, and new connections work.
     ResetClientsSpec => ResetClients, "the step `reset_clients`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// For so long neither end is told, as when a firewall has forgotten them. Left out, both are told at once.
+        /// Time until the two ends are notified, as when a firewall has dropped the connection's state. By default,
+        /// both are notified immediately.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Members go down and come back.
+    /// The arguments of `restart`, which stops members and starts them again.
     RestartSpec => Restart, "the step `restart`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// How they go down.
+        /// How the members are stopped: `kill` ends the process immediately, `clean` shuts it down gracefully, and
+        /// `power_loss` also loses unsynced data.
         kind: RestartKind = Some(RestartKind::Kill),
-        /// How long they stay down, drawn for each member.
+        /// Downtime, sampled for each member.
         down: Spread<Nanos> = Some(Spread::fixed(Nanos::from_millis(100))),
-        /// How much later each further member goes down, drawn for each member.
+        /// Delay between stopping one member and stopping the next, sampled for each member.
         stagger: Spread<Nanos> = Some(Spread::fixed(Nanos::ZERO)),
-        /// The release they come back with.
+        /// The release with which the members restart during a `roll`: the same as before, the older one, the newer
+        /// one, or either at random.
         boot: Boot = Some(Boot::Same),
     }
 }
 section! {
-    /// Members do nothing for a while, and then go on.
+    /// The arguments of `pause`, which suspends members and later resumes them.
     PauseSpec => Pause, "the step `pause`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// How long.
+        /// Duration of the pause.
         hold as "for": Nanos = needed(),
     }
 }
 section! {
-    /// Whoever comes to a point in the code waits there for a while, and then goes on.
+    /// The arguments of `stall`, which delays tasks that reach a failpoint.
     StallSpec => Stall, "the step `stall`" {
-        /// The point, or all of a part of the code: `wal.*`.
+        /// The failpoint, or a pattern such as `wal.*` for all failpoints of a component.
         point: Point = needed(),
-        /// The members.
+        /// The affected members.
         node: Selector = Some(Selector::All),
-        /// The share of visits that wait.
+        /// Fraction of the failpoint's hits that are delayed.
         share: Share = Some(Share(1.0)),
-        /// How long, drawn for each visit.
+        /// Delay, sampled for each hit.
         by: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(1), high: Nanos::from_millis(50) }),
-        /// How long this goes on.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Members' disks become slow or fail.
+    /// The arguments of `disk`, which makes members' disks slow, fail or corrupt data.
     DiskStepSpec => DiskStep, "the step `disk`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// Time a sync takes, drawn for each sync.
+        /// Latency of fsync, sampled for each call.
         fsync: Option<Spread<Nanos>> = unset(),
-        /// Time a read takes that no cache answers, drawn for each read.
+        /// Latency of a read that misses the cache, sampled for each read.
         read: Option<Spread<Nanos>> = unset(),
-        /// Time it takes to list, open, create, rename or remove a file, drawn for each call.
+        /// Latency of listing a directory, or of opening, creating, renaming or removing a file, sampled for each call.
         names: Option<Spread<Nanos>> = unset(),
-        /// What failing operations answer.
+        /// The error to inject: `eio` fails writes and fsync calls, and `enospc` makes the disk full.
         error: Option<DiskError> = unset(),
-        /// Share of operations that fail, when `error` is given.
+        /// Fraction of writes and fsync calls that fail with `error = "eio"`.
         share: Share = Some(Share(1.0)),
-        /// Whether a power loss tears the last write.
+        /// Whether a power loss can tear the last write. The setting applies to all members.
         torn: Option<bool> = unset(),
-        /// Whether a power loss loses what was not synced.
+        /// Whether a power loss discards data that was not synced. The setting applies to all members.
         lose_unsynced: Option<bool> = unset(),
-        /// Whether everything on the disk is gone, and the member starts again without it.
+        /// Whether the member is killed, its disk is erased, and it restarts without its data.
         wiped: Option<bool> = unset(),
-        /// Share of long reads, such as a log's at a start, that return a flipped bit; the newest write is spared.
+        /// Fraction of large reads, such as reads of the WAL at startup, that return a flipped bit (bit rot). The
+        /// newest write is never affected.
         rot: Option<Share> = unset(),
-        /// So many bytes of what was written are flipped, each anywhere on the disk. They stay so: a member that needs them has to
-        /// be replaced before the end.
+        /// Number of written bytes to corrupt, each at a random location on the disk. The corruption is permanent, so a
+        /// member that needs these bytes must be replaced before the run ends.
         damaged: Option<u64> = unset(),
-        /// Whether the disk is copied as it is now, as a snapshot of a volume does it.
+        /// Whether to copy the disk in its current state, like a volume snapshot.
         copied: Option<bool> = unset(),
-        /// Whether the copy takes the disk's place, and the member starts again with what it had then.
+        /// Whether the member is killed and restarts from the copy that an earlier step made with `copied`.
         put_back: Option<bool> = unset(),
-        /// The member is killed, the newest durable write of its WAL is corrupted, and it starts again. If it refuses to start,
-        /// the corruption is undone. A member that may be the only voter is stopped gracefully instead of killed.
+        /// Kills the member, corrupts the newest durable write of its WAL, and restarts it. `flip` flips one bit,
+        /// `zero` zeroes the first block, and `delete` deletes the segment file. If the member refuses to start, the
+        /// corruption is undone. A member that may be the only voter is stopped gracefully instead of killed.
         corrupt_tail: Option<TailFault> = unset(),
-        /// How long.
+        /// Duration of the fault. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Members' clocks jump or run at another rate.
+    /// The arguments of `clock`, which makes members' clocks jump or drift.
     ClockStepSpec => ClockStep, "the step `clock`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
-        /// The jump; forwards when positive.
+        /// Size of the clock jump. A positive value moves the clock forward.
         offset: Option<Nanos> = unset(),
-        /// Seconds gained per second.
+        /// Clock drift in seconds gained per second.
         drift: Option<f64> = unset(),
-        /// How long the drift lasts.
+        /// Duration of the drift. By default, it lasts until `quiesce`.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// All faults end; the phase begins in which the cluster must work.
+    /// The arguments of `quiesce`, which ends all faults and starts the phase in which the cluster must recover.
     QuiesceSpec => Quiesce, "the step `quiesce`" {}
 }
 section! {
-    /// A mark in the log of the run, or a stretch of time that expectations can name: `max_unavail(w) < 1s during STEP`.
+    /// The arguments of `mark`, which records a marker in the event log or defines a period that expectations can refer
+    /// to, as in `max_unavail(w) < 1s during STEP`.
     MarkSpec => Mark, "the step `mark`" {
-        /// Its text.
+        /// The text of the marker.
         name: Name = needed(),
-        /// How long it lasts.
+        /// Length of the period.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// History is compacted.
+    /// The arguments of `compact`, which compacts the revision history.
     CompactSpec => Compact, "the step `compact`" {
-        /// Revisions behind the head that are kept.
+        /// Number of revisions to retain before the current revision.
         keep: u64 = Some(0),
-        /// Whether the answer waits until the space is free.
+        /// Corresponds to the `physical` flag of a compaction request, which delays the response until the space is
+        /// freed. The simulator currently ignores this key.
         physical: bool = Some(false),
     }
 }
 section! {
-    /// Members end and stay down.
+    /// The arguments of `stop`, which shuts members down gracefully and leaves them down until `quiesce`.
     StopSpec => Stop, "the step `stop`" {
-        /// The members.
+        /// The affected members.
         node: Selector = needed(),
     }
 }
 section! {
-    /// Members change their release, one after the other.
+    /// The arguments of `roll`, which performs a rolling upgrade or downgrade.
     RollSpec => Roll, "the step `roll`" {
-        /// The release.
+        /// The target release.
         to: Release = needed(),
-        /// The order of members.
+        /// The order in which the members are restarted.
         order: Order = Some(Order::FollowersThenLeader),
-        /// What is waited for after each.
+        /// What to wait for after each member: `healthy` waits until all members are up and agree on a leader.
         wait: Wait = Some(Wait::Healthy),
     }
 }
 section! {
-    /// A downgrade is validated, enabled or cancelled.
+    /// The arguments of `downgrade`, which validates, enables or cancels a cluster downgrade.
     DowngradeSpec => Downgrade, "the step `downgrade`" {
-        /// What to do.
+        /// The downgrade request to send.
         action: DowngradeAction = Some(DowngradeAction::Enable),
-        /// The release.
+        /// The target release. It is required unless the action is `cancel`.
         to: Option<Release> = unset(),
     }
 }
 section! {
-    /// The membership changes.
+    /// The arguments of `member`, which changes the cluster membership.
     MemberSpec => Member, "the step `member`" {
-        /// The change.
+        /// The membership change. `replace` replaces a member with a new one that has an empty disk.
         change: MemberChange = needed(),
-        /// The member it is about; not for a new one.
+        /// The member to change. It is required unless the change adds a member.
         node: Option<Selector> = unset(),
-        /// Whether a new member's machine is started. One that is announced and does not come still counts for quorums; it
-        /// comes at `quiesce`.
+        /// Whether to start the new member. A member that is added but not started still counts toward the quorum size,
+        /// and it starts at `quiesce`.
         start: bool = Some(true),
-        /// Whether to wait until it is done before anything else.
+        /// With `healthy`, the step retries a rejected change and then waits until all members are up and agree on a
+        /// leader. Other membership changes wait for it.
         wait: Wait = Some(Wait::None),
     }
 }
 section! {
-    /// Leadership is handed over.
+    /// The arguments of `transfer`, which transfers leadership.
     TransferSpec => Transfer, "the step `transfer`" {
-        /// To this member.
+        /// The member that should become the leader.
         to: Selector = Some(Selector::RandomFollower),
     }
 }
 section! {
-    /// All alarms end, as `etcdctl alarm disarm` does it. Without space there will be another one at once.
+    /// The arguments of `disarm`, which clears all alarms like `etcdctl alarm disarm`. If the store is still over its
+    /// quota, the alarm is raised again immediately.
     DisarmSpec => Disarm, "the step `disarm`" {
-        /// Before that history is compacted, however often it has to be tried.
+        /// Whether to compact the history first. A failed compaction is retried.
         compact: bool = Some(false),
     }
 }
 section! {
-    /// Members are asked to defragment.
+    /// The arguments of `defrag`, which sends a defragmentation request to members.
     DefragSpec => Defrag, "the step `defrag`" {
-        /// The members.
+        /// The affected members.
         node: Selector = Some(Selector::All),
     }
 }
 section! {
-    /// An operator adds the users that clients name, gives them roles, and turns authentication on.
+    /// The arguments of `users`, which creates the users that the clients name, grants them roles and enables
+    /// authentication.
     UsersSpec => Users, "the step `users`" {
-        /// For so long it then changes permissions, roles and passwords at random, and deletes and adds users and roles.
+        /// Period during which the step then changes permissions, roles and passwords at random, and deletes and adds
+        /// users and roles.
         hold as "for": Option<Nanos> = unset(),
         /// Time between two changes.
         gap: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(20), high: Nanos::from_millis(400) }),
     }
 }
 section! {
-    /// A backup is saved, restored into a new cluster of three, and compared with the history.
+    /// The arguments of `backup`, which saves a snapshot file, restores it into a new three-member cluster, and
+    /// compares the restored data with the history.
     BackupSpec => Backup, "the step `backup`" {
-        /// The members that give one.
+        /// The members from which a backup is taken.
         node: Selector = Some(Selector::Any),
     }
 }
 section! {
-    /// Members are cut off one by one and come back one by one, in drawn orders.
+    /// The arguments of `swizzle`, which isolates members one at a time and reconnects them one at a time, each in
+    /// random order.
     SwizzleSpec => Swizzle, "the step `swizzle`" {
-        /// The members.
+        /// The affected members.
         node: Selector = Some(Selector::Minority),
-        /// Time between two of them.
+        /// Time between isolating or reconnecting one member and the next.
         gap: Spread<Nanos> = Some(Spread { low: Nanos::from_millis(100), high: Nanos::from_secs(2) }),
-        /// How long the last of them stays away.
+        /// Time from isolating the last member until the first one is reconnected.
         hold as "for": Option<Nanos> = unset(),
     }
 }
 section! {
-    /// Members are restarted again and again.
+    /// The arguments of `attrition`, which restarts members repeatedly.
     AttritionSpec => Attrition, "the step `attrition`" {
-        /// The members.
+        /// The member to restart. The selector is evaluated again for each restart.
         node: Selector = Some(Selector::Random(1)),
-        /// How they go down.
+        /// How the members are stopped: `kill` ends the process immediately, `clean` shuts it down gracefully, and
+        /// `power_loss` also loses unsynced data.
         kind: RestartKind = Some(RestartKind::Kill),
         /// Time between two restarts.
         gap: Spread<Nanos> = Some(Spread { low: Nanos::from_secs(1), high: Nanos::from_secs(5) }),
-        /// How long.
+        /// Period during which members are restarted.
         hold as "for": Nanos = needed(),
     }
 }
 
-/// Gives names to what selectors mean now, for the rest of the run.
+/// The arguments of `bind`, which names the members that selectors currently select. The names are valid for the rest
+/// of the run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bind {
-    /// Names with what they stand for, in the order of the file; each selector sees the names before it.
+    /// The names and their selectors, in file order. Each selector can use the names before it.
     pub names: Vec<(String, Selector)>,
 }
 
-/// `Bind` holds nothing to draw.
+/// `Bind` has no random values, so its unresolved form is the same type.
 pub type BindSpec = Bind;
 
 impl Bind {
@@ -499,7 +518,7 @@ impl Bind {
             if !is_ident(&entry.key) || is_reserved(&entry.key) {
                 cx.problem(
                     entry.key_span.clone(),
-                    format!("\"{}\" cannot be bound: use a name such as L that is not a selector already", entry.key),
+                    format!("\"{}\" cannot be bound: use a name, such as L, that is not already a selector", entry.key),
                 );
             } else if let Some(selector) = Selector::read_plain(cx, &entry.value) {
                 names.push((entry.key.clone(), selector));
@@ -520,7 +539,7 @@ impl Bind {
     }
 
     pub(super) fn keys() -> Vec<KeyDoc> {
-        let doc = "Any name, for the members the selector means now: one, or a set such as a data centre.".to_owned();
+        let doc = "Names the members that the selector currently selects: one member or a set.".to_owned();
         let (kind, schema) = (Selector::KIND.to_owned(), Selector::plain_schema());
         vec![KeyDoc { key: "NAME", kind, default: String::new(), needed: true, doc, schema }]
     }

@@ -1,6 +1,6 @@
-//! What a step can do: every verb with its arguments.
+//! Step actions: every verb that a step's `do` key accepts, with its arguments.
 //!
-//! A fault with `for` heals by itself; without it, it lasts until `quiesce`.
+//! A fault with `for` ends automatically after that time. A fault without `for` lasts until `quiesce`.
 
 mod args;
 
@@ -14,11 +14,11 @@ pub use args::*;
 
 macro_rules! verbs {
     ($($(#[doc = $doc:literal])* $name:ident, $open:ident, $text:literal;)*) => {
-        /// What a step does in one run.
+        /// The action of a step in one run, with all random values resolved.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Action { $($(#[doc = $doc])* $name($name),)* }
 
-        /// What a step does, as the file gives it.
+        /// The action of a step as written in the file.
         #[derive(Clone, Debug, PartialEq)]
         #[allow(clippy::large_enum_variant, reason = "a file has few steps")]
         pub enum ActionSpec { $($(#[doc = $doc])* $name($open),)* }
@@ -26,7 +26,7 @@ macro_rules! verbs {
         const VERBS: &[(&str, &str)] = &[$(($text, concat!($($doc),*)),)*];
 
         impl ActionSpec {
-            /// The verb, as files write it.
+            /// Returns the action's name as written in the `do` key.
             pub fn verb(&self) -> &'static str {
                 match self { $(ActionSpec::$name(_) => $text,)* }
             }
@@ -44,7 +44,7 @@ macro_rules! verbs {
         }
 
         impl Action {
-            /// The verb, as files write it.
+            /// Returns the action's name as written in the `do` key.
             pub fn verb(&self) -> &'static str {
                 match self { $(Action::$name(_) => $text,)* }
             }
@@ -60,86 +60,88 @@ macro_rules! verbs {
             }
         }
 
-        /// Every verb with its keys, for the reference.
+        /// Returns every action with its keys, for the reference.
         pub fn docs() -> Vec<VerbDoc> {
             vec![$(VerbDoc { verb: $text, doc: concat!($($doc),*).trim(), keys: $name::keys() },)*]
         }
     };
 }
 
-/// One verb, for the reference.
+/// The reference entry of one action.
 #[derive(Clone, Debug)]
 pub struct VerbDoc {
-    /// The verb.
+    /// The action's name.
     pub verb: &'static str,
-    /// One line.
+    /// A short description.
     pub doc: &'static str,
-    /// Its keys.
+    /// The action's keys.
     pub keys: Vec<KeyDoc>,
 }
 
 verbs! {
-    /// Loses messages.
+    /// Drops all messages on a link (a network partition).
     Cut, CutSpec, "cut";
-    /// Delays messages.
+    /// Delays the messages on a link.
     Slow, SlowSpec, "slow";
-    /// Loses a share of messages.
+    /// Drops a fraction of the messages on a link.
     Drop, DropSpec, "drop";
-    /// Repeats messages.
+    /// Duplicates messages on a link.
     Dup, DupSpec, "dup";
-    /// Puts messages out of order.
+    /// Delivers messages on a link out of order.
     Reorder, ReorderSpec, "reorder";
-    /// Breaks connections, which are made again at once.
+    /// Breaks the connections on a link. Messages in flight are lost, and the members reconnect immediately.
     Reset, ResetSpec, "reset";
-    /// Lets nothing through between members and their clients; connections that both ends keep go on afterwards.
+    /// Silently blocks traffic between members and their clients. A connection that neither end has closed resumes
+    /// afterwards.
     CutClients, CutClientsSpec, "cut_clients";
-    /// Delays bytes between members and their clients.
+    /// Delays traffic between members and their clients.
     SlowClients, SlowClientsSpec, "slow_clients";
-    /// Breaks the connections between members and their clients; new ones work.
+    /// Breaks the existing connections between members and their clients. New connections work.
     ResetClients, ResetClientsSpec, "reset_clients";
-    /// Takes members down and up.
+    /// Stops members and starts them again.
     Restart, RestartSpec, "restart";
-    /// Stalls members.
+    /// Suspends members' processes and later resumes them.
     Pause, PauseSpec, "pause";
-    /// Holds members up at a point in the code.
+    /// Delays tasks that reach a failpoint.
     Stall, StallSpec, "stall";
-    /// Makes disks slow or fail.
+    /// Makes members' disks slow, fail or corrupt data.
     DiskStep, DiskStepSpec, "disk";
-    /// Makes clocks jump or drift.
+    /// Makes members' clocks jump or drift.
     ClockStep, ClockStepSpec, "clock";
-    /// Ends all faults.
+    /// Ends all faults. No step starts afterwards, and the cluster must recover.
     Quiesce, QuiesceSpec, "quiesce";
-    /// Names members.
+    /// Binds names to the members that selectors currently select, for use in later steps and in expressions.
     Bind, BindSpec, "bind";
-    /// Marks the log, or a stretch of time.
+    /// Records a marker in the event log, or defines a period for `during` and `while`.
     Mark, MarkSpec, "mark";
-    /// Compacts history.
+    /// Compacts the revision history.
     Compact, CompactSpec, "compact";
-    /// Stops members for good.
+    /// Shuts members down gracefully and leaves them down until `quiesce`.
     Stop, StopSpec, "stop";
-    /// Changes the release of members.
+    /// Performs a rolling upgrade or downgrade: restarts the members one at a time with another release.
     Roll, RollSpec, "roll";
-    /// Starts or ends a downgrade.
+    /// Validates, enables or cancels a cluster downgrade.
     Downgrade, DowngradeSpec, "downgrade";
-    /// Changes the membership.
+    /// Adds, promotes, removes, updates or replaces a member.
     Member, MemberSpec, "member";
-    /// Hands leadership over.
+    /// Transfers leadership to another member.
     Transfer, TransferSpec, "transfer";
-    /// Ends alarms.
+    /// Clears all alarms, like `etcdctl alarm disarm`.
     Disarm, DisarmSpec, "disarm";
-    /// Defragments.
+    /// Sends a defragmentation request to members.
     Defrag, DefragSpec, "defrag";
-    /// Turns authentication on, with the users that clients name and roles that are drawn.
+    /// Creates the users that the clients name, grants them random roles and enables authentication.
     Users, UsersSpec, "users";
-    /// Saves a backup, restores it into a new cluster beside the old one, and compares.
+    /// Saves a snapshot file, restores it into a separate new cluster, and checks the restored data against the
+    /// history.
     Backup, BackupSpec, "backup";
-    /// Cuts members off one by one.
+    /// Isolates members one at a time, then reconnects them one at a time, each in random order.
     Swizzle, SwizzleSpec, "swizzle";
-    /// Restarts members again and again.
+    /// Restarts members repeatedly.
     Attrition, AttritionSpec, "attrition";
 }
 
-/// What other tools call it.
+/// Action names from other fault injection tools, each with the equivalent to suggest in the error message.
 const OTHER_WORDS: [(&str, &str); 8] = [
     ("kill", "`restart` with `kind = \"kill\"`"),
     ("crash", "`restart` with `kind = \"kill\"`"),
@@ -147,29 +149,29 @@ const OTHER_WORDS: [(&str, &str); 8] = [
     ("power_loss", "`restart` with `kind = \"power_loss\"`"),
     ("partition", "`cut`, with a `link` such as \"leader -/- others\""),
     ("isolate", "`cut`, with a `link` such as \"leader -/- others\""),
-    ("heal", "`quiesce` for everything; a single fault ends after its `for`"),
+    ("heal", "`quiesce` to end all faults, or the key `for` to end a single fault"),
     ("delay", "`slow`"),
 ];
 
-/// The names of all verbs.
+/// Returns the names of all actions.
 pub fn names() -> impl Iterator<Item = &'static str> {
     VERBS.iter().map(|(name, ..)| *name)
 }
 
-/// Whether there is such a verb.
+/// Returns whether `name` is an action.
 pub fn is_verb(name: &str) -> bool {
     names().any(|verb| verb == name)
 }
 
-/// Reads the arguments of a step whose common keys were asked for before.
+/// Parses a step's action and its arguments. The caller must already have read the keys that all steps share.
 pub(crate) fn read(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<ActionSpec> {
     let node = reader.need(cx, "do")?;
-    let verb = cx.text(node, "a verb")?;
+    let verb = cx.text(node, "an action")?;
     if !is_verb(verb) {
         let other = OTHER_WORDS.iter().find(|(word, _)| *word == verb);
-        let message = other.map(|(_, how)| format!("unknown verb \"{verb}\": that is {how}"));
-        cx.problem(node.span.clone(), message.unwrap_or_else(|| unknown("verb", verb, names())));
-        // Without the verb nothing is known about the other keys.
+        let message = other.map(|(_, how)| format!("unknown action \"{verb}\": use {how}"));
+        cx.problem(node.span.clone(), message.unwrap_or_else(|| unknown("action", verb, names())));
+        // The other keys cannot be validated without a known action.
         reader.rest();
         return None;
     }
@@ -179,7 +181,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<ActionSpe
     Some(action)
 }
 
-/// What types cannot say about arguments.
+/// Checks the constraints on arguments that the types cannot express.
 fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionSpec) {
     let span = node.span.clone();
     match action {
@@ -199,24 +201,24 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
             if !effects {
                 cx.problem(
                     span,
-                    "this step changes nothing: give at least one of fsync, read, names, error, torn, lose_unsynced, \
+                    "this step has no effect: set at least one of fsync, read, names, error, torn, lose_unsynced, \
                      wiped, rot, damaged, copied, put_back, corrupt_tail",
                 );
             }
         }
         ActionSpec::ClockStep(clock) if clock.offset.is_none() && clock.drift.is_none() => {
-            cx.problem(span, "this step changes nothing: give offset or drift");
+            cx.problem(span, "this step has no effect: set offset or drift");
         }
         ActionSpec::Downgrade(downgrade) => {
             let cancels = downgrade.action.extremes().into_iter().all(|action| *action == DowngradeAction::Cancel);
             if downgrade.to.is_none() && !cancels {
-                cx.problem(span, "the step `downgrade` needs the key `to`, a release");
+                cx.problem(span, "the step `downgrade` needs the key `to`, the target release");
             }
         }
         ActionSpec::Member(member) => {
             let new = |change: &MemberChange| matches!(change, MemberChange::Add | MemberChange::AddLearner);
             if member.node.is_none() && !member.change.extremes().into_iter().all(new) {
-                cx.problem(span, "this change needs the key `node`, the member it is about");
+                cx.problem(span, "this change needs the key `node`, the member to change");
             }
         }
         _ => {}
@@ -253,8 +255,8 @@ fn hold_spec(action: &ActionSpec) -> Option<Vec<Nanos>> {
 }
 
 impl Action {
-    /// How long the fault lasts before it heals by itself; `None` for those that last until `quiesce` and for verbs
-    /// that are no lasting fault.
+    /// Returns the time after which the fault ends automatically. Returns `None` for faults that last until `quiesce`
+    /// and for actions that are not lasting faults.
     pub fn hold(&self) -> Option<Nanos> {
         match self {
             Action::Cut(cut) => cut.hold,
@@ -276,7 +278,8 @@ impl Action {
         }
     }
 
-    /// Whether what it begins goes on until `quiesce` ends all faults, or, for `quiesce` itself, for good.
+    /// Returns whether the action's effect lasts until `quiesce` ends all faults. For `quiesce` itself, whose effect is
+    /// permanent, it returns true.
     pub fn goes_on(&self) -> bool {
         match self {
             Action::Quiesce(_) | Action::Stop(_) => true,
@@ -295,13 +298,13 @@ impl Action {
         }
     }
 
-    /// Its arguments as TOML, `, ` between them.
+    /// Returns the arguments as comma-separated TOML key-value pairs.
     pub fn arguments(&self) -> String {
         let given = self.literals().into_iter().map(|(key, value)| format!("{key} = {value}"));
         given.collect::<Vec<_>>().join(", ")
     }
 
-    /// Whom it is about.
+    /// Returns the selectors of the members that the action affects.
     pub fn selectors(&self) -> Vec<&Selector> {
         let link = match self {
             Action::Cut(cut) => &cut.link,
@@ -337,7 +340,7 @@ impl Action {
         vec![&link.from, &link.to]
     }
 
-    /// How long the step keeps the script busy at most: its fault, or the restarts it makes.
+    /// Returns the maximum time that the step takes: the duration of its fault, or of its restarts.
     pub fn busy(&self) -> Nanos {
         match self {
             Action::Restart(restart) => restart.stagger.high + restart.down.high,

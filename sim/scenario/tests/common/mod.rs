@@ -1,4 +1,4 @@
-//! A run made by hand: answers of probes, and events, at a moment that moves on.
+//! Shared test helpers: a fake run with scripted probe values and events, and a clock that the test advances.
 
 #![allow(dead_code, reason = "each test file uses a part")]
 
