@@ -1,4 +1,5 @@
-//! Three real processes and SIGKILL: what was acknowledged stays, and writing goes on.
+//! Tests that a cluster of three real processes keeps acknowledged writes and continues to accept writes when members
+//! are killed with SIGKILL.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures how long real processes take")]
 

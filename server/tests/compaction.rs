@@ -1,4 +1,4 @@
-//! History that a real server compacts by itself.
+//! End-to-end tests of auto-compaction.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, reason = "measures real time")]
 

@@ -1,6 +1,7 @@
-//! An unmodified client from the outside world, the crate `etcd-client`, against real processes: KV, Txn, Watch, Lease.
+//! Tests KV, Txn, Watch and Lease against real processes with an unmodified third-party client, the `etcd-client`
+//! crate.
 //!
-//! Each claim is made of a single member and of three, where every step may meet another member.
+//! Each test runs against a single member and against three members, where each step may go to a different member.
 #![cfg(not(madsim))]
 
 mod support;

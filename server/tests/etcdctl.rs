@@ -1,7 +1,8 @@
-//! The reference command-line client, unmodified, against three real members.
+//! Tests the unmodified reference `etcdctl` against three real members.
 //!
-//! `scripts/oracle` builds it; `EVENKEEL_ETCDCTL` names another one. Without either there is nothing to test with:
-//! the test says so and passes, unless the variable `CI` is set, where Go would have been there to build it.
+//! `scripts/oracle` builds `etcdctl`, or `EVENKEEL_ETCDCTL` gives the path of another binary. If neither is available,
+//! the test prints a notice and passes. It fails instead if the environment variable `CI` is set, because CI has the Go
+//! toolchain to build it.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes, looks for real files")]
 

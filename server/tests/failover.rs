@@ -1,8 +1,8 @@
-//! How long a cluster of three real processes is without a leader, and its clients without acknowledged writes: after
-//! the leader was killed (SIGKILL), and after it was asked to stop (SIGTERM).
+//! Measures how long a cluster of three real processes has no leader, and its clients get no acknowledged writes, after
+//! the leader is killed (SIGKILL) or shut down gracefully (SIGTERM).
 //!
-//! As a test it makes a few trials and holds them against generous bounds. `scripts/failover` makes many, prints a
-//! table, and does the same for a release build.
+//! As a test, it runs a few trials and checks them against generous bounds. `scripts/failover` runs many trials, prints
+//! a table, and does the same for a release build.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures how long real processes take")]
 

@@ -1,4 +1,4 @@
-//! What a member keeps in memory after many clients have written at once.
+//! Tests how much memory a member retains after many clients have written concurrently.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, reason = "looks at a real process")]
 

@@ -1,4 +1,4 @@
-//! The process as its supervisor sees it: exit codes, messages, signals, and what becomes of its log.
+//! Tests of the process as seen by its supervisor: exit codes, messages, signals and log output.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, reason = "starts real processes, and waits for them in real time")]
 

@@ -1,7 +1,8 @@
-//! Three real processes on disks that need 8 ms for a read and a second to rename or remove a file. Whoever lists values
-//! that no cache holds waits for them, and nobody else does.
+//! Tests three real processes on disks that take 8 ms per read and one second to rename or remove a file. Only range
+//! requests for uncached values may wait for the disk.
 //!
-//! `support/slow_disk.c` makes them slow. It is compiled here, so this needs a C compiler, as building the server does.
+//! `support/slow_disk.c` adds the delays. The test compiles it and therefore needs a C compiler, as building the server
+//! does.
 #![cfg(all(not(madsim), target_os = "linux"))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures how long real processes take")]
 

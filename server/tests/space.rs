@@ -1,5 +1,5 @@
-//! Full disks under real processes: the member goes on as far as it can, the cluster goes on writing while a majority has
-//! room, and with room again nothing has to be restarted.
+//! End-to-end tests of full disks. The member keeps working as far as it can, the cluster accepts writes while a
+//! majority has free space, and no restart is needed after space is freed.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures how long real processes take")]
 

@@ -1,4 +1,4 @@
-//! Three real processes roll through releases under a writing client, up and down, and nothing is lost.
+//! Tests that rolling upgrades and downgrades of three real processes lose no data while a client is writing.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes")]
 

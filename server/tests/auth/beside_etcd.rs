@@ -1,4 +1,5 @@
-//! Random changes of users and roles, and random requests of those users, get the answers that etcd gives.
+//! Tests that random changes to users and roles, and random requests by those users, get the same responses as from the
+//! reference etcd.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

@@ -1,4 +1,4 @@
-//! Every call of every service: without a token, with a wrong one, and as each user.
+//! Tests the authorization of every RPC of every service: without a token, with an invalid token, and as each user.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Signed tokens.
+//! Tests of JWT auth tokens.
 
 use std::path::Path;
 

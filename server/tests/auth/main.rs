@@ -1,4 +1,4 @@
-//! Users, roles and tokens on real processes, many of them beside a real etcd.
+//! End-to-end tests of users, roles and auth tokens. Many of them compare Evenkeel with the reference etcd.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

@@ -1,4 +1,5 @@
-//! Users in a cluster: its data format, members that restart or join, what members do unasked, and streams that last.
+//! Tests of authentication in a cluster: the data format, members that restart or join, requests that members issue
+//! automatically, and long-lived streams.
 
 use std::process::Stdio;
 

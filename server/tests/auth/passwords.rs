@@ -1,4 +1,4 @@
-//! Passwords and simple tokens.
+//! Tests of passwords and simple auth tokens.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;

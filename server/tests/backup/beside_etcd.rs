@@ -1,4 +1,4 @@
-//! To come from etcd with a backup, and to leave with one.
+//! Tests of migration from and to etcd with a snapshot file.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! A restore grants nothing that etcd would not grant on the same backup.
+//! Tests that a restore grants no permission that etcd would not grant after restoring the same snapshot file.
 
 use std::process::Command;
 

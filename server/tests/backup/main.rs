@@ -1,4 +1,4 @@
-//! Backups on real processes: made by either system, restored by either.
+//! End-to-end tests of backups. Snapshot files are saved and restored by both Evenkeel and etcd.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

@@ -1,4 +1,5 @@
-//! Files and flags that are refused: by the name of the fault, and with nothing left behind.
+//! Tests that invalid snapshot files and flags are rejected with an error that names the problem, and leave no files
+//! behind.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! What a backup holds, and the cluster that is made of it.
+//! Tests of the contents of a snapshot file, and of the cluster that is restored from it.
 
 use crate::support::rpc::Rpc;
 use crate::support::{Cluster, PATIENCE, READY};

@@ -1,4 +1,4 @@
-//! Bytes of values change on the disk.
+//! Tests in which values are corrupted on disk.
 
 use super::*;
 

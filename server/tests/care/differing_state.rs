@@ -1,4 +1,5 @@
-//! A member's state is not that of the others, although every checksum holds: as after a bug, or a flip in memory.
+//! Tests in which a member's state diverges from that of the other members although all checksums are valid, as after a
+//! bug or a bit flip in memory.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Each limit holds at its flag's value, shows in the metrics, and gives way again.
+//! Tests that each limit is enforced at the value of its flag, is visible in the metrics, and stops applying once usage
+//! drops.
 
 use evenkeel_proto::etcdserverpb::WatchRequest;
 use evenkeel_proto::etcdserverpb::watch_client::WatchClient;

@@ -1,4 +1,4 @@
-//! A member's disk loses entries that the member has acknowledged.
+//! Tests in which a member's disk loses entries that the member has acknowledged.
 
 use std::process::Command;
 

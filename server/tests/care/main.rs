@@ -1,4 +1,4 @@
-//! A member looks after itself and shows how it is, with real processes and files.
+//! End-to-end tests of a member's self-repair, limits and monitoring, with real processes and files.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "damages real files")]
 

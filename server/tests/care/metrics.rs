@@ -1,4 +1,4 @@
-//! What dashboards read is there at zero, is fed, and has etcd's types and labels.
+//! Tests that the metrics used by dashboards are exported from zero, are updated, and have etcd's types and labels.
 
 use std::collections::{BTreeMap, BTreeSet};
 

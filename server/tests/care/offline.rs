@@ -1,4 +1,5 @@
-//! The commands that read the directory of a stopped member, and what a member without a quorum says about its log.
+//! Tests of the commands that read a stopped member's data directory, and of what a member without a quorum reports
+//! about its Raft log.
 
 use serde_json::Value;
 

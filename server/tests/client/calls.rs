@@ -1,4 +1,4 @@
-//! Calls when nothing fails.
+//! Tests of client requests in the absence of failures.
 
 use evenkeel_client::raw::proto::etcdserverpb as pb;
 use evenkeel_client::*;

@@ -1,4 +1,4 @@
-//! Calls while members and the ways to them fail.
+//! Tests of client requests while members and the connections to them fail.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

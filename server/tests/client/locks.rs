@@ -1,4 +1,4 @@
-//! Sessions, and the locks and elections that rest on them.
+//! Tests of sessions, and of the locks and elections that are built on them.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! The client library against real processes: ours, and etcd's where it is at hand.
+//! End-to-end tests of the client library against Evenkeel, and against the reference etcd if it is available.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

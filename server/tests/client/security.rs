@@ -1,4 +1,4 @@
-//! Certificates and tokens, and both changing under a client that runs.
+//! Tests of certificates and auth tokens, including changes to both while a client is running.
 
 use evenkeel_client::*;
 

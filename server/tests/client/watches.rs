@@ -1,4 +1,4 @@
-//! A watch tells every event once, whatever happens to its stream.
+//! Tests that a watch delivers every event exactly once, whatever happens to its stream.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! A way from clients to one member, on which things go wrong.
+//! A proxy between clients and one member that injects faults.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 

@@ -1,4 +1,4 @@
-//! Answers whose right value is written down. Each test is run on etcd too, where that is at hand.
+//! Tests with explicit expected responses. Each test also runs against the reference etcd if it is available.
 
 use futures_util::future::join_all;
 use futures_util::stream;

@@ -1,4 +1,5 @@
-//! Messages as trees of fields, and where two of them differ. A field at its default value is absent.
+//! Represents messages as trees of fields, and finds the differences between two messages. A field with its default
+//! value counts as absent.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Random texts by the rules of `grammar.txt`.
+//! Generates random texts from the rules in `grammar.txt`.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

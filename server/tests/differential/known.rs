@@ -1,4 +1,4 @@
-//! What a session knows of the state of its servers, from their answers so far.
+//! A session's knowledge of its servers' state, derived from their responses so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 

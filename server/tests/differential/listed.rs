@@ -1,4 +1,5 @@
-//! The differences that `docs/answers.md` lists. Each takes out of two answers what it explains, and no more.
+//! The known differences that `docs/answers.md` lists. Each one removes from a pair of responses only the part that it
+//! explains.
 
 use serde_json::{Value, json};
 

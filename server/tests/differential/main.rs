@@ -1,4 +1,5 @@
-//! The same requests go to Evenkeel and to etcd, and the answers are compared field by field. See `docs/answers.md`.
+//! Differential tests: the same requests are sent to Evenkeel and to the reference etcd, and the responses are compared
+//! field by field. See `docs/answers.md`.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

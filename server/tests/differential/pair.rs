@@ -1,4 +1,5 @@
-//! One Evenkeel and one etcd, as alike as flags make them. Wherever there are two of a thing, ours is the first.
+//! One Evenkeel server and one etcd server, configured as similarly as their flags allow. In every pair of values,
+//! Evenkeel's comes first.
 
 use std::net::TcpListener;
 

@@ -1,7 +1,7 @@
-//! The calls of one seed, to a new pair of servers, one call at a time.
+//! Sends the requests of one seed to a new pair of servers, one request at a time.
 //!
-//! The grammar chooses them. Here is what keeps the two states equal and worth asking
-//! about: no lease is left to expire, an alarm is soon taken back, and who has lost a token logs in again.
+//! The grammar generates the requests. This module keeps the two servers' states equal and useful for further requests:
+//! no lease is left to expire, alarms are soon disarmed, and a user whose token became invalid logs in again.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};

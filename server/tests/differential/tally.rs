@@ -1,4 +1,4 @@
-//! What a run has compared, and what is left that is not on the list.
+//! Counts what a run has compared, and collects the differences that are not listed as known.
 
 use std::collections::BTreeMap;
 use std::fmt;

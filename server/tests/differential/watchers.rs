@@ -1,7 +1,8 @@
-//! One stream of watchers at one server, and all that it has said.
+//! One watch stream to one server, and all responses received on it.
 //!
-//! How events are batched, and which watcher is served first, is a matter of timing in both servers. So what is compared is the
-//! order of the `answers` to requests, and for each watcher its `events` and whether it was `compacted`.
+//! In both servers, timing determines how events are batched and which watcher is served first. The tests therefore
+//! compare only the order of the responses to requests (`answers`), and for each watcher its `events` and whether it
+//! was `compacted`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Who is answered over HTTP, and where. etcd is asked the same.
+//! Tests which HTTP requests are served, and on which ports. The same requests are sent to the reference etcd.
 
 use std::process::Command;
 

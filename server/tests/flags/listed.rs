@@ -1,4 +1,5 @@
-//! Nothing of etcd is forgotten: its calls are in `docs/etcd.md`, and its flags in our table, which is compared with that page.
+//! Tests that no etcd feature is overlooked: all of its RPCs are listed in `docs/etcd.md`, and all of its flags are in
+//! our flag table, which is compared with that page.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Where lines go: files that are rotated, and the journal.
+//! Tests of log outputs: rotated files and the systemd journal.
 
 use std::fs;
 use std::io::{BufRead, BufReader};

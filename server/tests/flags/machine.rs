@@ -1,4 +1,4 @@
-//! The address that is advertised, locked memory, and the resources that a member sizes itself for.
+//! Tests of the advertised address, memory locking, and the machine resources from which a member derives its limits.
 
 use crate::support::rpc::Rpc;
 use crate::support::{READY, reference};

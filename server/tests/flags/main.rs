@@ -1,4 +1,4 @@
-//! What flags do to real processes. How they are read is tested beside their table.
+//! End-to-end tests of the effects of flags. Flag parsing is tested next to the flag table.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

@@ -1,4 +1,4 @@
-//! `--discovery-srv`, with a name server of the test's own in a network of its own.
+//! Tests of `--discovery-srv`, with the test's own DNS server in an isolated network.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};

@@ -1,4 +1,4 @@
-//! `--discovery-endpoints`: members find each other by another cluster.
+//! Tests of `--discovery-endpoints`, with which members discover each other through another cluster.
 
 use crate::support::rpc::Rpc;
 use crate::support::{Cluster, READY, free_port, reference};

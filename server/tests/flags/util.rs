@@ -1,4 +1,4 @@
-//! The program by the name `etcdutl`, and what it makes for packages.
+//! Tests of the program when it is invoked as `etcdutl`, and of the files that it generates for packages.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! `--wal-dir`: every way to get it wrong is refused, and afterwards the data are as they were.
+//! Tests that every misconfiguration of `--wal-dir` is rejected and leaves the data unchanged.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! All that clients can learn of a cluster's data, as text. Recorded files have this form, so it does not change.
+//! Dumps everything that clients can read from a cluster as text. The recorded files use this format, so it must not
+//! change.
 
 use std::time::Duration;
 

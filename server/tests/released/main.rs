@@ -1,7 +1,8 @@
-//! Data directories that a release wrote open, whole, in this build.
+//! Tests that this build opens the data directories written by earlier releases, with all data intact.
 //!
-//! Each folder beside this file is a release: its data as archives, and, as text, what that release itself answered about
-//! them. Nothing in such a folder is ever changed. To add one, name it and the release's program:
+//! Each folder next to this file belongs to one release. It contains that release's data directories as archives, and a
+//! text dump of what the release itself returned for them. These folders must never be modified. To add one, give its
+//! name and the path of the release's binary:
 //!
 //! ```sh
 //! RECORD=NAME=/path/to/evenkeel cargo test -p evenkeel --test released

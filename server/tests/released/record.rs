@@ -1,4 +1,4 @@
-//! Has the program of a release write the data that are kept of it.
+//! Runs the binary of a release to write the data that is recorded for that release.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,8 +1,8 @@
-//! Real server processes on loopback, for the end-to-end tests.
+//! Runs real server processes on the loopback interface for the end-to-end tests.
 //!
-//! A [`Node`] is one `evenkeel` process with a directory and ports of its own; a [`Cluster`] is several that know each
-//! other. Nothing here waits by sleeping: a node is up when it has said so in its log. Dropping either kills what
-//! still runs and removes its files.
+//! A [`Node`] is one `evenkeel` process with its own directory and ports. A [`Cluster`] is a set of nodes that are
+//! configured as peers. These helpers do not sleep to wait: a node is up once it has logged that it is ready. Dropping
+//! either type kills the remaining processes and removes their files.
 
 // Every test program compiles this module and uses a part of it.
 #![allow(dead_code)]

@@ -1,4 +1,4 @@
-//! Any call by its name, such as `KV/Put`, with request and answer in protobuf's text format.
+//! Calls any RPC by name, such as `KV/Put`, with the request and response in protobuf text format.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,8 @@
-//! A member's disk that can be full, and have room again.
+//! A member's disk that a test can fill up and free again.
 //!
-//! Where the test may mount a file system, it is one of 256 MiB, and full of another file. Elsewhere (containers seldom let
-//! anybody mount) a small library keeps the server's files from growing. `EVENKEEL_TEST_DISK=library` asks for that one.
+//! If the test is allowed to mount file systems, the disk is a 256 MiB file system that is filled with another file.
+//! Otherwise, as in most containers, a small library prevents the server's files from growing. Set
+//! `EVENKEEL_TEST_DISK=library` to force the library.
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};

@@ -1,4 +1,4 @@
-//! Who connects to one member.
+//! Tests of TLS connections to a single member.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;

@@ -1,4 +1,4 @@
-//! TLS on real processes: who gets in, who does not, and files that change meanwhile.
+//! End-to-end tests of TLS: which connections are accepted or rejected, and the reloading of changed files.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes on real files")]
 

@@ -1,4 +1,4 @@
-//! Members that speak TLS with each other.
+//! Tests of TLS between members.
 
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! CAs, certificates and clients, made anew for each test.
+//! CAs, certificates and clients that are generated for each test.
 
 use std::sync::Arc;
 

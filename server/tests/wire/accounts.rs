@@ -1,4 +1,4 @@
-//! What operators are told of calls: `grpc_server_*`, and the line about a slow one.
+//! Tests of the reporting of RPCs to operators: the `grpc_server_*` metrics and the log line for slow requests.
 
 use std::time::Instant;
 

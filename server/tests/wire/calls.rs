@@ -1,4 +1,4 @@
-//! Calls that are odd or wrong. Each test has one connection, so none of them may cost more than its stream.
+//! Tests of unusual and invalid RPCs. Each test uses one connection, so an invalid RPC may fail only its own stream.
 
 use std::io::Write;
 use std::time::{Duration, Instant};

@@ -1,4 +1,5 @@
-//! Clients' connections to real processes: what must not end one, and more of them than there are descriptors for.
+//! Tests of client connections to real processes: events that must not close a connection, and more connections than
+//! there are file descriptors.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};

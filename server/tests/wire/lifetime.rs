@@ -1,4 +1,4 @@
-//! When a connection ends: its client has fallen silent, or the member stops.
+//! Tests of how a connection ends when its client goes silent or the member stops.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,7 @@
-//! The wire of real processes: odd calls, plain HTTP, the life of a connection, clients that misbehave, and what is counted.
+//! Protocol-level tests against real processes: unusual RPCs, plain HTTP, the connection lifecycle, misbehaving
+//! clients, and metrics.
 //!
-//! What is asked of [`ours_and_etcd`] is asked of the reference too, so the expected answers are its answers.
+//! Tests that use [`ours_and_etcd`] also run against the reference etcd, so their expected responses are etcd's.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "real processes, sockets and time")]
 

@@ -1,4 +1,4 @@
-//! What is not gRPC on a client port: the checks of load balancers, scrapes and browsers.
+//! Tests of plain HTTP on the client port: load balancer health checks, metric scrapes and browser requests.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,5 @@
-//! Clients that flood, read nothing, or ask for much at once. Only the first lose their connection, and none stops another.
+//! Tests of clients that flood the server, never read, or request a lot of data at once. Only the flooding clients lose
+//! their connection, and no client blocks another.
 
 use std::io::Write;
 

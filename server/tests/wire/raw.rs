@@ -1,4 +1,5 @@
-//! Clients that send what no library would: [`Client`] any fields and bytes, [`Socket`] any frames.
+//! Clients that send what no library would. [`Client`] sends arbitrary headers and bytes, and [`Socket`] sends
+//! arbitrary frames.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read, Write};
