@@ -1,8 +1,7 @@
 //! Tests the unmodified reference `etcdctl` against three real members.
 //!
 //! `scripts/oracle` builds `etcdctl`, or `EVENKEEL_ETCDCTL` gives the path of another binary. If neither is available,
-//! the test prints a notice and passes. It fails instead if the environment variable `CI` is set, because CI has the Go
-//! toolchain to build it.
+//! the test prints a notice and passes. It fails instead if the environment variable `CI` is set and Go is installed.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "starts real processes, looks for real files")]
 
