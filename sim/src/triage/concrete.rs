@@ -1,8 +1,9 @@
-//! From a run that happened to a scenario that says exactly that: every operation listed, every step at the moment it
-//! fired, about the members it chose, for as long as it lasted.
+//! Converts a recorded run into an explicit scenario. The scenario lists every operation, and gives each step the time
+//! at which it fired, the members that it selected and, for a restart, the downtime.
 //!
-//! Times and choices become those of the log; what the runtime and the network draw stays the seed's. So the new run
-//! is near the old one, not equal to it: the shrinker looks for the same failure there.
+//! These values come from the event log, while the random choices of the runtime and the network still come from the
+//! seed. The new run is therefore similar to the original but not identical, and the shrinker has to find the same
+//! failure in it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,8 @@ use evenkeel_scenario::{Action, Client, Link, Nanos, Resolved, Selector, Spread}
 
 use crate::record::events::Event;
 
-/// The clients' operations, all in the first group. `None` when there is no group, or nothing was asked.
+/// Replaces the workload with one client group that lists every recorded operation. Returns `None` if the scenario has
+/// no client group or the run has no operations.
 pub fn listed(resolved: &Resolved, events: &[Event]) -> Option<Resolved> {
     let mut client: Client = resolved.clients.first()?.clone();
     let ops = operations(events);
@@ -32,7 +34,7 @@ pub fn listed(resolved: &Resolved, events: &[Event]) -> Option<Resolved> {
     Some(Resolved { clients: vec![client], ..resolved.clone() })
 }
 
-/// Whom an operation went to: a balanced client names nobody.
+/// Returns the member that an operation was sent to. A load-balancing client does not record one.
 fn asked(event: &Event) -> Selector {
     match event.number("node") {
         0 => Selector::Any,
@@ -60,12 +62,12 @@ fn operations(events: &[Event]) -> Vec<Op> {
 
 #[derive(Default)]
 struct Lister {
-    /// Some are taken out again.
+    /// The operations listed so far.
     ops: Vec<Option<Op>>,
     newest: i64,
-    /// New names by the servers' numbers.
+    /// Maps the lease IDs of the recorded run to the lease names of the new scenario.
     leases: BTreeMap<String, String>,
-    /// What each client asked last, and where it stands.
+    /// The last request of each client, with its index in `ops`.
     last: BTreeMap<u64, (usize, Ask)>,
 }
 
@@ -81,7 +83,7 @@ impl Lister {
         let client = event.number("client");
         let Ok(ask) = Ask::parse(event.text("what")) else { return };
         let before = self.last.remove(&client);
-        // A read and the transaction that hangs on it are one operation.
+        // A read and the transaction that depends on it form one compare-and-swap operation.
         if let Some((key, delete)) = swap(&ask)
             && let Some((place, Ask::Read(read))) = before
             && read.keys.is_one()
@@ -108,7 +110,7 @@ impl Lister {
         }
     }
 
-    /// With this list's names of leases, and revisions counted from the newest one.
+    /// Replaces lease IDs with their new names, and makes revisions relative to the latest revision.
     fn renamed(&self, ask: Ask) -> Option<Ask> {
         let lease = |name: &str| self.leases.get(name).cloned();
         Some(match ask {
@@ -147,7 +149,7 @@ impl Lister {
     }
 }
 
-/// The key of a transaction that changes a key if it is as it was read, and whether it deletes it.
+/// If the request is a compare-and-swap transaction, returns its key and whether it deletes the key.
 fn swap(ask: &Ask) -> Option<(Vec<u8>, bool)> {
     let Ask::Txn(Txn { guards, then, .. }) = ask else { return None };
     let [Guard { key, of: Of::Modified, relation: Relation::Equal, .. }] = guards.as_slice() else { return None };
@@ -158,16 +160,16 @@ fn swap(ask: &Ask) -> Option<(Vec<u8>, bool)> {
     }
 }
 
-/// Which steps are taken apart.
+/// Selects the steps that are unrolled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// All.
+    /// All steps.
     All,
-    /// Those whose time the scenario says: the others stay as they are, tied to what they wait for.
+    /// Only steps with a fixed start time. The other steps keep their triggers.
     Timed,
 }
 
-/// The script, one step for each time a step fired and each member or link it was about.
+/// Unrolls the steps: returns a scenario with one step for each firing and for each member or link that it affected.
 pub fn unrolled(resolved: &Resolved, events: &[Event], taken: Taken) -> Resolved {
     let mut steps = Vec::new();
     let mut ids: BTreeSet<String> = resolved.steps.iter().map(|step| step.id.clone()).collect();
@@ -191,7 +193,7 @@ fn free(id: &str, taken: &BTreeSet<String>) -> String {
     names.find(|name| !taken.contains(name)).expect("some number is free")
 }
 
-/// When a step fired, and what it did exactly.
+/// Returns the time and the concrete action of each firing of a step.
 fn firings(step: &Step, events: &[Event]) -> Vec<(u64, Action)> {
     let own: Vec<&Event> = events.iter().filter(|event| event.text("step") == step.id).collect();
     let starts: Vec<usize> = (0..own.len()).filter(|at| own[*at].kind == "acts").collect();
@@ -244,7 +246,7 @@ fn pinned(action: &Action, chosen: &[Vec<u64>]) -> Vec<Action> {
     each
 }
 
-/// The link of an action.
+/// Returns the link that an action affects, if it has one.
 pub fn link_of(action: &mut Action) -> Option<&mut Link> {
     match action {
         Action::Cut(cut) => Some(&mut cut.link),
@@ -257,7 +259,7 @@ pub fn link_of(action: &mut Action) -> Option<&mut Link> {
     }
 }
 
-/// The members of an action that is about members, each by itself.
+/// Returns the member selector of an action that affects each selected member independently.
 pub fn node_of(action: &mut Action) -> Option<&mut Selector> {
     match action {
         Action::Restart(restart) => Some(&mut restart.node),

@@ -1,21 +1,21 @@
-//! Choices to change, from a trace's asides about draws.
+//! Extracts the random choices of a run from the `draws` asides of its trace, so that they can be overridden.
 
 use std::collections::BTreeMap;
 
 use crate::record::trace_reader::Line;
 
-/// What was drawn up to a moment.
+/// The random choices made up to a point in time.
 #[derive(Clone, Debug)]
 pub struct Drawn {
-    /// The moment.
+    /// The simulated time.
     pub at_ns: u64,
-    /// Draws until then.
+    /// The total number of choices so far.
     pub count: u64,
-    /// Draws since the moment before: label and occurrence.
+    /// The label and occurrence of each choice made since the previous point.
     pub new: Vec<(String, u64)>,
 }
 
-/// The moments at which a trace says what was drawn.
+/// Returns the points at which the trace records random choices.
 pub fn drawn(trace: &[Line]) -> Vec<Drawn> {
     let mut before: BTreeMap<String, u64> = BTreeMap::new();
     let told = trace.iter().filter(|line| line.aside.as_deref() == Some("draws")).map(|line| {
@@ -30,7 +30,7 @@ pub fn drawn(trace: &[Line]) -> Vec<Drawn> {
     told.collect()
 }
 
-/// Moments to continue from: half of them evenly over the time up to the failure, and closer to each other near it.
+/// Selects up to about `most` moments to replay from. They span the time up to the failure and are denser near it.
 pub fn moments(drawn: &[Drawn], failed_ns: u64, most: usize) -> Vec<&Drawn> {
     let before: Vec<&Drawn> = drawn.iter().filter(|it| it.at_ns <= failed_ns).collect();
     let mut chosen: Vec<usize> = (0..most)
@@ -46,8 +46,8 @@ pub fn moments(drawn: &[Drawn], failed_ns: u64, most: usize) -> Vec<&Drawn> {
     chosen.into_iter().map(|place| before[place]).collect()
 }
 
-/// The places of the first lines that differ, one in each trace. What was drawn is no difference, and stands at other
-/// places in a run that draws otherwise: such lines are passed over on either side by itself.
+/// Returns the index, in each trace, of the first line that differs. The `draws` asides are skipped in each trace
+/// independently, because they are not events and their positions depend on the random choices.
 pub fn parting(ours: &[Line], theirs: &[Line]) -> Option<(usize, usize)> {
     fn told(lines: &[Line]) -> impl Iterator<Item = (usize, &Line)> {
         lines.iter().enumerate().filter(|(_, line)| line.aside.as_deref() != Some("draws"))
@@ -81,7 +81,7 @@ mod tests {
         for (ours, theirs, places) in [
             ("a draws b", "a draws b", None),
             ("a draws b", "a b", None),
-            // Where one has drawn, the other has an event.
+            // One trace has a `draws` aside where the other has an event.
             ("a draws draws b", "a c draws draws b", Some((3, 1))),
             ("a draws b", "draws draws a b c", Some((3, 4))),
             ("a b", "c b", Some((0, 0))),

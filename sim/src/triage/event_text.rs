@@ -1,4 +1,4 @@
-//! Events in words.
+//! Describes single trace events in words, for the report page and for exported traces.
 
 use std::collections::BTreeSet;
 
@@ -7,50 +7,51 @@ use serde_json::Value;
 use super::step_text;
 use crate::record::trace_reader::Line;
 
-/// Of a longer list of links only so many are named.
+/// The maximum number of links that are listed by name.
 const LINKS_MAX: usize = 4;
 
 fn node(number: u64) -> String {
     format!("n{number}")
 }
 
-/// Messages that are about their term.
+/// The message types whose description includes the term.
 const VOTES: [&str; 4] = ["vote", "vote answer", "pre-vote", "pre-vote answer"];
 
-/// What a message says: what sort it is, for which term a vote is, and its text.
+/// Describes a message by its type, its term if it belongs to an election, and its text.
 pub fn said(say: &str, term: u64, text: &str) -> String {
     let term = if VOTES.contains(&say) { format!(" (term {term})") } else { String::new() };
     let text = if text.is_empty() { String::new() } else { format!(": {text}") };
     format!("{say}{term}{text}")
 }
 
-/// What an event or aside says. Who it is about is shown beside it.
+/// Describes an event or an aside (an unhashed trace line). The text has no subject, because the caller shows the
+/// member next to it.
 pub fn happening(kind: &str, line: &Line) -> String {
     let number = |name: &str| line.number(name);
     let text = |name: &str| line.text(name);
     match kind {
         "standing" => match (text("role"), number("leader")) {
-            ("leader", _) => format!("leads in term {}", number("term")),
-            ("candidate", _) => format!("campaigns in term {}", number("term")),
-            ("pre-candidate", _) => format!("asks who would vote for it (term {})", number("term")),
-            (_, 0) => format!("follows nobody in term {}", number("term")),
+            ("leader", _) => format!("is the leader in term {}", number("term")),
+            ("candidate", _) => format!("starts an election in term {}", number("term")),
+            ("pre-candidate", _) => format!("requests pre-votes (term {})", number("term")),
+            (_, 0) => format!("knows no leader in term {}", number("term")),
             (_, leader) => format!("follows {} in term {}", node(leader), number("term")),
         },
         "starting" => format!("starts ({})", text("release")),
         "booted" => format!(
-            "has read its disk: term {}, log to i{}, applied i{}",
+            "has recovered from disk: term {}, last log index i{}, applied i{}",
             number("term"),
             number("last"),
             number("applied")
         ),
-        "stopping" => "is asked to stop".to_owned(),
+        "stopping" => "begins a graceful shutdown".to_owned(),
         "ready" => "serves clients".to_owned(),
-        "fatal" | "refused" => format!("stops by itself: {}", text("reason")),
-        "step_refused" => format!("{} is refused: {}", text("step"), text("reason")),
+        "fatal" | "refused" => format!("exits with an error: {}", text("reason")),
+        "step_refused" => format!("{} is rejected: {}", text("step"), text("reason")),
         "fault.kill" => "process ends".to_owned(),
         "fault.power_loss" => "loses power".to_owned(),
         "paused" => "is paused".to_owned(),
-        "resumed" => "goes on".to_owned(),
+        "resumed" => "resumes".to_owned(),
         "appended" => format!("appends {}", text("text")),
         "committed" => format!("commits up to i{}", number("index")),
         "durable" if line.detail.contains_key("index") => format!("has i{} on disk", number("index")),
@@ -63,16 +64,16 @@ pub fn happening(kind: &str, line: &Line) -> String {
             let what = if writes.is_empty() { String::new() } else { format!(": {}", writes.join(", ")) };
             format!("applies i{}@t{}{what} → r{}", number("index"), number("term"), line.get("revision"))
         }
-        "snapshot_installed" => format!("takes a snapshot up to i{}", number("index")),
-        "snapshot_begun" => format!("begins to send {} a snapshot up to i{}", node(number("to")), number("index")),
-        "snapshot_sent" => format!("has sent {} a snapshot up to i{}", node(number("to")), number("index")),
+        "snapshot_installed" => format!("installs a snapshot at i{}", number("index")),
+        "snapshot_begun" => format!("starts sending {} a snapshot at i{}", node(number("to")), number("index")),
+        "snapshot_sent" => format!("has sent {} a snapshot at i{}", node(number("to")), number("index")),
         "checkpoint" if number("index") > 0 => format!("writes a checkpoint at i{}", number("index")),
-        "configured" => format!("has a configuration at i{}: {}", number("index"), text("members")),
-        "reset" => format!("learns that {} is gone", node(number("peer"))),
+        "configured" => format!("adopts the membership configuration at i{}: {}", number("index"), text("members")),
+        "reset" => format!("detects that {} is down", node(number("peer"))),
         "lease_expired" if line.event.as_deref() == Some("lease_expired") => {
-            format!("finds lease {} expired", line.get("lease"))
+            format!("finds that lease {} has expired", line.get("lease"))
         }
-        "compacting" => format!("compacts history up to r{} by itself", number("revision")),
+        "compacting" => format!("auto-compacts the history up to r{}", number("revision")),
         "cluster_version" => format!("cluster version {}, downgrade {}", text("version"), text("downgrade")),
         "storage_migrating" => format!("migrates its data from {} to {}", text("from"), text("to")),
         "storage_migrated" => format!("has migrated its data to {}", text("to")),
@@ -80,18 +81,18 @@ pub fn happening(kind: &str, line: &Line) -> String {
         "step_down" => "steps down".to_owned(),
         "step" => format!("step {}", text("step")),
         "trouble" => format!("{} on {} → {}", text("what"), node(number("from")), node(number("to"))),
-        "relief" => "link trouble ends".to_owned(),
+        "relief" => "link fault ends".to_owned(),
         "clients_trouble" => {
-            format!("the connections of its clients are {}", text("what").trim_end_matches("_clients"))
+            format!("its client connections are {}", text("what").trim_end_matches("_clients"))
         }
-        "clients_relief" => "trouble with the connections of its clients ends".to_owned(),
-        "disk_trouble" => format!("disk trouble: {}", text("what")),
-        "disk_relief" => "disk trouble ends".to_owned(),
+        "clients_relief" => "fault on its client connections ends".to_owned(),
+        "disk_trouble" => format!("disk fault: {}", text("what")),
+        "disk_relief" => "disk fault ends".to_owned(),
         "clock" => clock(line),
-        "bound" => format!("is called ${} from here on", text("name")),
-        "watch_events" => format!("watch{} sees {}", number("watch"), text("text")),
-        "acts" => format!("the script: {}", step_text::in_words(text("verb"), text("arguments"), &[])),
-        "chosen" => format!("{} is {} now ({})", text("selector"), text("members"), text("step")),
+        "bound" => format!("is bound to the name ${}", text("name")),
+        "watch_events" => format!("watch{} receives {}", number("watch"), text("text")),
+        "acts" => format!("scenario step: {}", step_text::in_words(text("verb"), text("arguments"), &[])),
+        "chosen" => format!("{} resolves to {} ({})", text("selector"), text("members"), text("step")),
         "violation" => format!("{}: {}", text("what"), text("message")),
         other => match text("step") {
             "" => other.replace('_', " "),
@@ -100,11 +101,11 @@ pub fn happening(kind: &str, line: &Line) -> String {
     }
 }
 
-/// What was done to a clock.
+/// Describes a clock fault.
 pub fn clock(line: &Line) -> String {
     let jump = line.get("offset_ns").as_i64().map(|by| format!("jumps by {} ms", by as f64 / 1e6));
     let drift = line.get("drift").as_f64().map(|drift| match drift {
-        0.0 => "runs right again".to_owned(),
+        0.0 => "runs at normal speed again".to_owned(),
         drift => format!("runs {:.2} % too {}", drift.abs() * 100.0, if drift < 0.0 { "slowly" } else { "fast" }),
     });
     format!("its clock {}", [jump, drift].into_iter().flatten().collect::<Vec<_>>().join(" and "))
@@ -115,11 +116,12 @@ fn written(key: &Value, value: &Value) -> String {
     value.as_str().map_or_else(|| format!("{key} deleted"), |value| format!("{key} = {value}"))
 }
 
-/// Links in words, and the members they are about: one that is cut off in all directions is named alone.
+/// Describes a set of links, and returns the members that they concern. If the links connect one member with all the
+/// others, only that member is returned.
 pub fn links(links: &[(u64, u64)], nodes: Vec<u64>) -> (Vec<u64>, String) {
     let set: BTreeSet<(u64, u64)> = links.iter().copied().collect();
     let has = |from: u64, to: u64| set.contains(&(from, to));
-    // Two sides, and everything between them.
+    // Look for one member whose links to or from all other members make up the whole set.
     for (into, back) in [(true, true), (true, false), (false, true)] {
         for centre in &nodes {
             let others = nodes.iter().filter(|other| *other != centre);

@@ -1,8 +1,9 @@
-//! When was it too late? How likely a failure was, moment by moment.
+//! Estimates how likely the failure was at each moment of a run, which shows when it became inevitable.
 //!
-//! From a moment on every choice is drawn anew, and the run is played [`REPLAYS`] times: the share that fails the same
-//! way is how likely the failure was by then. Each of these runs costs as much as the run itself, so moments are chosen
-//! where they tell most: first the ends, then the middle of where the share changes most, as long as the time lasts.
+//! For a given moment, the run is replayed [`REPLAYS`] times with all later random choices resampled. The fraction of
+//! replays that fail in the same way estimates the probability of the failure at that moment. Each replay costs as much
+//! as the original run, so the most informative moments are sampled first: the two ends, and then the midpoint of the
+//! interval in which the fraction changes most, until the time budget is used up.
 #![allow(clippy::disallowed_methods, reason = "uses real time, outside every simulated run")]
 
 use std::time::{Duration, Instant};
@@ -12,20 +13,20 @@ use serde_json::{Value, json};
 use super::draws::{self, Drawn};
 use super::variants::{Change, Ground};
 
-/// Continuations from each moment.
+/// The number of replays from each moment.
 pub const REPLAYS: u64 = 10;
-/// Moments at most.
+/// The maximum number of moments that are sampled.
 const MOMENTS: usize = 24;
-/// They are chosen from so many.
+/// The maximum number of candidate moments.
 const MOMENTS_SEEN: usize = 400;
-/// Share by which the failure must become more likely to be called a turn.
+/// The minimum rise in probability that is reported as a turning point.
 const TURN: f64 = 0.2;
-/// A curve that comes as close as this to the failure comes up to it: choices are noted every 50 ms.
+/// A curve that ends this close to the failure counts as complete. Random choices are recorded every 50 ms.
 const SOON_NS: u64 = 100_000_000;
-/// A stretch in which the share does not change counts as much as one of the same length in which it changes by this.
+/// Added to the change within each interval, so that long flat intervals are sampled too.
 const FLAT: f64 = 0.05;
 
-/// One moment: its place among those that could be chosen, how many continuations failed, and how many there were.
+/// A sampled moment: its index among the candidates, the number of replays that failed, and the number that ran.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Point {
     place: usize,
@@ -39,7 +40,7 @@ impl Point {
     }
 }
 
-/// How many continuations from each moment fail like the original, for a page.
+/// Computes the curve for the report page: how many replays from each moment fail like the original run.
 pub fn likelihood(ground: &Ground<'_>, drawn: &[Drawn], until: Instant) -> Value {
     let moments = draws::moments(drawn, ground.at.as_nanos() as u64, MOMENTS_SEEN);
     let points = points(moments.len(), ground.jobs, until, |places, until| {
@@ -63,21 +64,21 @@ pub fn likelihood(ground: &Ground<'_>, drawn: &[Drawn], until: Instant) -> Value
     json!({"points": told, "turn_ns": turn.map(|(_, from, to)| [from, to]), "replays": replays, "ends": ends})
 }
 
-/// Why a curve ends before the failure, if it does.
+/// Explains why the curve ends before the failure, if it does.
 fn why_it_ends(last: Option<u64>, could: Option<u64>, failed: u64) -> Option<String> {
     let last = last.filter(|last| *last + SOON_NS < failed)?;
     let seconds = |at: u64| format!("{:.3} s", at as f64 / 1e9);
     let why = if could == Some(last) {
-        "there the script and the clients come to their end, and no choice is noted any more; the failure shows in the \
-         checks that follow, once all faults are over"
+        "the steps and the workload end there, and no later random choices are recorded; the failure is detected by \
+         the final checks, after all faults have ended"
     } else {
-        "for later moments the time given did not last"
+        "the time budget ran out before later moments were sampled"
     };
     Some(format!("The curve ends at {}, before the failure at {}: {why}.", seconds(last), seconds(failed)))
 }
 
-/// Plays moments out of `count` as long as the time lasts; each that comes back has all its continuations, unless there
-/// was not even time for one.
+/// Samples some of the `count` candidate moments until the deadline. Incomplete samples are returned only if there was
+/// no time for a complete one.
 fn points(
     count: usize,
     parallel: usize,
@@ -87,7 +88,7 @@ fn points(
     let mut points: Vec<Point> = Vec::new();
     let mut each = Duration::ZERO;
     while points.len() < MOMENTS {
-        // On many cores several moments at once, so that all have something to do.
+        // With many cores, sample several moments at once to keep all of them busy.
         let at_once = parallel.div_ceil(REPLAYS as usize).min(MOMENTS - points.len());
         let places = next(&points, count, at_once);
         let begun = Instant::now();
@@ -105,7 +106,7 @@ fn points(
     points
 }
 
-/// The moments that would tell most, at most so many: the last one, the first one, then halves of what lies between.
+/// Returns up to `most` moments to sample next: the last, the first, and then midpoints between sampled moments.
 fn next(points: &[Point], count: usize, most: usize) -> Vec<usize> {
     let mut places: Vec<usize> = [count.wrapping_sub(1), 0].into_iter().filter(|place| *place < count).collect();
     places.dedup();
@@ -132,13 +133,13 @@ mod tests {
 
     #[test]
     fn a_turn_is_found_with_few_moments_and_each_is_played_often() {
-        // Until moment 130 of 400 nothing fails, from then on everything does.
+        // Replays from moments before 130 (of 400) all pass, and later ones all fail.
         let play = |places: &[usize], _| {
             let played =
                 |place: &usize| Point { place: *place, failed: if 130 <= *place { REPLAYS } else { 0 }, runs: REPLAYS };
             places.iter().map(played).collect::<Vec<_>>()
         };
-        // With many moments at once some are played where nothing changes.
+        // With high parallelism, some samples land in flat intervals.
         for (parallel, within) in [(1, 2), (64, 8)] {
             let found = points(400, parallel, Instant::now() + Duration::from_secs(60), play);
             assert_eq!(found.len(), MOMENTS);
@@ -157,10 +158,10 @@ mod tests {
         let why = |could| why_it_ends(Some(1_000_000_000), Some(could), 31_148_000_000).expect("it ends early");
         let told = why(1_000_000_000);
         assert!(
-            told.starts_with("The curve ends at 1.000 s, before the failure at 31.148 s: there the script"),
+            told.starts_with("The curve ends at 1.000 s, before the failure at 31.148 s: the steps and the workload"),
             "{told}"
         );
-        assert!(why(9_000_000_000).ends_with("for later moments the time given did not last."));
+        assert!(why(9_000_000_000).ends_with("the time budget ran out before later moments were sampled."));
         assert_eq!(why_it_ends(None, None, 5), None);
     }
 

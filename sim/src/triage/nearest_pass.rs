@@ -1,9 +1,11 @@
-//! The passing run nearest to a failing one: one thing is changed, and all is well.
+//! Searches for the passing run that is nearest to a failing run: one that differs from it by a single change.
 //!
-//! What parts last from the failing run tells most, so what changes least is tried first: the planted bug is left out
-//! where there is one; single draws have another value, the last ones first (a run can part no later than at the draw
-//! that was changed); the last steps and operations are left out, or come a little earlier or later. Other seeds, which
-//! are other runs from the beginning, come last.
+//! The later the two runs diverge, the more the comparison shows, so the smallest changes are tried first:
+//!
+//! 1. Disable the mutants, if there are any.
+//! 2. Override one random choice, starting with the latest. The runs are identical up to that choice.
+//! 3. Omit one of the last steps or operations, or move it slightly earlier or later.
+//! 4. Use another seed, which changes the run from its start.
 #![allow(clippy::disallowed_methods, reason = "uses real time, outside every simulated run")]
 
 use std::time::Instant;
@@ -17,21 +19,21 @@ use super::{draws, trace_diff};
 use crate::error::Error;
 use crate::record::trace_reader::{self, Line};
 
-/// Draws before the failure of which another value is tried.
+/// The maximum number of random choices before the failure that are overridden.
 const DRAWS: usize = 60;
-/// They are chosen from so many.
+/// The number of most recent random choices from which those are selected.
 const DRAWS_SEEN: usize = 2_000;
-/// What is drawn so soon after the failure may have been drawn before it.
+/// Choices are recorded periodically, so one recorded this soon after the failure may have been made before it.
 const LATE_NS: u64 = 50_000_000;
-/// Steps and operations that are left out or moved.
+/// The maximum number of steps and operations that are omitted or moved.
 const ITEMS: usize = 20;
-/// By so much they are moved.
+/// The offsets by which they are moved.
 const MOVES: [Nanos; 4] =
     [Nanos::from_millis(-20), Nanos::from_millis(20), Nanos::from_millis(-500), Nanos::from_millis(500)];
-/// Other seeds.
+/// The number of other seeds to try.
 const SEEDS: u64 = 100;
 
-/// The twin and how it was looked for, for a page.
+/// Returns the nearest passing run and the statistics of the search, for the report page.
 pub fn find_twin(
     ground: &Ground<'_>,
     resolved: &Resolved,
@@ -42,7 +44,7 @@ pub fn find_twin(
     let stages = stages(ground, resolved, drawn);
     let (mut tried, mut same, mut left) = (0, 0, stages.len() as u32);
     for candidates in stages {
-        // Each gets an equal part of what is left of the time.
+        // Each stage gets an equal share of the remaining time.
         let now = Instant::now();
         let part = now + until.saturating_duration_since(now) / left;
         left -= 1;
@@ -59,7 +61,7 @@ pub fn find_twin(
                 passing.is_empty()
             });
             let Some(place) = passing.into_iter().min() else { break };
-            // It was played until soon after the failure; it may fail like it later.
+            // That run stopped shortly after the time of the original failure. Check that it does not fail later.
             nearest = Some(&candidates[place]).filter(|change| ground.passes(change));
             next = place + 1;
         }
@@ -74,7 +76,7 @@ pub fn find_twin(
     Ok(json!({"found": false, "tried": tried, "same": same}))
 }
 
-/// What is tried, stage by stage; within a stage the first that passes is the nearest.
+/// Returns the changes to try, grouped into stages. Within a stage, the first change that passes is the nearest.
 fn stages(ground: &Ground<'_>, resolved: &Resolved, drawn: &[draws::Drawn]) -> Vec<Vec<Change>> {
     let mut stages = Vec::new();
     if resolved.cluster.mutants != Planted::default() {
@@ -90,7 +92,7 @@ fn stages(ground: &Ground<'_>, resolved: &Resolved, drawn: &[draws::Drawn]) -> V
     stages
 }
 
-/// Other values of the last draws: all of the very last ones, and fewer and fewer of those before.
+/// Returns overrides for the latest random choices: all of the most recent ones, and ever fewer of the earlier ones.
 fn draws(drawn: &[draws::Drawn], failed_ns: u64) -> Vec<Change> {
     let latest = drawn.iter().rev().filter(|it| it.at_ns <= failed_ns + LATE_NS).flat_map(|it| it.new.iter().rev());
     let draws: Vec<_> = latest.filter(|(label, _)| !label.starts_with("node/")).take(DRAWS_SEEN).collect();

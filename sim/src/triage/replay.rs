@@ -1,4 +1,4 @@
-//! Is it still the same run? Event by event as far as the file knows, and in any case: is it still the same failure?
+//! Compares a replayed run with its repro file: whether the events are identical, and whether the failure is the same.
 
 use crate::record::RunReport;
 use crate::record::signature::Signature;
@@ -8,18 +8,18 @@ use crate::runner::repro_file::{Chain, MARK_LINES, Repro, Today, mark};
 /// How a replayed run compares with the recorded one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sameness {
-    /// The same to the last event.
+    /// The runs are identical up to the last event.
     Same,
-    /// It parted somewhere in these events.
+    /// The runs diverge within this range of events.
     Parted {
-        /// The last event that is known to be the same, plus one.
+        /// The first event that is not known to be identical.
         from: u64,
-        /// By this event the runs differ.
+        /// The runs have diverged by this event at the latest.
         to: u64,
     },
 }
 
-/// Compares a run, replayed with its whole log, with what the file recorded.
+/// Compares a run, replayed with its complete event log, with the hashes in the repro file.
 pub fn compare(recorded: &Chain, report: &RunReport) -> Sameness {
     let now = &report.chain;
     if recorded.hash == now.hash && recorded.events == now.events {
@@ -27,7 +27,7 @@ pub fn compare(recorded: &Chain, report: &RunReport) -> Sameness {
     }
     let last = recorded.events.max(now.events);
     if let Some(marks) = recorded.marks() {
-        // With equal marks they part after the last one, or where the shorter one ends.
+        // If all marks match, the runs diverge after the last mark, or where the shorter run ends.
         let reach = marks.reach(&now.marks);
         let (from, end) = marks.parting(&now.marks).unwrap_or((reach, last));
         return Sameness::Parted { from, to: end.min(last).max(1) - 1 };
@@ -46,7 +46,7 @@ pub fn compare(recorded: &Chain, report: &RunReport) -> Sameness {
     Sameness::Parted { from, to: (from + CHECKPOINT_EVENTS - 1).min(last.max(1) - 1) }
 }
 
-/// Whether the run ended as the file says it does today.
+/// Whether the run ended as the `today` key of the repro file says it should.
 pub fn as_expected(repro: &Repro, report: &RunReport) -> bool {
     let signature = Signature::of(&report.verdict);
     match repro.today {

@@ -1,82 +1,86 @@
-//! What a step of the script does, in words: with the members it meant when it was played, not the words that chose them.
+//! Describes a scenario step in words, with each selector replaced by the members that it resolved to in the run.
 
 use evenkeel_scenario::Nanos;
 
 use super::explain::duration;
 
-/// A length of time is told as it was written when it is as short as `1255ms`; one that was drawn has more digits.
+/// A duration up to this length, such as `1255ms`, is printed as written. A longer one was sampled, and is rounded.
 const WRITTEN_MAX: usize = 6;
-/// So many members are named one by one.
+/// The maximum number of members that are listed by name.
 const MEMBERS_MAX: usize = 4;
 
-/// The arguments of a step, as the event log has them: `node = "leader", for = "2s"`.
+/// The arguments of a step as they appear in the event log, such as `node = "leader", for = "2s"`.
 struct Arguments<'a> {
     text: &'a str,
-    /// What each selector meant.
+    /// Each selector, with the members that it resolved to.
     chosen: &'a [(&'a str, &'a str)],
 }
 
-/// A step as the end of a sentence that begins with the moment. `chosen`: selectors, and the members they meant then.
+/// Describes a step as a clause that can follow a timestamp. `chosen` lists each selector with the members that it
+/// resolved to.
 pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String {
     let given = Arguments { text: arguments, chosen };
-    let hold = given.told("for", ", for ");
+    let hold = given.told("for", " for ");
     let kinds = given.of("match").map_or_else(String::new, |kinds| format!(" ({kinds})"));
     let link = || given.link();
     let (node, are) = given.members("node");
     let s = if are { "" } else { "s" };
     match verb {
-        "cut" => format!("messages are lost {}{kinds}{hold}", link()),
+        "cut" => format!("messages are dropped {}{kinds}{hold}", link()),
         "slow" => {
             let more = given.of("add").map_or_else(|| "much".to_owned(), lasting);
             format!("messages take {more} longer {}{kinds}{hold}", link())
         }
-        "drop" => format!("{} of the messages are lost {}{kinds}{hold}", given.share(), link()),
-        "dup" => format!("{} of the messages come twice {}{kinds}{hold}", given.share(), link()),
-        "reorder" => format!("{} of the messages are overtaken {}{kinds}{hold}", given.share(), link()),
-        "reset" => format!("connections break {}", link()),
-        "cut_clients" => format!("nothing gets through {}{hold}", given.way()),
-        "slow_clients" => format!("bytes take{} longer {}{hold}", given.told("add", " "), given.way()),
+        "drop" => format!("{} of the messages are dropped {}{kinds}{hold}", given.share(), link()),
+        "dup" => format!("{} of the messages are duplicated {}{kinds}{hold}", given.share(), link()),
+        "reorder" => format!("{} of the messages are reordered {}{kinds}{hold}", given.share(), link()),
+        "reset" => format!("connections are reset {}", link()),
+        "cut_clients" => format!("all traffic is blocked {}{hold}", given.way()),
+        "slow_clients" => format!("traffic takes{} longer {}{hold}", given.told("add", " "), given.way()),
         "reset_clients" => {
-            format!("connections break {}{}", given.way(), given.told("for", ", and nobody is told for "))
+            format!("connections are reset {}{}", given.way(), given.told("for", ", and the reset goes unnoticed for "))
         }
-        "pause" => format!("{node} stand{s} still{hold}"),
-        "stop" => format!("{node} stop{s}, until all faults end"),
+        "pause" => format!("{node} {} paused{hold}", if are { "are" } else { "is" }),
+        "stop" => format!("{node} stop{s} until all faults end"),
         "stall" => {
-            let point = given.of("point").unwrap_or("a point");
-            format!("{node} wait{s} at `{point}`{} each time{hold}", given.told("by", " for "))
+            let point = given.of("point").unwrap_or("a failpoint");
+            format!("tasks on {node} are delayed{} at `{point}`{hold}", given.told("by", " by "))
         }
-        "disk" if given.of("wiped") == Some("true") => format!("{node} lose{s} all that is on disk"),
+        "disk" if given.of("wiped") == Some("true") => format!("{node} lose{s} all data on disk"),
         "disk" if given.of("put_back") == Some("true") => {
-            format!("{node} start{s} again with an older copy of the disk")
+            format!("{node} restart{s} with an older copy of the disk")
         }
-        "disk" if given.of("corrupt_tail").is_some() => format!("{node} start{s} again with a corrupt end of the WAL"),
+        "disk" if given.of("corrupt_tail").is_some() => format!("{node} restart{s} with a corrupt WAL tail"),
         "disk" if given.of("copied") == Some("true") => format!("the disk of {node} is copied"),
         "disk" => format!("the disk of {node} {}{hold}", given.disk()),
         "clock" => format!("the clock of {node} {}{hold}", given.clock()),
         "swizzle" => {
-            format!("{node} {} cut off one by one, and joined again one by one", if are { "are" } else { "is" })
+            format!(
+                "{node} {} disconnected one by one, and then reconnected one by one",
+                if are { "are" } else { "is" }
+            )
         }
-        "attrition" => format!("{node} {} restarted again and again{hold}", if are { "are" } else { "is" }),
+        "attrition" => format!("{node} {} restarted repeatedly{hold}", if are { "are" } else { "is" }),
         "member" => given.change(),
-        "roll" => format!("the members change to release {}, one by one", given.of("to").unwrap_or("another")),
+        "roll" => format!("a rolling restart moves the members to release {}", given.of("to").unwrap_or("another")),
         "downgrade" => {
             let to = given.told("to", " to ");
-            format!("an operator asks for a downgrade{to} ({})", given.of("action").unwrap_or("enable"))
+            format!("an operator requests a downgrade{to} ({})", given.of("action").unwrap_or("enable"))
         }
         "disarm" if given.of("compact") == Some("true") => {
-            "an operator compacts history and ends all alarms".to_owned()
+            "an operator compacts the history and disarms all alarms".to_owned()
         }
-        "disarm" => "an operator ends all alarms".to_owned(),
-        "backup" => format!("{node} {} asked for a backup", if are { "are" } else { "is" }),
+        "disarm" => "an operator disarms all alarms".to_owned(),
+        "backup" => format!("an operator requests a backup from {node}"),
         "users" => "an operator sets up users and roles".to_owned(),
-        "defrag" => format!("{node} {} asked to defragment", if are { "are" } else { "is" }),
+        "defrag" => format!("an operator requests defragmentation of {node}"),
         "quiesce" => "all faults end".to_owned(),
-        "compact" => "history is compacted".to_owned(),
-        "transfer" => format!("leadership is to go to {}", given.members("to").0),
-        "mark" if given.of("name") == Some("left out") => "this step is left out".to_owned(),
-        "mark" => format!("the script comes to its mark `{}`", given.of("name").unwrap_or_default()),
-        _ if arguments.is_empty() => format!("the script does `{verb}`"),
-        _ => format!("the script does `{verb}` ({arguments})"),
+        "compact" => "the history is compacted".to_owned(),
+        "transfer" => format!("an operator requests a leadership transfer to {}", given.members("to").0),
+        "mark" if given.of("name") == Some("left out") => "this step is omitted".to_owned(),
+        "mark" => format!("the scenario reaches the mark `{}`", given.of("name").unwrap_or_default()),
+        _ if arguments.is_empty() => format!("the scenario runs the step `{verb}`"),
+        _ => format!("the scenario runs the step `{verb}` ({arguments})"),
     }
 }
 
@@ -84,7 +88,7 @@ impl<'a> Arguments<'a> {
     fn of(&self, name: &str) -> Option<&'a str> {
         let mut rest = self.text;
         while let Some((key, value)) = rest.split_once(" = ") {
-            // What stands in quotes may have commas of its own: "n1, n2".
+            // A quoted value may contain commas, as in "n1, n2".
             let (value, after) = match value.strip_prefix('"').and_then(|value| value.split_once('"')) {
                 Some((value, after)) => (value, after.trim_start_matches(", ")),
                 None => value.split_once(", ").unwrap_or((value, "")),
@@ -105,7 +109,7 @@ impl<'a> Arguments<'a> {
         self.of(name)?.parse().ok()
     }
 
-    /// The members that a selector meant.
+    /// Returns the members that a selector resolved to.
     fn meant(&self, selector: &'a str) -> Vec<&'a str> {
         let members = self.chosen.iter().find(|(one, _)| *one == selector).map_or(selector, |(_, members)| *members);
         members.split(' ').filter(|word| !word.is_empty()).collect()
@@ -123,7 +127,8 @@ impl<'a> Arguments<'a> {
             return format!("on {text}");
         };
         let (one, other) = (self.meant(one.trim()), self.meant(other.trim()));
-        // Nobody has a link to itself; several that stand on both sides have links to each other.
+        // A member has no link to itself, so omit it from one side if it is alone on the other. Several members that
+        // appear on both sides do have links to each other.
         let side = |side: &[&str], opposite: &[&str]| {
             let alone = if let [alone] = opposite { Some(alone) } else { None };
             let left: Vec<&str> = side.iter().filter(|member| alone != Some(member)).copied().collect();
@@ -149,14 +154,14 @@ impl<'a> Arguments<'a> {
         let share = self.number("share").filter(|share| *share < 1.0);
         let share = share.map_or_else(String::new, |share| format!(" in {} % of its calls", percent(share)));
         let all = [
-            self.of("fsync").map(|time| format!("takes {} for each sync", lasting(time))),
-            self.of("read").map(|time| format!("takes {} for each read", lasting(time))),
+            self.of("fsync").map(|time| format!("takes {} per fsync", lasting(time))),
+            self.of("read").map(|time| format!("takes {} per read", lasting(time))),
             self.of("names").map(|time| format!("takes {} to open, rename or remove a file", lasting(time))),
             self.of("error").map(|error| format!("fails ({error}){share}")),
             self.number("rot").map(|share| format!("has a flipped bit in {} % of its long reads", percent(share))),
-            self.of("damaged").map(|count| format!("has {count} flipped bits, for good")),
-            self.of("torn").filter(|it| *it == "true").map(|_| "tears the last write at a power loss".to_owned()),
-            self.of("lose_unsynced").filter(|it| *it == "true").map(|_| "loses what was not synced".to_owned()),
+            self.of("damaged").map(|count| format!("has {count} permanently flipped bits")),
+            self.of("torn").filter(|it| *it == "true").map(|_| "tears the last write on power loss".to_owned()),
+            self.of("lose_unsynced").filter(|it| *it == "true").map(|_| "loses unsynced writes".to_owned()),
         ];
         let all: Vec<String> = all.into_iter().flatten().collect();
         if all.is_empty() { "behaves differently".to_owned() } else { all.join(" and ") }
@@ -176,25 +181,25 @@ impl<'a> Arguments<'a> {
         match self.of("change") {
             Some("add") => "an operator adds a voter".to_owned(),
             Some("add-learner") => "an operator adds a learner".to_owned(),
-            Some("promote") => format!("an operator wants {node} promoted"),
-            Some("remove") => format!("an operator wants {node} removed"),
+            Some("promote") => format!("an operator requests the promotion of {node}"),
+            Some("remove") => format!("an operator requests the removal of {node}"),
             Some("update") => format!("{node} change{s} addresses"),
-            _ => format!("{node} {} replaced, with an empty disk", if are { "are" } else { "is" }),
+            _ => format!("{node} {} replaced and given an empty disk", if are { "are" } else { "is" }),
         }
     }
 }
 
-/// Members in words, and whether they are more than one.
+/// Formats a list of members, and returns whether it is plural.
 pub(super) fn listed(members: &[&str]) -> (String, bool) {
     match members {
-        [] => ("nobody".to_owned(), false),
+        [] => ("no member".to_owned(), false),
         [one] => ((*one).to_owned(), matches!(*one, "all" | "others" | "voters" | "learners" | "followers")),
         [first @ .., last] if members.len() <= MEMBERS_MAX => (format!("{} and {last}", first.join(", ")), true),
         _ => (format!("{} members", members.len()), true),
     }
 }
 
-/// A length of time, or two with `..` between them, as it was written or in round words. Anything else stays as it is.
+/// Formats a duration, or a range of two joined by `..`, and rounds long values. Any other text is returned unchanged.
 fn lasting(value: &str) -> String {
     let one = |text: &str| match Nanos::parse(text) {
         Ok(Nanos(nanos)) if WRITTEN_MAX < text.len() => {
@@ -205,7 +210,7 @@ fn lasting(value: &str) -> String {
     value.split("..").map(one).collect::<Vec<_>>().join("..")
 }
 
-/// A share as whole percents, or with the digits that small ones need.
+/// Formats a fraction as a percentage with at most one decimal, or two if it is below 1 %.
 fn percent(share: f64) -> String {
     let (share, few) = (share * 100.0, share < 0.01);
     let text = if few { format!("{share:.2}") } else { format!("{share:.1}") };
@@ -223,14 +228,14 @@ mod tests {
                 "cut",
                 r#"link = "leader -/- others", for = "3s""#,
                 &[("leader", "n1"), ("others", "n2 n3")][..],
-                "messages are lost between n1 and n2, n3, for 3s",
+                "messages are dropped between n1 and n2, n3 for 3s",
             ),
-            ("cut", r#"link = "n2 -> n1", match = "raft.vote""#, &[], "messages are lost from n2 to n1 (raft.vote)"),
+            ("cut", r#"link = "n2 -> n1", match = "raft.vote""#, &[], "messages are dropped from n2 to n1 (raft.vote)"),
             (
                 "cut",
                 r#"link = "leader -> voters", for = "1255168983ns""#,
                 &[("leader", "n1"), ("voters", "n1 n3")],
-                "messages are lost from n1 to n3, for 1.3 s",
+                "messages are dropped from n1 to n3 for 1.3 s",
             ),
             (
                 "slow",
@@ -239,20 +244,25 @@ mod tests {
                 "messages take 1500us..70 ms longer from n1, n2 to n1, n2, n3",
             ),
             ("clock", r#"node = "n1", offset = "-1255168983ns""#, &[], "the clock of n1 jumps by -1.3 s"),
-            ("drop", r#"link = "all -/- all", share = 0.25"#, &[], "25 % of the messages are lost between all and all"),
-            ("pause", r#"node = "random(1)", for = "2s""#, &[("random(1)", "n3")], "n3 stands still, for 2s"),
-            ("pause", r#"node = "minority", for = "2s""#, &[("minority", "n3 n4")], "n3 and n4 stand still, for 2s"),
+            (
+                "drop",
+                r#"link = "all -/- all", share = 0.25"#,
+                &[],
+                "25 % of the messages are dropped between all and all",
+            ),
+            ("pause", r#"node = "random(1)", for = "2s""#, &[("random(1)", "n3")], "n3 is paused for 2s"),
+            ("pause", r#"node = "minority", for = "2s""#, &[("minority", "n3 n4")], "n3 and n4 are paused for 2s"),
             (
                 "disk",
                 r#"node = "random(1)", fsync = "50ms..500ms", share = 1.0, for = "3s""#,
                 &[("random(1)", "n3")],
-                "the disk of n3 takes 50ms..500ms for each sync, for 3s",
+                "the disk of n3 takes 50ms..500ms per fsync for 3s",
             ),
             (
                 "disk",
                 r#"node = "n1", read = "8ms", names = "1s""#,
                 &[],
-                "the disk of n1 takes 8ms for each read and takes 1s to open, rename or remove a file",
+                "the disk of n1 takes 8ms per read and takes 1s to open, rename or remove a file",
             ),
             (
                 "disk",
@@ -264,23 +274,28 @@ mod tests {
                 "clock",
                 r#"node = "leader", drift = -0.6, for = "6s""#,
                 &[("leader", "n3")],
-                "the clock of n3 runs 60 % too slowly, for 6s",
+                "the clock of n3 runs 60 % too slowly for 6s",
             ),
-            ("transfer", r#"to = "random(follower)""#, &[("random(follower)", "n2")], "leadership is to go to n2"),
+            (
+                "transfer",
+                r#"to = "random(follower)""#,
+                &[("random(follower)", "n2")],
+                "an operator requests a leadership transfer to n2",
+            ),
             (
                 "member",
                 r#"change = "remove", node = "leader", wait = "none""#,
                 &[("leader", "n2")],
-                "an operator wants n2 removed",
+                "an operator requests the removal of n2",
             ),
-            ("cut_clients", r#"node = "n1", way = "answers""#, &[], "nothing gets through from n1 to clients"),
+            ("cut_clients", r#"node = "n1", way = "answers""#, &[], "all traffic is blocked from n1 to clients"),
             (
                 "reset_clients",
                 r#"node = "n1", for = "2s""#,
                 &[],
-                "connections break between clients and n1, and nobody is told for 2s",
+                "connections are reset between clients and n1, and the reset goes unnoticed for 2s",
             ),
-            ("other", r#"a = 1"#, &[], "the script does `other` (a = 1)"),
+            ("other", r#"a = 1"#, &[], "the scenario runs the step `other` (a = 1)"),
         ] {
             assert_eq!(in_words(verb, arguments, chosen), told);
         }

@@ -1,4 +1,4 @@
-//! Two runs side by side, round the place where they part.
+//! Shows a failing run and a passing run side by side, around the event at which they diverge.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,12 @@ use serde_json::{Value, json};
 use super::event_text;
 use crate::record::trace_reader::Line;
 
-/// Rows before the parting, and from it on.
+/// The number of rows shown before the divergence. `AFTER` is the number shown from the divergence on.
 const BEFORE: usize = 5;
 const AFTER: usize = 12;
 
-/// What a twin is found to be: `change` in words, after so many tries. `at`: where they part, in each of the two.
+/// Builds the comparison with the nearest passing run for the report page. `at` is the position of the divergence in
+/// each trace, `change` describes what was changed, and `tried` is the number of changes that were tried.
 pub fn side_by_side(failing: &[Line], passing: &[Line], at: (usize, usize), change: &str, tried: usize) -> Value {
     let (ours, same) = rows(failing, at.0);
     let (theirs, _) = rows(passing, at.1);
@@ -22,7 +23,7 @@ pub fn side_by_side(failing: &[Line], passing: &[Line], at: (usize, usize), chan
     })
 }
 
-/// Rows round a line, and how many of them stand before it.
+/// Returns the rows around line `at`, and how many of them precede it.
 fn rows(lines: &[Line], at: usize) -> (Vec<Value>, usize) {
     let mut sent: BTreeMap<u64, String> = BTreeMap::new();
     let mut row = |line: &Line| -> Option<Value> {
@@ -36,13 +37,13 @@ fn rows(lines: &[Line], at: usize) -> (Vec<Value>, usize) {
             }
             "arrive" => {
                 let text = sent.get(&line.number("id")).cloned().unwrap_or_default();
-                format!("n{} gets from n{} {text}", line.number("to"), line.number("from"))
+                format!("n{} receives from n{} {text}", line.number("to"), line.number("from"))
             }
             "call" => {
-                format!("a client asks n{}: {} (op{})", line.number("node"), line.text("text"), line.number("op"))
+                format!("a client sends to n{}: {} (op{})", line.number("node"), line.text("text"), line.number("op"))
             }
             "return" => match line.text("result") {
-                "ok" => format!("op{} is told: {}", line.number("op"), line.text("text")),
+                "ok" => format!("op{} returns: {}", line.number("op"), line.text("text")),
                 _ => format!("op{} ends: {}", line.number("op"), line.text("text")),
             },
             "happened" => format!("{} {}", node(line), event_text::happening(line.text("what"), line)),

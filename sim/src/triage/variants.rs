@@ -1,4 +1,4 @@
-//! Runs of one scenario with something changed: what the report asks to find out what the failure hangs on.
+//! Repeats a failing run with one thing changed. The report uses these variants to find what the failure depends on.
 #![allow(clippy::disallowed_methods, reason = "uses real files and real time, outside every simulated run")]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,56 +19,58 @@ use crate::record::signature::Signature;
 use crate::record::trace::{Recorder, RecorderOptions};
 use crate::record::{RunInput, Verdict, World};
 
-/// A changed run that takes longer tells nothing.
+/// The wall-clock timeout of a variant. A variant that times out is ignored.
 const WALL_LIMIT: Duration = Duration::from_secs(60);
-/// A changed run goes on for so long after the moment at which the original failed, and then counts as passed.
+/// The workload of a variant ends this long after the time of the original failure.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// After the end of every run.
+/// A time after the end of any run.
 const NEVER: Nanos = Nanos::from_secs(1_000_000);
 
-/// Something that happens at a time.
+/// A step or an operation that can be omitted or moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
-    /// A step of the script: its place.
+    /// A step, by its index.
     Step(usize),
-    /// An operation of a group's list: their places.
+    /// A listed operation, by the index of its client group and its index within the group.
     Operation(usize, usize),
 }
 
-/// What is changed.
+/// A difference between a variant and the original run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
-    /// No bug is planted.
+    /// Disables all mutants.
     Unplanted,
-    /// One thing is left out.
+    /// Omits one item.
     Without(Item),
-    /// One thing comes later by this, or earlier.
+    /// Moves one item by this offset, which is negative for an earlier time.
     Moved(Item, Nanos),
-    /// Everything is drawn with another seed.
+    /// Uses another seed for the whole run.
     Seed(u64),
-    /// One draw has another value: label, occurrence, value.
+    /// Overrides one random choice, given as its label, its occurrence and the new value.
     Draw(String, u64, u64),
-    /// Everything after so many draws is drawn with another seed.
+    /// After the given number of random choices, continues with the given seed.
     Anew(u64, u64),
 }
 
 impl Change {
-    /// In words, as the beginning of a sentence.
+    /// Describes the change as a sentence without a final period.
     pub fn words(&self, resolved: &Resolved) -> String {
         match self {
             Change::Unplanted => {
                 let names = |planted: &Planted| planted.0.iter().map(|plant| plant.name.clone()).collect::<Vec<_>>();
-                format!("The planted bug ({}) is left out", names(&resolved.cluster.mutants).join(", "))
+                format!("The mutant ({}) is disabled", names(&resolved.cluster.mutants).join(", "))
             }
-            Change::Without(item) => format!("{} is left out", item.words(resolved)),
+            Change::Without(item) => format!("{} is omitted", item.words(resolved)),
             Change::Moved(item, by) => {
                 let direction = if by.0 < 0 { "earlier" } else { "later" };
-                format!("{} comes {} {direction}", item.words(resolved), Nanos(by.0.abs()))
+                format!("{} happens {} {direction}", item.words(resolved), Nanos(by.0.abs()))
             }
-            Change::Seed(seed) => format!("Everything is drawn with seed {seed}"),
+            Change::Seed(seed) => format!("The run uses seed {seed}"),
             Change::Draw(label, occurrence, value) => draw_words(label, *occurrence, *value),
-            Change::Anew(count, seed) => format!("Everything after {count} draws is drawn anew ({seed})"),
+            Change::Anew(count, seed) => {
+                format!("All random choices after the first {count} are resampled with seed {seed}")
+            }
         }
     }
 }
@@ -86,7 +88,7 @@ impl Item {
         }
     }
 
-    /// When, if a time says when.
+    /// Returns the start time of the item, if it has a fixed one.
     fn time(self, resolved: &mut Resolved) -> Option<&mut Nanos> {
         match self {
             Item::Step(place) => match &mut resolved.steps[place].trigger {
@@ -98,47 +100,56 @@ impl Item {
     }
 }
 
-/// A draw in words: its label says whose it is.
+/// Describes an overridden random choice. Its label identifies what the choice decides.
 fn draw_words(label: &str, occurrence: u64, value: u64) -> String {
-    let size = if value == 0 { "as short as can be" } else { "as long as can be" };
+    let size = if value == 0 { "the shortest possible time" } else { "the longest possible time" };
     let parts: Vec<&str> = label.split('/').collect();
     match parts[..] {
         ["net", link, kind] if !kind.contains(".drop") && !kind.contains(".dup") && !kind.contains(".reorder") => {
             let kind = kind.trim_start_matches("raft.");
-            format!("One message on {} ({kind}, no. {occurrence}) is under way {size}", link.replace('>', " → "))
+            format!(
+                "One random choice differs: {kind} #{occurrence} from {} takes {size} to arrive",
+                link.replace('>', " to ")
+            )
         }
         ["net", link, kind] => {
-            let (kind, what) = kind.trim_start_matches("raft.").split_once('.').unwrap_or((kind, "fate"));
-            format!("One message on {} ({kind}, no. {occurrence}) has another luck ({what})", link.replace('>', " → "))
+            let (kind, what) = kind.trim_start_matches("raft.").split_once('.').unwrap_or((kind, "delivery"));
+            format!(
+                "One random choice differs: the `{what}` decision for {kind} #{occurrence} from {}",
+                link.replace('>', " to ")
+            )
         }
-        ["disk", node, "sync"] => format!("One sync of {node}'s disk (no. {occurrence}) takes {size}"),
+        ["disk", node, "sync"] => format!("One random choice differs: fsync #{occurrence} on {node} takes {size}"),
         ["client", group, place, what] => {
-            format!("Client {group}/{place} chooses differently once ({what}, no. {occurrence})")
+            format!("One random choice differs: `{what}` #{occurrence} of client {group}/{place}")
         }
-        _ => format!("The choice {label}#{occurrence} is {}", if value == 0 { "the first" } else { "the last" }),
+        _ => format!(
+            "The random choice {label}#{occurrence} has its {} value",
+            if value == 0 { "lowest" } else { "highest" }
+        ),
     }
 }
 
-/// A run that failed, to be changed and played again.
+/// A failing run from which variants are derived.
 pub struct Ground<'a> {
     /// The scenario.
     pub scenario: &'a Scenario,
-    /// The cell.
+    /// The matrix cell.
     pub cell: &'a Cell,
-    /// The choices, nothing drawn yet.
+    /// The source of random choices, in its initial state.
     pub decisions: Decisions,
-    /// How it failed.
+    /// The signature of the failure.
     pub signature: Signature,
-    /// When.
+    /// The simulated time of the failure.
     pub at: Duration,
-    /// The world.
+    /// The world that executes the runs.
     pub world: &'a World,
-    /// Runs at once.
+    /// The number of runs to execute in parallel.
     pub jobs: usize,
 }
 
 impl Ground<'_> {
-    /// The scenario as it was drawn, changed, and the choices that are left to make.
+    /// Resolves the scenario and applies `changes`. Also returns the source of the remaining random choices.
     fn prepare(&self, changes: &[Change], is_cut: bool) -> (Resolved, Decisions) {
         let mut decisions = self.decisions.clone();
         for change in changes {
@@ -149,14 +160,14 @@ impl Ground<'_> {
         let mut resolved = generate::resolve(self.scenario, self.cell, &mut decisions);
         for change in changes {
             match change {
-                // The step comes, and does nothing: a task less would be another run from the first moment on.
+                // Replace the step with a no-op. Removing it would remove a task and change the run from its start.
                 Change::Without(Item::Step(place)) => {
                     resolved.steps[*place].action = Action::Mark(Mark { name: Name("left out".into()), hold: None })
                 }
                 Change::Without(Item::Operation(group, place)) => {
                     let ops = &mut resolved.clients[*group].knobs.ops.0;
                     let left_out = ops.remove(*place);
-                    // Without a list a client would make up its operations.
+                    // A client with an empty list would generate random operations.
                     if ops.is_empty() {
                         ops.push(Op { at: NEVER, ..left_out });
                     }
@@ -182,7 +193,7 @@ impl Ground<'_> {
         (resolved, decisions)
     }
 
-    /// Plays one changed run in this process.
+    /// Runs one variant in this process.
     fn play(&self, changes: &[Change], is_cut: bool, trace: Option<&PathBuf>) -> Verdict {
         let (resolved, decisions) = self.prepare(changes, is_cut);
         let trace = trace.and_then(|path| std::fs::File::create(path).ok());
@@ -201,8 +212,8 @@ impl Ground<'_> {
         }
     }
 
-    /// Plays changed runs as long as there are any and time is left. `told` gets each one's verdict and whether it
-    /// failed like the original, and says whether to go on.
+    /// Runs variants until none is left or the deadline passes. `told` receives the verdict of each variant and whether
+    /// it failed like the original run, and returns whether to continue.
     pub fn try_all<J>(
         &self,
         jobs: impl IntoIterator<Item = J>,
@@ -225,7 +236,7 @@ impl Ground<'_> {
         );
     }
 
-    /// Whether a changed run passes to its very end.
+    /// Whether a variant passes when it runs for the full length of the scenario.
     pub fn passes(&self, change: &Change) -> bool {
         let (limits, mut passes) = (Limits { jobs: 1, wall: WALL_LIMIT }, false);
         let play = || self.play(std::slice::from_ref(change), false, None);
@@ -236,13 +247,13 @@ impl Ground<'_> {
         passes
     }
 
-    /// Plays one changed run and keeps its trace.
+    /// Runs one variant and writes its trace to `path`.
     pub fn trace(&self, changes: &[Change], path: &PathBuf) {
         let limits = Limits { jobs: 1, wall: WALL_LIMIT };
         run_all([()], limits, |()| self.play(changes, true, Some(path)), |(), _| {});
     }
 
-    /// What happens at its time before the failure, the last first, and then what waits for something.
+    /// Returns the items that start before the failure, latest first, followed by the steps that wait for a trigger.
     pub fn items(&self) -> Vec<Item> {
         let (mut resolved, _) = self.prepare(&[], true);
         let operations = (resolved.clients.iter().enumerate())

@@ -1,33 +1,34 @@
-//! Facts of a story: equal ones become one, and the heaviest are chosen.
+//! Merges the repeated facts of a timeline and selects the most important ones.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::seconds;
 
-/// So many facts are told between the first sentence and the last ones.
+/// The maximum number of facts between the opening sentence and the closing ones.
 const FACTS_MAX: usize = 11;
-/// When there are more, so many are told one by one; the rest are sums.
+/// If there are more than `FACTS_MAX` facts, at most this many are listed individually. The rest are summarized.
 const APART_MAX: usize = 8;
-/// Facts of this weight divide a story: what was before is not added to what is after.
+/// A fact of at least this weight splits the timeline: facts before it are not merged with facts after it.
 const DIVIDES: u32 = 8;
-/// Facts of less weight are told as sums, when there is more than can be told.
+/// If there are too many facts, those below this weight appear only in summaries.
 const TOLD: u32 = 3;
-/// Of a run in which nothing is wrong, only facts of this weight are told one by one.
+/// Replaces `TOLD` for a run that passes.
 const NOTABLE: u32 = 5;
 
-/// What equal facts have in common.
+/// Describes how a group of facts is merged into one sentence.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
-    /// Facts with the same key are added up.
+    /// Facts with the same key are merged.
     pub key: String,
-    /// Several of them in words: `{count}` is how often, `{numbers}` which, `{kinds}` how many of which kind.
+    /// The template of the merged sentence. `{count}` is the number of facts, `{numbers}` is their range of numbers,
+    /// and `{kinds}` is the count for each kind.
     pub many: String,
-    /// What the numbers are.
+    /// The words that introduce `{numbers}`.
     pub noun: Noun,
 }
 
-/// What stands before one number, and before several.
+/// The singular and plural form of the words that precede a number.
 pub(super) type Noun = (&'static str, &'static str);
 
 /// Something that happened, once or several times.
@@ -35,21 +36,21 @@ pub(super) type Noun = (&'static str, &'static str);
 pub(super) struct Fact {
     /// The number of its first event.
     pub n: u64,
-    /// When it first happened, and when last.
+    /// The times of the first and the last occurrence.
     pub at_ns: (u64, u64),
-    /// The heaviest are told.
+    /// The importance of the fact. Facts with a higher weight are selected first.
     pub weight: u32,
-    /// In words.
+    /// The sentence, without its timestamp.
     pub text: String,
-    /// With what it is added up where it stands.
+    /// The group that the fact is always merged with, within its part of the timeline.
     pub equal: Option<Group>,
-    /// With what it is added up when there is more than can be told.
+    /// The broader group that the fact is merged with if there are too many facts.
     pub alike: Option<Group>,
-    /// How often.
+    /// The number of occurrences.
     pub count: u64,
-    /// Its numbers, such as revisions: lowest and highest.
+    /// The lowest and highest of the associated numbers, such as revisions.
     pub numbers: Option<(i64, i64)>,
-    /// How many of which kind.
+    /// The number of occurrences of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
 }
 
@@ -85,12 +86,12 @@ impl Fact {
     }
 }
 
-/// What is told, in its order.
+/// Selects the facts to report and returns their sentences in chronological order.
 pub(super) fn chosen(mut facts: Vec<Fact>, passed: bool) -> Vec<String> {
     facts.sort_by_key(|fact| fact.n);
     let mut facts = added_up(facts, |fact| fact.equal.clone(), true);
     if FACTS_MAX < facts.len() {
-        // Later facts weigh a little more than earlier ones of their kind.
+        // Among facts of equal weight, prefer the later ones.
         facts.sort_by_key(|fact| (Reverse(fact.weight), Reverse(fact.n)));
         let least = if passed { NOTABLE } else { TOLD };
         let apart = facts.iter().take_while(|fact| least <= fact.weight).count().min(APART_MAX);
@@ -105,7 +106,7 @@ pub(super) fn chosen(mut facts: Vec<Fact>, passed: bool) -> Vec<String> {
     facts.iter().map(Fact::sentence).collect()
 }
 
-/// Facts in their order, those of one group as one.
+/// Merges the facts of each group into the first of them, and preserves the order.
 fn added_up(facts: Vec<Fact>, group: impl Fn(&Fact) -> Option<Group>, divided: bool) -> Vec<Fact> {
     let mut out: Vec<Fact> = Vec::new();
     let mut open: BTreeMap<String, usize> = BTreeMap::new();

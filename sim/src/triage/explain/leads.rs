@@ -1,4 +1,4 @@
-//! Who leads, and who would like to.
+//! Tracks the leader, and finds periods of repeated pre-votes, for the timeline.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use super::seconds;
 use crate::record::events::Event;
 use crate::triage::step_text::listed;
 
-/// Asking so often, and no election comes of it, is worth telling: before most elections it is done once.
+/// The number of pre-vote rounds without an election that is worth reporting. Most elections need only one.
 const OFTEN: u64 = 3;
 
-/// A time of leading: member, term, and since when; or until when.
+/// A leader, its term, and the time at which its leadership began (for a past leader, ended).
 #[derive(Clone, Copy, Debug)]
 struct Led {
     node: u64,
@@ -17,16 +17,16 @@ struct Led {
     at_ns: u64,
 }
 
-/// Who leads, followed event by event.
+/// The leadership of the cluster, updated event by event.
 #[derive(Debug, Default)]
 pub(super) struct Leads {
-    /// One that was cut off may still believe it leads while another one does.
+    /// The members that consider themselves leader. There can be several if an old leader is partitioned.
     now: BTreeMap<u64, Led>,
     last: Option<Led>,
 }
 
 impl Leads {
-    /// After all these events.
+    /// Returns the leadership after `events`.
     pub fn after(events: &[&Event]) -> Leads {
         let mut leads = Leads::default();
         events.iter().for_each(|event| leads.note(event));
@@ -56,37 +56,37 @@ impl Leads {
         self.now.is_empty()
     }
 
-    /// As a sentence about the end.
+    /// Describes the final leadership in words.
     pub fn in_words(&self) -> String {
         match (self.now.values().max_by_key(|led| led.term), self.last) {
             (Some(Led { node, term, at_ns }), _) => {
-                format!("Now n{node} leads, in term {term}, since {}.", seconds(*at_ns))
+                format!("The current leader is n{node} (term {term}, since {}).", seconds(*at_ns))
             }
             (None, Some(Led { node, term, at_ns })) => {
-                format!("Nobody leads now: the last leader was n{node}, in term {term}, until {}.", seconds(at_ns))
+                format!("There is no leader. The last leader was n{node} (term {term}, until {}).", seconds(at_ns))
             }
-            (None, None) => "Nobody has ever led.".to_owned(),
+            (None, None) => "No leader was ever elected.".to_owned(),
         }
     }
 }
 
-/// A time in which members ask who would vote for them, without an election.
+/// A period in which members request pre-votes but no election starts.
 #[derive(Debug)]
 pub(super) struct Asked<'a> {
-    /// Where it begins.
+    /// The first event of the period.
     pub first: &'a Event,
-    /// The last time.
+    /// The time of the last pre-vote round.
     pub last_ns: u64,
-    /// How often.
+    /// The number of pre-vote rounds.
     pub times: u64,
-    /// Whether it goes on to the end.
+    /// Whether the period lasts until the end of the events.
     pub goes_on: bool,
     nodes: BTreeMap<u64, u64>,
     nobody_leads: bool,
 }
 
 impl<'a> Asked<'a> {
-    /// All that are worth telling.
+    /// Returns all periods that are worth reporting.
     pub fn all(events: &[&'a Event]) -> Vec<Asked<'a>> {
         let mut leads = Leads::default();
         let (mut all, mut open): (Vec<Asked<'a>>, Option<Asked<'a>>) = (Vec::new(), None);
@@ -110,23 +110,24 @@ impl<'a> Asked<'a> {
     }
 
     fn add(&mut self, node: u64, at_ns: u64, nobody_leads: bool) {
-        // It asks all others at once.
+        // A member sends its requests to all peers at the same instant, and they count as one round.
         self.times += u64::from(self.nodes.insert(node, at_ns) != Some(at_ns));
         self.last_ns = at_ns;
         self.nobody_leads &= nobody_leads;
     }
 
-    /// In words.
+    /// Describes the period in words.
     pub fn in_words(&self) -> String {
         let names: BTreeSet<String> = self.nodes.keys().map(|node| format!("n{node}")).collect();
         let (who, are) = listed(&names.iter().map(String::as_str).collect::<Vec<_>>());
-        let (s, whom) = if are { ("", "them") } else { ("s", "it") };
-        let nobody = if self.nobody_leads { "; nobody leads" } else { "" };
-        format!("{who} ask{s} {} times who would vote for {whom}{nobody}", self.times)
+        let s = if are { "" } else { "s" };
+        let nobody = if self.nobody_leads { " while there is no leader" } else { "" };
+        format!("{who} start{s} {} pre-vote rounds{nobody}", self.times)
     }
 }
 
-/// Who asks, if this is a question who would vote for a member. One that asks again does not change its role.
+/// Returns the requesting member if the event is a pre-vote request. A member that retries does not change its role, so
+/// sent messages count as well as role changes.
 fn asks(event: &Event, role: &str) -> Option<u64> {
     let says = || event.fields.get("detail").and_then(|detail| detail.get("say")).and_then(|say| say.as_str());
     match event.kind.as_str() {

@@ -1,9 +1,9 @@
-//! The story of a failing run in plain sentences, told from its event log.
+//! Describes a run as a timeline of plain sentences, based on its event log.
 //!
-//! Everything that happens before the failure is a fact with a weight (`tell`): what the failure's own message names
-//! weighs most, then faults, leaders, and the operations of clients. Equal facts become one, and the heaviest are told
-//! in their order (`facts`), between one sentence about who takes part and the last ones about which promise broke and
-//! what stands against what.
+//! The `tell` module turns each event before the failure into a fact with a weight. Anything that the failure message
+//! names has the highest weight, followed by faults, leader changes and client operations. The `facts` module merges
+//! repeated facts and selects the most important ones. The timeline starts with the cluster size, lists those facts in
+//! chronological order, and ends with the check that failed and what the check observed.
 
 mod facts;
 mod leads;
@@ -18,40 +18,40 @@ use crate::record::events::Event;
 use crate::record::signature::Signature;
 use crate::record::{RunReport, Verdict};
 
-/// So many characters of a failure's message are told.
+/// The maximum number of characters quoted from a failure message.
 const MESSAGE_MAX: usize = 300;
 
-/// What an oracle or a default expectation of this name watches over.
+/// Returns the property that the checker or default expectation named `what` verifies.
 pub fn promise(what: &str) -> Option<&'static str> {
     PROMISES.iter().find(|(name, _)| *name == what).map(|(_, promise)| *promise)
 }
 
 const PROMISES: &[(&str, &str)] = &[
-    ("ledger", "nobody builds on anything before it is durable"),
-    ("raft", "a term has one leader, logs agree, and what is committed stays"),
-    ("leaders_per_term", "a term has at most one leader"),
-    ("log_match", "logs agree wherever they share an index and a term"),
-    ("committed_never_lost", "what is committed stays"),
-    ("linearizable", "clients see one order of operations, and in it every answer is right"),
-    ("watch", "a watch sees every event once, in order"),
-    ("watch_ok", "a watch sees every event once, in order"),
-    ("lease", "a lease ends neither early nor late, and its keys with it"),
-    ("lease_ok", "a lease ends neither early nor late, and its keys with it"),
+    ("ledger", "data is durable before anything depends on it"),
+    ("raft", "each term has at most one leader, Raft logs match, and no committed entry is lost"),
+    ("leaders_per_term", "each term has at most one leader"),
+    ("log_match", "Raft logs match wherever they have an entry with the same index and term"),
+    ("committed_never_lost", "no committed entry is lost"),
+    ("linearizable", "all responses are consistent with a single order of operations that respects real time"),
+    ("watch", "a watch delivers every event exactly once and in order"),
+    ("watch_ok", "a watch delivers every event exactly once and in order"),
+    ("lease", "a lease expires neither early nor late, and its keys are deleted with it"),
+    ("lease_ok", "a lease expires neither early nor late, and its keys are deleted with it"),
     ("state-hash", "members that have applied the same entries have the same state"),
     ("hash_agree", "members that have applied the same entries have the same state"),
-    ("overstays", "who was removed ends by itself"),
-    ("roles", "a learner votes only when it is promoted"),
+    ("overstays", "a member shuts down after it is removed from the cluster"),
+    ("roles", "a learner votes only after it has been promoted"),
     ("admission", "a new member is accepted while enough voters are connected"),
-    ("trust", "who has a sound disk trusts its data, and who was not removed stays"),
-    ("availability", "a cluster that nothing troubles answers"),
-    ("converged", "once all faults are over, all members come to the same state"),
-    ("heals", "once all faults are over, every client gets on"),
+    ("trust", "a member reports corruption only if its disk failed, and leaves the cluster only if it was removed"),
+    ("availability", "the cluster responds while no fault is active"),
+    ("converged", "all members converge to the same state after the faults have ended"),
+    ("heals", "every client makes progress after the faults have ended"),
 ];
 
-/// Promises that are broken by what does not happen: then it matters who leads, and that nobody does.
+/// The liveness checks. When one of them fails, the timeline also says which member is the leader, if any.
 const STUCK: [&str; 2] = ["availability", "heals"];
 
-/// The story of a run, in five to fifteen sentences when there is so much to tell.
+/// Returns the timeline of a run: five to fifteen sentences, or fewer if little happened.
 pub fn story(events: &[Event], report: &RunReport) -> Vec<String> {
     let (at_ns, message) = match &report.verdict {
         Verdict::Violation { at_ns, message, .. } | Verdict::Panic { at_ns, message, .. } => (*at_ns, message.as_str()),
@@ -69,7 +69,7 @@ pub fn story(events: &[Event], report: &RunReport) -> Vec<String> {
     sentences
 }
 
-/// Things that a message names, such as `n2`, `op17`, `t3`.
+/// Returns the identifiers that a message mentions, such as `n2`, `op17` and `t3`.
 fn named(message: &str) -> BTreeSet<String> {
     let words = message.split(|c: char| !c.is_ascii_alphanumeric());
     let is_name = |word: &&str| {
@@ -80,7 +80,7 @@ fn named(message: &str) -> BTreeSet<String> {
 }
 
 fn opening(events: &[&Event]) -> String {
-    // Who begins later has joined.
+    // A member that first boots after the first election joined later, so it is not an initial member.
     let leads = |event: &&&Event| event.kind == "standing" && event.text("role") == "leader";
     let first_leader = events.iter().find(leads).map_or(u64::MAX, |event| event.n);
     let booted = events.iter().filter(|event| event.kind == "booted" && event.n < first_leader);
@@ -94,15 +94,15 @@ fn opening(events: &[&Event]) -> String {
 
 fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
     match &report.verdict {
-        Verdict::Pass => return vec!["Every promise holds to the end.".to_owned()],
-        Verdict::Error { .. } => return vec![format!("The run's process fails: {message}.")],
+        Verdict::Pass => return vec!["The run passes all checks.".to_owned()],
+        Verdict::Error { .. } => return vec![format!("The process for this run fails: {message}.")],
         Verdict::Panic { .. } if message.contains("(sim/") => {
             return vec![format!("At {} the simulator itself panics, not a member: {message}.", seconds(at_ns))];
         }
         Verdict::Panic { .. } => {
             let signature = Signature::of(&report.verdict);
             let known = signature.map_or_else(String::new, |signature| format!(" ({signature})"));
-            let promise = "No member may panic: its own checks found a state that cannot be";
+            let promise = "A panic means that the member's own assertions detected an invalid state";
             return vec![format!("At {} a member panics: {message}.", seconds(at_ns)), format!("{promise}{known}.")];
         }
         Verdict::Violation { .. } => {}
@@ -110,21 +110,21 @@ fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
     let Verdict::Violation { what, .. } = &report.verdict else { return Vec::new() };
     let plain = plain(message);
     let mut sentences = vec![match promise(what) {
-        Some(promise) => format!("At {} a promise is broken: {promise}.", seconds(at_ns)),
-        None => format!("At {} an expectation of the scenario is not met: \"{what}\".", seconds(at_ns)),
+        Some(promise) => format!("At {} the `{what}` check fails. It requires that {promise}.", seconds(at_ns)),
+        None => format!("At {} the scenario's expectation \"{what}\" fails.", seconds(at_ns)),
     }];
     let turn = [", but ", ", although ", "; but "].into_iter().find_map(|turn| plain.split_once(turn));
     match turn {
         Some((one, other)) => {
-            sentences.push(format!("Two facts contradict each other. One: {one}."));
-            sentences.push(format!("The other: {}.", other.trim_end_matches('.')));
+            sentences.push(format!("Two observations conflict. First: {one}."));
+            sentences.push(format!("Second: {}.", other.trim_end_matches('.')));
         }
-        None => sentences.push(format!("What was seen: {}.", plain.trim_end_matches('.'))),
+        None => sentences.push(format!("Observed: {}.", plain.trim_end_matches('.'))),
     }
     sentences
 }
 
-/// A violation's message without the oracle, the moment and the list of what to see.
+/// Strips the checker name, the timestamp and the trailing `(see …)` list from a violation message.
 fn plain(message: &str) -> String {
     let body = match message.strip_prefix('[').and_then(|rest| rest.split_once(": ")) {
         Some((_, body)) => body,
@@ -142,7 +142,7 @@ fn seconds(at_ns: u64) -> String {
     format!("{:.3} s", Duration::from_nanos(at_ns).as_secs_f64())
 }
 
-/// A length of time in round words.
+/// Formats a duration, rounded to a readable unit.
 pub(super) fn duration(nanos: u64) -> String {
     match nanos {
         0..1_000_000 => format!("{} µs", nanos / 1_000),
@@ -203,16 +203,16 @@ mod tests {
         expect![[r#"
             A cluster of 2 members starts.
             At 0.900 s n1 becomes the leader of term 2.
-            At 1.000 s a client asks n1 `put k` (op1); 20 ms later it is told that this is done, at revision 2.
-            At 1.100 s messages are lost between n1 and others, for 2s.
-            At 1.200 s n2 loses power, for 310 ms.
-            At 1.510 s n2 starts again: term 2, log up to entry 0.
-            At 1.600 s a client asks n2 `get k` (op2); no answer has come by then.
-            At 1.700 s a promise is broken: nobody builds on anything before it is durable.
-            Two facts contradict each other. One: n2 accepts entries up to i1.
-            The other: only i0 are durable."#]]
+            At 1.000 s a client sends `put k` (op1) to n1; it succeeds 20 ms later, at revision 2.
+            At 1.100 s messages are dropped between n1 and others for 2s.
+            At 1.200 s n2 loses power and is down for 310 ms.
+            At 1.510 s n2 restarts with term 2 and last log index 0.
+            At 1.600 s a client sends `get k` (op2) to n2; it is still pending at the end of this timeline.
+            At 1.700 s the `ledger` check fails. It requires that data is durable before anything depends on it.
+            Two observations conflict. First: n2 accepts entries up to i1.
+            Second: only i0 are durable."#]]
         .assert_eq(&story(&events, &report(verdict)).join("\n"));
-        assert_eq!(story(&events, &report(Verdict::Pass)).last().unwrap(), "Every promise holds to the end.");
+        assert_eq!(story(&events, &report(Verdict::Pass)).last().unwrap(), "The run passes all checks.");
     }
 
     fn log(text: &str) -> Vec<Event> {
@@ -247,12 +247,12 @@ mod tests {
             broken("watch", 700_000_000, "[watch] 0.7s#40: watch2 got b\"a\" at r3 where b\"a\" at r2 was next");
         expect![[r#"
             A cluster of one member starts.
-            At 0.200 s a client opens watch 1 at n1: `watch a rev=1`.
-            At 0.300 s watch 2 goes on at n1 from `watch a rev=1`.
-            From 0.410 s to 0.520 s clients ask `put a` 12 times; each time it is done, at revisions 21 to 32.
-            At 0.700 s watch 2 shows an event, revision 3.
-            At 0.700 s a promise is broken: a watch sees every event once, in order.
-            What was seen: watch2 got b"a" at r3 where b"a" at r2 was next."#]]
+            At 0.200 s a client opens watch 1 on n1: `watch a rev=1`.
+            At 0.300 s watch 2 resumes on n1: `watch a rev=1`.
+            From 0.410 s to 0.520 s clients send `put a` 12 times; each request succeeds, at revisions 21 to 32.
+            At 0.700 s watch 2 receives an event, at revision 3.
+            At 0.700 s the `watch` check fails. It requires that a watch delivers every event exactly once and in order.
+            Observed: watch2 got b"a" at r3 where b"a" at r2 was next."#]]
         .assert_eq(&story(&log(&text), &report).join("\n"));
     }
 
@@ -262,16 +262,19 @@ mod tests {
             {"n":1,"at_ns":500000000,"event":"down","step":"r","node":1,"kind":"kill","begin_ns":0,"down_ns":1000000000}
             {"n":2,"at_ns":626000000,"event":"booted","node":1,"term":1,"last":6}"#;
         let told = story(&log(text), &broken("raft", 900_000_000, "n1 is wrong"));
-        assert_eq!(told[1], "At 0.500 s n1 is killed, for 126 ms and not for 1.0 s: the script ends then.");
+        assert_eq!(
+            told[1],
+            "At 0.500 s n1 is killed and is down for 126 ms instead of 1.0 s, because the scenario ends."
+        );
         let quiet = text.replacen(
             r#"{"n":2,"#,
             "{\"n\":2,\"at_ns\":620000000,\"event\":\"acts\",\"step\":\"q\",\"verb\":\"quiesce\",\"arguments\":\"\"}\n{\"n\":3,",
             1,
         );
         let told = story(&log(&quiet), &broken("raft", 900_000_000, "n1 is wrong"));
-        assert_eq!(told[1], "At 0.500 s n1 is killed, for 126 ms and not for 1.0 s: all faults end then.");
+        assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 126 ms instead of 1.0 s, because all faults end.");
         let told = story(&log(text), &broken("raft", 600_000_000, "n1 is wrong"));
-        assert_eq!(told[1], "At 0.500 s n1 is killed, for 1.0 s.");
+        assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 1.0 s.");
     }
 
     #[test]
@@ -297,16 +300,20 @@ mod tests {
         };
         expect![[r#"
             A cluster of 2 members starts.
-            From 0.500 s to 2.600 s n1 and n2 ask 4 times who would vote for them; nobody leads.
-            Nobody has ever led.
-            At 9.000 s a promise is broken: a cluster that nothing troubles answers.
-            What was seen: with all faults healed, n2 does not answer."#]]
+            From 0.500 s to 2.600 s n1 and n2 start 4 pre-vote rounds while there is no leader.
+            No leader was ever elected.
+            At 9.000 s the `availability` check fails. It requires that the cluster responds while no fault is active.
+            Observed: with all faults healed, n2 does not answer."#]]
         .assert_eq(&stuck(&text).join("\n"));
         text += r#"{"n":20,"at_ns":4000000000,"event":"standing","node":2,"term":3,"role":"leader","leader":2}"#;
-        assert!(stuck(&text).contains(&"Now n2 leads, in term 3, since 4.000 s.".to_owned()), "{:?}", stuck(&text));
+        assert!(
+            stuck(&text).contains(&"The current leader is n2 (term 3, since 4.000 s).".to_owned()),
+            "{:?}",
+            stuck(&text)
+        );
         text += "\n";
         text += r#"{"n":21,"at_ns":5000000000,"event":"standing","node":2,"term":3,"role":"follower","leader":0}"#;
-        let told = "Nobody leads now: the last leader was n2, in term 3, until 5.000 s.";
+        let told = "There is no leader. The last leader was n2 (term 3, until 5.000 s).";
         assert!(stuck(&text).contains(&told.to_owned()), "{:?}", stuck(&text));
     }
 
@@ -333,10 +340,10 @@ mod tests {
         expect![[r#"
             A cluster of one member starts.
             At 0.200 s n1 becomes the leader of term 1.
-            From 0.300 s to 18.000 s clients ask 60 times (20 delete, 20 get, 20 put), at revisions 1 to 60.
-            From 0.300 s to 18.000 s n1 takes 60 leases for expired.
-            At 9.000 s messages are lost between n1 and n2.
-            Every promise holds to the end."#]]
+            From 0.300 s to 18.000 s clients send 60 requests (20 delete, 20 get, 20 put), at revisions 1 to 60.
+            From 0.300 s to 18.000 s n1 finds that 60 leases have expired.
+            At 9.000 s messages are dropped between n1 and n2.
+            The run passes all checks."#]]
         .assert_eq(&story(&log(&text), &report(Verdict::Pass)).join("\n"));
     }
 }

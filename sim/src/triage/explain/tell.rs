@@ -1,4 +1,4 @@
-//! Which events are facts of a story, what they weigh, and in which words they are told.
+//! Turns events into the facts of a timeline, and gives each fact its weight and wording.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,35 +8,35 @@ use super::leads::Asked;
 use crate::record::events::Event;
 use crate::triage::step_text;
 
-/// Named by the failure's own message.
+/// The weight of anything that the failure message names.
 const NAMED: u32 = 10;
-/// A read that the failure does not name.
+/// The weight of a read that the failure message does not name.
 const READ: u32 = 2;
-/// Shares a revision with it.
+/// The weight of a write whose revision the failure message names.
 const TOUCHED: u32 = 7;
 
 const REVISIONS: Noun = (", at revision", ", at revisions");
 const TERMS: Noun = (", in term", ", in terms");
-const ENTRIES: Noun = (", up to entry", ", up to entries");
+const ENTRIES: Noun = (", at index", ", at indexes");
 const NONE: Noun = ("", "");
 
-/// Tells facts, knowing which things a failure names.
+/// Collects the facts of a run, and weights them by what the failure message names.
 pub(super) struct Teller {
     named: BTreeSet<String>,
-    /// Whether the failure is that nothing goes on.
+    /// Whether a liveness check failed.
     is_stuck: bool,
-    /// Whether the failure is about what clients read.
+    /// Whether the failure concerns the results of reads.
     reads_matter: bool,
     facts: Vec<Fact>,
 }
 
 impl Teller {
-    /// With what is named, such as `n2`, `op17`, `watch1`.
+    /// Creates a collector. `named` holds the identifiers in the failure message, such as `n2`, `op17` and `watch1`.
     pub fn new(named: BTreeSet<String>, is_stuck: bool, reads_matter: bool) -> Teller {
         Teller { named, is_stuck, reads_matter, facts: Vec::new() }
     }
 
-    /// All facts of a run.
+    /// Returns all facts of a run.
     pub fn told(mut self, events: &[&Event]) -> Vec<Fact> {
         self.operations(events);
         self.watches(events);
@@ -58,14 +58,14 @@ impl Teller {
             numbers: None,
             kinds: BTreeMap::new(),
         });
-        self.facts.last_mut().expect("one was added")
+        self.facts.last_mut().expect("a fact was just pushed")
     }
 
     fn names(&self, prefix: &str, number: u64) -> bool {
         self.named.contains(&format!("{prefix}{number}"))
     }
 
-    /// Whether a text speaks of a lease that is named.
+    /// Whether `text` mentions a lease that the failure message names.
     fn names_lease_of(&self, text: &str) -> bool {
         let leases = self.named.iter().filter_map(|name| name.strip_prefix("lease"));
         leases.into_iter().any(|id| text.contains(&format!("L{id}")))
@@ -85,26 +85,27 @@ impl Teller {
                     Some(revision) if ended.kind == "done" && self.names("r", revision.unsigned_abs()) => TOUCHED,
                     _ => 4,
                 },
-                "not answered" => 3,
+                "pending" => 3,
                 _ => 1,
             };
-            let text = format!("a client asks {} `{what}` (op{op}); {}", asked(call), ended.words);
+            let text = format!("a client sends `{what}` (op{op}) to {}; {}", asked(call), ended.words);
             let fact = self.tell(call, weight, text);
             fact.numbers = ended.revision.map(|revision| (revision, revision));
             if TOUCHED <= weight {
                 continue;
             }
-            // The key says what an operation is about; sizes and the like do not.
+            // Group operations by verb and key, and ignore options such as the value size.
             let about: Vec<&str> = what.split(' ').take(2).collect();
             let about = if about[0] == "txn" { what.to_owned() } else { about.join(" ") };
             let told = match ended.kind {
-                "answered" => format!("told `{answer}`"),
-                "refused" => format!("refused: {answer}"),
-                kind => kind.to_owned(),
+                "answered" => format!("returns `{answer}`"),
+                "rejected" => format!("is rejected: {answer}"),
+                "done" => "succeeds".to_owned(),
+                kind => format!("is {kind}"),
             };
             fact.equal = Some(Group {
                 key: format!("{about} {told}"),
-                many: format!("clients ask `{about}` {{count}} times; each time it is {told}{{numbers}}"),
+                many: format!("clients send `{about}` {{count}} times; each request {told}{{numbers}}"),
                 noun: REVISIONS,
             });
             fact.kinds = [(verb(what), 1), (ended.kind, 1)]
@@ -113,14 +114,14 @@ impl Teller {
                 .collect();
             fact.alike = Some(Group {
                 key: "asks".to_owned(),
-                many: "clients ask {count} times ({kinds}){numbers}".to_owned(),
+                many: "clients send {count} requests ({kinds}){numbers}".to_owned(),
                 noun: REVISIONS,
             });
         }
     }
 
     fn watches(&mut self, events: &[&Event]) {
-        // A watch that goes on after a break gets a new number: the story is about all of them.
+        // A resumed watch gets a new number. If the failure names a watch, its predecessors count as named too.
         for event in events.iter().rev().filter(|event| event.kind == "watch") {
             if self.names("watch", event.number("watch")) && event.number("resumes") > 0 {
                 self.named.insert(format!("watch{}", event.number("resumes")));
@@ -132,23 +133,23 @@ impl Teller {
             match event.kind.as_str() {
                 "watch" if event.number("resumes") > 0 => {
                     let weight = if named { 6 } else { 2 };
-                    let fact = self.tell(event, weight, format!("watch {watch} goes on at {node} from `{what}`"));
-                    let many = "a watch that broke off goes on, {count} times in all".to_owned();
+                    let fact = self.tell(event, weight, format!("watch {watch} resumes on {node}: `{what}`"));
+                    let many = "interrupted watches resume {count} times".to_owned();
                     let both = Group { key: format!("goes on {named}"), many, noun: NONE };
                     (fact.equal, fact.alike) = (Some(both.clone()), Some(both));
                 }
                 "watch" => {
                     let weight = if named { NAMED } else { 3 };
-                    let fact = self.tell(event, weight, format!("a client opens watch {watch} at {node}: `{what}`"));
+                    let fact = self.tell(event, weight, format!("a client opens watch {watch} on {node}: `{what}`"));
                     let many = "clients open {count} watches".to_owned();
                     fact.alike = Some(Group { key: "opens".to_owned(), many, noun: NONE });
                 }
                 "watch_events" if named => {
                     let (count, revision) = (event.number("count"), event.signed("revision"));
                     let events = if count == 1 { "an event".to_owned() } else { format!("{count} events") };
-                    let fact = self.tell(event, 6, format!("watch {watch} shows {events}, revision {revision}"));
+                    let fact = self.tell(event, 6, format!("watch {watch} receives {events}, at revision {revision}"));
                     fact.numbers = Some((revision, revision));
-                    let many = format!("watch {watch} shows events {{count}} times{{numbers}}");
+                    let many = format!("watch {watch} receives events {{count}} times{{numbers}}");
                     fact.equal = Some(Group { key: format!("shows {watch}"), many, noun: REVISIONS });
                 }
                 "watch_canceled" => {
@@ -172,83 +173,83 @@ impl Teller {
             let group = |key: String, many: String, noun| Some(Group { key, many, noun });
             match event.kind.as_str() {
                 "booted" if !booted.insert(node) => {
-                    let text = format!("n{node} starts again: term {term}, log up to entry {}", event.number("last"));
+                    let text = format!("n{node} restarts with term {term} and last log index {}", event.number("last"));
                     let fact = self.tell(event, 5 + about, text);
-                    fact.alike = group(format!("boots {node}"), format!("n{node} starts again {{count}} times"), NONE);
+                    fact.alike = group(format!("boots {node}"), format!("n{node} restarts {{count}} times"), NONE);
                 }
                 "standing" if event.text("role") == "leader" && leader.insert(term, node) != Some(node) => {
                     let known = if self.names("t", term) { 2 } else { 0 };
                     let fact =
                         self.tell(event, 6 + about + known, format!("n{node} becomes the leader of term {term}"));
                     fact.numbers = Some((term as i64, term as i64));
-                    let many = "there is a new leader {count} times{numbers}".to_owned();
+                    let many = "a new leader is elected {count} times{numbers}".to_owned();
                     fact.alike = group("leads".to_owned(), many, TERMS);
                 }
                 "standing" if event.text("role") == "candidate" => {
-                    let fact = self.tell(event, 2 + about, format!("n{node} asks for votes in term {term}"));
+                    let fact = self.tell(event, 2 + about, format!("n{node} starts an election in term {term}"));
                     fact.numbers = Some((term as i64, term as i64));
-                    let many = format!("n{node} asks for votes {{count}} times{{numbers}}");
+                    let many = format!("n{node} starts {{count}} elections{{numbers}}");
                     fact.equal = group(format!("votes {node}"), many, TERMS);
-                    let many = "members ask for votes {count} times{numbers}".to_owned();
+                    let many = "members start {count} elections{numbers}".to_owned();
                     fact.alike = group("votes".to_owned(), many, TERMS);
                 }
                 "happened" if event.text("what") == "step_down" => {
-                    let fact = self.tell(event, 3 + about, format!("n{node} no longer leads"));
+                    let fact = self.tell(event, 3 + about, format!("n{node} steps down as leader"));
                     let many = "leaders step down {count} times".to_owned();
                     fact.alike = group("steps down".to_owned(), many, NONE);
                 }
                 "snapshot_installed" => {
                     let index = event.signed("index");
-                    let fact = self.tell(event, 6 + about, format!("n{node} takes a snapshot up to entry {index}"));
+                    let fact = self.tell(event, 6 + about, format!("n{node} installs a snapshot at index {index}"));
                     fact.numbers = Some((index, index));
-                    let many = format!("n{node} takes {{count}} snapshots{{numbers}}");
+                    let many = format!("n{node} installs {{count}} snapshots{{numbers}}");
                     fact.alike = group(format!("snapshots {node}"), many, ENTRIES);
                 }
                 "lease_expired" => {
                     let lease = format!("L{}", event.signed("lease"));
                     let named = self.names_lease_of(&lease);
                     let weight = if named { NAMED } else { 3 };
-                    let fact = self.tell(event, weight, format!("n{node} takes lease {lease} for expired"));
+                    let fact = self.tell(event, weight, format!("n{node} finds that lease {lease} has expired"));
                     if !named {
-                        let many = format!("n{node} takes {{count}} leases for expired");
+                        let many = format!("n{node} finds that {{count}} leases have expired");
                         fact.equal = group(format!("expires {node}"), many.clone(), NONE);
                         fact.alike = group(format!("expires {node}"), many, NONE);
                     }
                 }
                 "configured" if event.number("index") > 1 && event.n > 0 => {
                     let index = event.signed("index");
-                    let text = format!("n{node} has a new configuration from entry {index} on");
+                    let text = format!("n{node} adopts the membership configuration at index {index}");
                     let fact = self.tell(event, 2 + about, text);
                     fact.numbers = Some((index, index));
-                    let many = "members take new configurations {count} times{numbers}".to_owned();
+                    let many = "members adopt a new membership configuration {count} times{numbers}".to_owned();
                     fact.alike = group("configured".to_owned(), many, ENTRIES);
                 }
                 "step_refused" => {
-                    self.tell(event, 6, format!("`{}` is refused: {}", event.text("step"), event.text("reason")));
+                    self.tell(event, 6, format!("step `{}` is rejected: {}", event.text("step"), event.text("reason")));
                 }
                 "fatal" | "refused" => {
-                    self.tell(event, 9, format!("the server of n{node} gives up: {}", event.text("reason")));
+                    self.tell(event, 9, format!("n{node} exits with an error: {}", event.text("reason")));
                 }
                 _ => {}
             }
         }
-        // What a member has just heard often explains what it does at once; questions between the servers do not, and
-        // nothing does of a member that does nothing.
+        // The last message that a member received often explains what it did next. That is not true of peer RPCs, or of
+        // a liveness failure, where the member does nothing.
         let heard = |event: &&&Event| event.kind == "arrive" && self.names("n", event.number("to"));
         let last = events.iter().rev().find(heard).filter(|event| event.text("kind") != "peer.ask" && !self.is_stuck);
         if let Some(event) = last {
             let (from, to, kind) = (event.number("from"), event.number("to"), event.text("kind"));
-            self.tell(event, 5, format!("a message of n{from} arrives at n{to} ({kind})"));
+            self.tell(event, 5, format!("n{to} receives a message from n{from} ({kind})"));
         }
     }
 
-    /// Members that ask again and again who would vote for them, and no election comes of it.
+    /// Adds a fact for each period of repeated pre-votes without an election.
     fn asking(&mut self, events: &[&Event]) {
         for asked in Asked::all(events) {
             let goes_on = self.is_stuck && asked.goes_on;
             let fact = self.tell(asked.first, if goes_on { NAMED } else { 5 }, asked.in_words());
             (fact.at_ns.1, fact.count) = (asked.last_ns, asked.times);
-            let many = "members ask {count} times who would vote for them".to_owned();
+            let many = "members start {count} pre-vote rounds".to_owned();
             fact.alike = Some(Group { key: "asks who".to_owned(), many, noun: NONE });
         }
     }
@@ -261,10 +262,10 @@ impl Teller {
                     let node = event.number("node");
                     let how = match event.text("kind") {
                         "power_loss" => "loses power",
-                        "clean" => "is asked to stop",
+                        "clean" => "is shut down gracefully",
                         _ => "is killed",
                     };
-                    let fact = self.tell(event, 8, format!("n{node} {how}, {}", down_for(event, after)));
+                    let fact = self.tell(event, 8, format!("n{node} {how} and is down {}", down_for(event, after)));
                     let many = format!("n{node} {how} {{count}} times");
                     fact.alike = Some(Group { key: format!("{how} {node}"), many, noun: NONE });
                 }
@@ -277,7 +278,7 @@ impl Teller {
                     let verb = event.text("verb");
                     let text = step_text::in_words(verb, event.text("arguments"), &chosen);
                     let fact = self.tell(event, 8, text);
-                    let many = format!("the script does `{verb}` {{count}} times");
+                    let many = format!("the scenario runs a `{verb}` step {{count}} times");
                     fact.alike = Some(Group { key: format!("does {verb}"), many, noun: NONE });
                 }
                 _ => {}
@@ -286,8 +287,8 @@ impl Teller {
     }
 }
 
-/// For how long a member is down: until it starts again, or for as long as the script says. Whatever ends all faults
-/// ends this one early.
+/// Describes how long a member is down: the time that the step specifies, or less if the member restarts earlier, for
+/// example because all faults end.
 fn down_for(down: &Event, after: &[&Event]) -> String {
     let (node, meant) = (down.number("node"), down.number("down_ns"));
     let again = after.iter().find(|event| event.kind == "booted" && event.number("node") == node);
@@ -296,11 +297,11 @@ fn down_for(down: &Event, after: &[&Event]) -> String {
             let meanwhile = || after.iter().take_while(|event| event.at_ns <= down.at_ns + real);
             let is_hit_again = meanwhile().any(|event| event.kind == "down" && event.number("node") == node);
             let why = match meanwhile().any(|event| event.kind == "acts" && event.text("verb") == "quiesce") {
-                true => "all faults end then",
-                false if is_hit_again => "another restart brings it back",
-                false => "the script ends then",
+                true => "all faults end",
+                false if is_hit_again => "another restart step starts it",
+                false => "the scenario ends",
             };
-            format!("for {} and not for {}: {why}", duration(real), duration(meant))
+            format!("for {} instead of {}, because {why}", duration(real), duration(meant))
         }
         _ => format!("for {}", duration(meant)),
     }
@@ -308,35 +309,39 @@ fn down_for(down: &Event, after: &[&Event]) -> String {
 
 /// How an operation ended.
 struct Ended {
-    /// In one word.
+    /// A short name for the outcome.
     kind: &'static str,
-    /// In words.
+    /// The outcome as a clause.
     words: String,
-    /// The revision that its answer told.
+    /// The revision in the response.
     revision: Option<i64>,
 }
 
 impl Ended {
     fn of(call: &Event, ended: Option<&Event>) -> Ended {
         let Some(ended) = ended else {
-            return Ended { kind: "not answered", words: "no answer has come by then".to_owned(), revision: None };
+            return Ended {
+                kind: "pending",
+                words: "it is still pending at the end of this timeline".to_owned(),
+                revision: None,
+            };
         };
         let later = duration(ended.at_ns - call.at_ns);
         let (answer, revision) = (ended.text("answer"), ended.signed("revision"));
         match ended.text("result") {
             "ok" if answer == "ok" => {
-                let words = format!("{later} later it is told that this is done, at revision {revision}");
+                let words = format!("it succeeds {later} later, at revision {revision}");
                 Ended { kind: "done", words, revision: Some(revision) }
             }
             "ok" => {
-                let words = format!("{later} later it is told `{answer}`, at revision {revision}");
+                let words = format!("it returns `{answer}` {later} later, at revision {revision}");
                 Ended { kind: "answered", words, revision: Some(revision) }
             }
             "refused" => {
-                Ended { kind: "refused", words: format!("{later} later it is refused: {answer}"), revision: None }
+                Ended { kind: "rejected", words: format!("it is rejected {later} later: {answer}"), revision: None }
             }
             doubt => {
-                let words = format!("{later} later it gives up, and nobody told it what came of that ({doubt})");
+                let words = format!("the client gives up {later} later, and the outcome is unknown ({doubt})");
                 Ended { kind: "in doubt", words, revision: None }
             }
         }
@@ -350,7 +355,7 @@ fn verb(what: &str) -> &'static str {
     known.into_iter().find(|verb| what.split(' ').next() == Some(verb)).unwrap_or("other")
 }
 
-/// A balanced client names no member.
+/// Names the member that a request was sent to. A load-balancing client does not record one.
 fn asked(event: &Event) -> String {
     match event.number("node") {
         0 => "any member".to_owned(),

@@ -1,4 +1,5 @@
-//! A run made explicit: at first, and again where that did not succeed as a whole and less is left of the run.
+//! Makes a case explicit, by replacing its random workload and its triggered steps with timed lists. This is the first
+//! shrinking pass. If it succeeds only in part, it is repeated once the case is smaller.
 
 use evenkeel_scenario::step::Trigger;
 use evenkeel_scenario::{Resolved, RunLength};
@@ -7,19 +8,20 @@ use super::{Case, Shrinker, passes};
 use crate::record::events::Event;
 use crate::triage::concrete::{Taken, listed, unrolled};
 
-/// Seeds tried for the most explicit form: it is the largest jump. The others get a part of them.
+/// The number of seeds tried for the most explicit form, which gains the most. The other forms get `TRIES_OTHERS`.
 const TRIES: u64 = 24;
 const TRIES_OTHERS: u64 = TRIES / 4;
 
 impl Shrinker<'_> {
-    /// The explicit form, as far as the failure survives it; at least the run ends soon after its failure.
+    /// Makes the case as explicit as possible while it still fails. The fallback only ends the run soon after its
+    /// failure.
     pub(super) fn make_explicit(&mut self, events: &[Event]) {
         let mut forms = self.forms(events);
         forms.push(self.best.resolved.clone());
         self.first_form(forms);
     }
 
-    /// Once more for what is still drawn: random load, and steps that wait for something.
+    /// Tries again to make the remaining parts explicit: random workloads, and steps that wait for a trigger.
     pub(super) fn more_explicit(&mut self) -> bool {
         let drawn = self.drawn(&self.best.resolved);
         if drawn == 0 || self.is_late() {
@@ -32,14 +34,14 @@ impl Shrinker<'_> {
         self.first_form(forms)
     }
 
-    /// How much of a case is drawn that could be said.
+    /// Counts the client groups and steps that could still be made explicit.
     fn drawn(&self, resolved: &Resolved) -> usize {
         let random = resolved.clients.iter().filter(|client| self.explicit && client.knobs.ops.0.is_empty());
         let tied = resolved.steps.iter().filter(|step| !matches!(step.trigger, Trigger::At(_)));
         random.count() + tied.count()
     }
 
-    /// The first of these that still fails. What is most explicit comes first.
+    /// Adopts the first of `forms` that still fails. The most explicit form comes first.
     fn first_form(&mut self, forms: Vec<Resolved>) -> bool {
         let tries = self.tries;
         let mut helped = false;
@@ -56,7 +58,7 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// Explicit forms of the case, whose events these are: of its load and its script, or of one of them.
+    /// Returns explicit forms of the best case, given its events. Each makes the workload, the steps or both explicit.
     fn forms(&self, events: &[Event]) -> Vec<Resolved> {
         let before: Vec<Event> = events.iter().filter(|event| event.at_ns <= self.at_ns).cloned().collect();
         let resolved = &self.best.resolved;

@@ -1,20 +1,20 @@
-//! Delta debugging over what happens in a case: its steps and its listed operations, in the order of time.
+//! Delta debugging over the steps and listed operations of a case, in chronological order.
 
 use evenkeel_scenario::step::Trigger;
 use evenkeel_scenario::{Nanos, Resolved};
 
 use super::{Case, Shrinker};
 
-/// Something that can be taken out of a case.
+/// A step or an operation that can be removed from a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Item {
-    /// A step, by its place.
+    /// A step, by its index.
     Step(usize),
-    /// An operation, by its group's place and its own.
+    /// An operation, by the index of its client group and its index within the group.
     Op(usize, usize),
 }
 
-/// Everything that can be taken out, in the order of time; steps whose time nobody knows come first.
+/// Returns all removable items in chronological order. Steps without a fixed start time come first.
 pub(super) fn items(resolved: &Resolved) -> Vec<Item> {
     let mut items: Vec<(Nanos, Item)> = Vec::new();
     for (place, step) in resolved.steps.iter().enumerate() {
@@ -28,7 +28,8 @@ pub(super) fn items(resolved: &Resolved) -> Vec<Item> {
     items.into_iter().map(|(_, item)| item).collect()
 }
 
-/// The case without some items. A group without operations goes too: it would have a random load again.
+/// Returns the case without the items in `gone`. A client group whose list becomes empty is removed too, because it
+/// would otherwise generate a random workload.
 pub(super) fn without(case: &Case, gone: &[Item]) -> Case {
     let mut case = case.clone();
     let mut place = 0;
@@ -51,11 +52,11 @@ pub(super) fn without(case: &Case, gone: &[Item]) -> Case {
     case
 }
 
-/// Each size of parts gets so many runs: fewer and larger parts are worth more seeds each.
+/// The number of runs for each chunk size. With fewer, larger chunks, each candidate gets more seeds.
 const RUNS: u64 = 24;
 
 impl Shrinker<'_> {
-    /// Takes out as much as it can: all, then halves, then smaller and smaller parts.
+    /// Removes as many items as possible: first all of them, then halves, and then ever smaller chunks.
     pub(super) fn fewer_items(&mut self) -> bool {
         let (mut helped, tries) = (false, self.tries);
         let mut chunk = items(&self.best.resolved).len();
@@ -67,7 +68,8 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// Takes out so many at once. From the end: what is last most often matters least, once the end was cut.
+    /// Removes chunks of `chunk` items, starting from the end. Once the run has been cut after its failure, the last
+    /// items usually matter least.
     fn fewer_of(&mut self, chunk: usize, tries: u64) -> bool {
         let (mut helped, mut left) = (false, usize::MAX);
         loop {
@@ -78,8 +80,8 @@ impl Shrinker<'_> {
                 return helped;
             }
             self.tries = tries.max(RUNS / candidates.len() as u64);
-            // What lies behind the part that went was tried just now.
-            let Some(place) = self.improve_at("taken out", candidates) else { return helped };
+            // The chunks after the removed one have just been tried.
+            let Some(place) = self.improve_at("removed items", candidates) else { return helped };
             left = left.saturating_sub((place + 1) * chunk);
             helped = true;
         }

@@ -1,21 +1,22 @@
-//! Shrinking: from a failing run to the smallest one that fails with the same signature and the same planted bugs.
+//! Shrinking: minimizes a failing run while it still fails with the same signature and the same mutants.
 //!
-//! First the run is made explicit (`explicit`): from then on a case is a list of operations and steps, and everything
-//! is taking away. What happens long before the failure goes at once. Each round tries, in this order: an earlier end,
-//! fewer members, fewer operations and steps (delta debugging), settings at their defaults, shorter gaps, round numbers,
-//! plainer operations. At the end the `schedule` is made plainer. Candidates run side by side, each in a process of its own, and the first one that still fails
-//! becomes the case.
+//! The shrinker first makes the run explicit (`explicit`), so that a case is a list of operations and steps from which
+//! items can be removed. It then drops everything that happens long before the failure. Each round tries, in this
+//! order: an earlier end, fewer members, fewer operations and steps (delta debugging), default settings, lower
+//! thresholds, less load, shorter gaps, simpler steps and operations, and rounder times. Finally, it simplifies the
+//! `schedule`. Candidates run in parallel, each in its own process, and the first one that still fails becomes the
+//! current case.
 //!
-//! Where a bug is planted, a case must also pass without it: one that fails in any case shows something else, such as
-//! an expectation about clients that are gone by now.
+//! If mutants are enabled, a case must also pass without them. A case that fails either way shows a different problem,
+//! such as an expectation about clients that shrinking has removed.
 //!
-//! A claim of the scenario keeps what it is about (`needed`), unless it fails without any fault, too.
+//! If one of the scenario's own expectations failed, the steps that it refers to are preserved (`needed`), unless it
+//! also fails without any faults.
 //!
-//! What is drawn while a run goes on shifts when something is taken away, so a candidate may fail to fail by chance:
-//! when a round finds nothing more, candidates are given several seeds each, and the seed of the one that fails is
-//! kept.
+//! Removing an item shifts the random choices made during the run, so a candidate can pass by chance. When a round
+//! makes no more progress, each candidate is therefore tried with several seeds, and the seed that fails is kept.
 
-#![allow(clippy::disallowed_methods, reason = "the parent's side: real time, outside every run")]
+#![allow(clippy::disallowed_methods, reason = "uses real time in the parent process, outside every run")]
 
 mod explicit;
 mod items;
@@ -41,57 +42,57 @@ use crate::runner::attempt::Attempt;
 use crate::runner::pool::{Extras, run_attempts};
 use crate::runner::repro_file::{Build, Chain, Failure, Played, Repro, Shrunk, Size, Today, VERSION};
 
-/// Seeds tried for the first shorter forms.
+/// The number of seeds tried for each of the first shortened cases.
 const START_TRIES: u64 = 12;
-/// Seeds for each candidate, round by round once nothing more is found.
+/// The number of seeds per candidate. The shrinker moves to the next value when a round makes no progress.
 const TRIES: [u64; 3] = [1, 3, 8];
-/// Rounds for each of these: what makes times rounder may make them longer again.
+/// The maximum number of rounds for each value of `TRIES`. A limit is needed because rounding can lengthen times again.
 const ROUNDS_MAX: usize = 6;
-/// A candidate may take so much longer than the run it comes from, and this on top.
+/// The timeout of a candidate is this multiple of the original run's wall-clock time, plus `PATIENCE_SLACK`.
 const PATIENCE_FACTOR: u32 = 4;
 const PATIENCE_SLACK: Duration = Duration::from_secs(5);
-/// Failures about clients that get no answers: without their load these runs would fail for another reason.
+/// The checks that fail when clients get no responses. Without its workload, such a run would fail for another reason.
 const ABOUT_LOAD: [&str; 2] = ["heals", "availability"];
 
-/// Said before anything else.
-const FAILS_IN_CALM: &str = "This claim fails without any fault, too.";
+/// The first sentence of the timeline if the failure needs no fault.
+const FAILS_IN_CALM: &str = "This expectation also fails without any faults.";
 
-/// What may be spent, and who is told.
+/// The resources that shrinking may use, and its progress callback.
 pub struct Limits<'l> {
-    /// Candidates at once.
+    /// The number of candidates to run in parallel.
     pub parallel: usize,
-    /// Shrinking ends after this long, with what it has.
+    /// The time budget. When it is used up, the smallest case so far is returned.
     pub time: Duration,
-    /// Told after each success: a line.
+    /// Receives a progress line after each improvement.
     pub tell: &'l mut dyn FnMut(&str),
 }
 
-/// What came of it.
+/// The result of shrinking.
 pub struct Outcome {
-    /// The shrunk run, with its story.
+    /// The minimized run, with its timeline.
     pub repro: Repro,
-    /// Runs that were tried.
+    /// The number of runs that were tried.
     pub runs: u64,
-    /// How long it took.
+    /// The elapsed wall-clock time.
     pub took: Duration,
-    /// What all these runs took of the processor.
+    /// The total CPU time of those runs.
     pub cores: Duration,
 }
 
-/// Why nothing was shrunk.
+/// The reason why a run could not be shrunk.
 #[derive(Debug)]
 pub enum ShrinkError {
     /// The run does not fail.
     Passes,
-    /// It fails in the same way without the bug that is planted in it.
+    /// The run fails with the same signature when its mutants are disabled.
     Unplanted(Signature),
-    /// It does not run at all.
+    /// The run could not be executed.
     Broken(String),
     /// The trace could not be written or read.
     Trace(io::Error),
 }
 
-/// A case: what is run.
+/// A test case: a resolved scenario and its random choices.
 #[derive(Clone, Debug)]
 struct Case {
     resolved: Resolved,
@@ -108,7 +109,7 @@ impl Case {
         Attempt { text: resolved.to_toml(), file: file.to_owned(), decisions }
     }
 
-    /// The case without the bugs that are planted in it, if there are any.
+    /// Returns the case with its mutants disabled, or `None` if it has none.
     fn unplanted(&self) -> Option<Case> {
         let mut case = self.clone();
         let planted = std::mem::take(&mut case.resolved.cluster.mutants);
@@ -120,28 +121,29 @@ struct Shrinker<'s> {
     world: &'s World,
     file: String,
     signature: Signature,
-    /// The explicit form of the load is allowed: a case that fails for want of load would be noticed, or cannot be.
+    /// Whether the workload may be replaced by a list of operations. This is safe if a case cannot fail merely for lack
+    /// of load, or if the run without mutants would reveal that.
     explicit: bool,
     parallel: usize,
     deadline: Instant,
     began: Instant,
     patience: Duration,
     tries: u64,
-    /// What every case keeps.
+    /// The steps and faults that every case must keep.
     needed: Needed,
-    /// The claim fails without any fault, too.
+    /// Whether the expectation also fails without any faults.
     fails_in_calm: bool,
-    /// Thresholds are lower than by default, which was worth it.
+    /// Whether lowering the snapshot and checkpoint thresholds made the case smaller.
     lowered: bool,
     runs: u64,
     cores_ns: u64,
     best: Case,
-    /// When the best one fails.
+    /// The simulated time at which the best case fails.
     at_ns: u64,
     tell: &'s mut dyn FnMut(&str),
 }
 
-/// Shrinks the run of `scenario` (its first cell, when it has several) with these decisions.
+/// Shrinks the run of `scenario` in the matrix cell `cell` with the given random choices.
 pub fn shrink(
     scenario: &Scenario,
     cell: &evenkeel_scenario::Cell,
@@ -153,7 +155,7 @@ pub fn shrink(
     shrink_resolved(resolved, decisions, scenario.file(), world, limits)
 }
 
-/// Shrinks this run of the scenario in `file` with these decisions.
+/// Shrinks the run of an already resolved scenario. `file` is the name of the scenario's file.
 pub fn shrink_resolved(
     resolved: Resolved,
     decisions: &Decisions,
@@ -214,7 +216,7 @@ pub fn shrink_resolved(
     shrinker.finish(from, &report, build)
 }
 
-/// Whether it is time to be content with what there is.
+/// Whether shrinking must stop, because the deadline has passed or the user interrupted it.
 fn is_over(deadline: Instant) -> bool {
     deadline <= Instant::now() || interrupt::is_asked()
 }
@@ -226,7 +228,7 @@ fn failed_at(verdict: &Verdict) -> u64 {
     }
 }
 
-/// How large a run was until its failure.
+/// Measures the size of a run up to its failure.
 pub fn size(resolved: &Resolved, events: &[Event], at_ns: u64) -> Size {
     let before = events.iter().filter(|event| event.at_ns <= at_ns);
     let (mut faults, mut operations) = (0, 0);
@@ -243,7 +245,7 @@ pub fn size(resolved: &Resolved, events: &[Event], at_ns: u64) -> Size {
 }
 
 impl Shrinker<'_> {
-    /// A claim of the scenario that is false without any fault needs none. Any other one keeps what it is about.
+    /// Checks whether the failed expectation also fails without any faults, in which case no fault has to be preserved.
     fn look_in_calm(&mut self) {
         let resolved = &self.best.resolved;
         let Some(claim) = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str()) else { return };
@@ -262,7 +264,7 @@ impl Shrinker<'_> {
         }
     }
 
-    /// From now on a case may only lose what its claim can do without.
+    /// Records the steps and faults that the failed expectation needs, so that later cases keep them.
     fn keep_what_it_needs(&mut self) {
         let resolved = &self.best.resolved;
         let claim = resolved.expects.iter().find(|expect| expect.id == self.signature.as_str());
@@ -275,16 +277,17 @@ impl Shrinker<'_> {
         is_over(self.deadline)
     }
 
-    /// Runs candidates until one fails as it should, and only because of what is planted; that one becomes the case.
+    /// Runs candidates until one fails with the same signature and passes without its mutants. That candidate becomes
+    /// the best case. Returns whether one was found.
     fn improve(&mut self, what: &str, candidates: Vec<Case>) -> bool {
         self.improve_at(what, candidates).is_some()
     }
 
-    /// The same; which one it was.
+    /// Works like `improve`, and returns the index of the candidate.
     fn improve_at(&mut self, what: &str, mut candidates: Vec<Case>) -> Option<usize> {
         let first = self.best.decisions.seed();
         let places = candidates.len();
-        // Every candidate once before any of them a second time.
+        // Try every candidate once before trying any with a second seed.
         let tries = (0..self.tries).flat_map(|more| (0..places).map(move |place| (place, first + more)));
         let mut tries: Vec<(usize, u64)> =
             tries.filter(|(place, _)| self.needed.is_in(&candidates[*place].resolved)).collect();
@@ -309,7 +312,7 @@ impl Shrinker<'_> {
         None
     }
 
-    /// Takes tries, the last first, until one fails: which candidate, with which seed, and when it failed.
+    /// Pops and runs tries until one fails. Returns the index of its candidate, its seed and the time of the failure.
     fn first_that_fails(&mut self, candidates: &[Case], tries: &mut Vec<(usize, u64)>) -> Option<(usize, u64, u64)> {
         let found = Flag::new(false);
         let (deadline, signature, latest) = (self.deadline, &self.signature, self.latest_failure());
@@ -332,13 +335,13 @@ impl Shrinker<'_> {
         first
     }
 
-    /// A case with random load that fails much later is no smaller one, whatever it does without.
+    /// The latest acceptable failure time. With a random workload, a case that fails much later is not smaller.
     fn latest_failure(&self) -> u64 {
         let is_random = self.best.resolved.clients.iter().any(|client| client.knobs.ops.0.is_empty());
         if is_random { self.at_ns + self.at_ns / 4 } else { u64::MAX }
     }
 
-    /// Whether it is the planted bug that makes a case fail. Without a planted bug there is nothing to look for.
+    /// Whether the case passes with its mutants disabled. Always true for a case without mutants.
     fn passes_unplanted(&mut self, case: &Case, seed: u64) -> bool {
         let Some(unplanted) = case.unplanted() else { return true };
         let report = unplanted.attempt(&self.file, seed).run(&Extras::default(), self.world);
@@ -361,7 +364,7 @@ impl Shrinker<'_> {
         (self.tell)(&line);
     }
 
-    /// Everything once; whether anything helped.
+    /// Runs one round of all passes, and returns whether any of them improved the case.
     fn round(&mut self) -> bool {
         let mut helped = self.earlier_end();
         helped |= self.fewer_members();

@@ -1,8 +1,9 @@
-//! What a case must keep to show the failure it was, when that is a claim about what goes wrong: the steps that the claim
-//! names, and one fault of the kinds there were. Without them a claim is often false for another reason, and nobody learns
-//! anything.
+//! Determines what a case must keep when one of the scenario's own expectations fails: the steps that the expectation
+//! refers to, and at least one fault of a kind that the original run had. Without them the expectation often fails for
+//! an unrelated reason, and the shrunk run is misleading.
 //!
-//! Unless it is false in calm, too. Then no fault matters, and that is the first thing to say.
+//! The exception is an expectation that also fails without any faults. Then no fault has to be kept, and the shrinker
+//! reports that first.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,7 @@ enum Kind {
     Clock,
 }
 
-/// The steps and faults that shrinking must leave.
+/// The steps and faults that shrinking must preserve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Needed {
     steps: BTreeSet<String>,
@@ -48,7 +49,7 @@ fn kind(action: &Action) -> Option<Kind> {
 }
 
 impl Needed {
-    /// By this claim, of what is there.
+    /// Returns the parts of `resolved` that the expectation `claim` needs.
     pub fn by(claim: &Expect, resolved: &Resolved) -> Needed {
         let mut needed = Needed {
             faults: resolved.steps.iter().filter_map(|step| kind(&step.action)).collect(),
@@ -71,13 +72,13 @@ impl Needed {
         needed
     }
 
-    /// Whether the claim speaks of a fault, so that in calm it is about nothing.
+    /// Whether the expectation refers to a fault, which makes it meaningless in a fault-free run.
     pub fn names_a_fault(&self, resolved: &Resolved) -> bool {
         let mut faults = resolved.steps.iter().filter(|step| kind(&step.action).is_some());
         faults.any(|step| self.steps.contains(&step.id) || self.verbs.contains(step.action.verb()))
     }
 
-    /// Whether a case has all of it.
+    /// Whether a case contains everything that is needed.
     pub fn is_in(&self, resolved: &Resolved) -> bool {
         let steps = || resolved.steps.iter();
         self.steps.iter().all(|id| steps().any(|step| step.id == *id))
@@ -87,7 +88,7 @@ impl Needed {
     }
 }
 
-/// The same run without any fault.
+/// Removes all faults from a scenario.
 pub(super) fn calm(resolved: &mut Resolved) {
     resolved.steps.retain(|step| kind(&step.action).is_none());
     resolved.swarm = None;

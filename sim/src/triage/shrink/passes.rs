@@ -1,4 +1,4 @@
-//! The other ways to make a case smaller or plainer. Each proposes candidates and keeps the first that still fails.
+//! The remaining shrinking passes. Each proposes smaller or simpler candidates and keeps the first that still fails.
 
 use evenkeel_scenario::defaults::opt_outs;
 use evenkeel_scenario::ops::{Ask, Keys, SIZE_DEFAULT, WATCH_FOR};
@@ -12,29 +12,29 @@ use crate::run::lifecycle::UNDECIDED;
 use crate::triage::concrete::{link_of, node_of};
 
 const MS: i64 = 1_000_000;
-/// A run goes on for so long after the moment of its failure: that moment is noticed at the next look.
+/// How long a run continues after the time of its failure, which is only detected at the next periodic check.
 const AFTER: Nanos = Nanos::from_millis(200);
-/// No run ends before this.
+/// The minimum length of a shortened run.
 const END_MIN: Nanos = Nanos::from_secs(1);
-/// So much before the failure is kept at first, the least first.
+/// The lengths of time before the failure that `later_start` tries to keep, shortest first.
 const WINDOWS: [i64; 5] = [250 * MS, 500 * MS, 1_000 * MS, 2_000 * MS, 4_000 * MS];
-/// By then there is a leader, most often.
+/// The time by which a leader has usually been elected.
 const FIRST_LEADER: i64 = 1_500 * MS;
-/// There is none before that.
+/// The earliest time at which there can be a leader.
 const LEADER_MIN: i64 = 1_000 * MS;
-/// With more than this left, thresholds are lowered to need fewer.
+/// Thresholds are lowered only if more than this many items remain.
 const FEW_ITEMS: usize = 6;
-/// Gaps that are tried, the shortest first.
+/// The maximum gaps between items that are tried, shortest first.
 const GAPS: [i64; 6] = [10 * MS, 50 * MS, 200 * MS, 500 * MS, 1_000 * MS, 2_000 * MS];
-/// With more of them than this, times and operations are made plainer together, but not one by one.
+/// With more items than this, times and operations are only simplified all at once, not individually.
 const SINGLY_MAX: usize = 12;
-/// So many members at least break an expectation that the scenario makes itself: with fewer, one that is down is enough for
-/// most of them, and that would be another story.
+/// The minimum cluster size when one of the scenario's own expectations fails. In a smaller cluster, one member that is
+/// down violates most expectations, which would be a different failure.
 const EXPECTED_MEMBERS_MIN: u64 = 3;
-/// Precisions to which times are rounded, the roundest first.
+/// The granularities to which times are rounded, coarsest first.
 const ROUND: [i64; 6] = [1_000 * MS, 500 * MS, 100 * MS, 10 * MS, MS, 1_000];
 
-/// The end of a run that fails at this moment, on a round number.
+/// Returns a round end time for a run that fails at `at_ns`.
 pub(super) fn just_after(at_ns: u64) -> Nanos {
     let end = at_ns as i64 + AFTER.0;
     Nanos((end / (100 * MS) + 1) * 100 * MS)
@@ -51,8 +51,8 @@ impl Shrinker<'_> {
         case
     }
 
-    /// Nothing is expected but what is not met: the rest would only be in the way. Where the file had an expectation of
-    /// its own in the place of a default one, this would be back, and would not wait as long.
+    /// Removes all of the scenario's expectations except the one that failed. If a removed expectation replaced a
+    /// default one, the default is disabled too: it would otherwise apply again, with a shorter timeout.
     pub(super) fn only_its_expectation(&mut self) {
         let name = self.signature.as_str().to_owned();
         let is_it = |id: &str| id == name || [id, &name].iter().all(|name| ABOUT_LOAD.contains(name));
@@ -66,40 +66,41 @@ impl Shrinker<'_> {
             case.resolved.expects = kept;
             case.resolved.opt_out.extend(replaced);
         });
-        self.improve("only its expectation", vec![bare]);
+        self.improve("removed other expectations", vec![bare]);
     }
 
-    /// What is not met is an expectation of the scenario itself, and not a promise of every run.
+    /// Whether the failure is one of the scenario's own expectations, rather than a check that applies to every run.
     fn is_expected(&self) -> bool {
         self.best.resolved.expects.iter().any(|expect| expect.id == self.signature.as_str())
     }
 
-    /// An expectation of the scenario itself is about a cluster that has a leader: nothing of it moves before that.
+    /// Rejects cases that move an item to before the first election, if one of the scenario's own expectations failed.
+    /// Those expectations assume that the cluster has a leader.
     fn waits_for_leader(&self, case: &Case) -> bool {
         let first = |case: &Case| times(&case.resolved).first().copied();
         !self.is_expected() || first(case) >= first(&self.best).map(|first| first.min(LEADER_MIN))
     }
 
-    /// The run ends soon after its failure.
+    /// Ends the run soon after its failure.
     pub(super) fn earlier_end(&mut self) -> bool {
         if self.signature.as_str() == UNDECIDED {
-            return false; // a shorter run shows less, whatever was wrong with this one
+            return false; // Any shorter run would be undecided too, whatever caused this one to be.
         }
         let RunLength::For(now) = self.best.resolved.run else {
             let end = just_after(self.at_ns);
             let cut = self.edit(|case| case.resolved.run = RunLength::For(end));
-            return self.improve("cut after the failure", vec![cut]);
+            return self.improve("earlier end", vec![cut]);
         };
-        // What is noticed only after the end may be noticed after an earlier one.
+        // A failure that the final checks detect may still be detected if the workload ends earlier.
         let after = just_after(self.at_ns);
         let ends = if after < now { vec![after] } else { vec![Nanos(now.0 / 2), Nanos(now.0 / 4 * 3)] };
         let ends = ends.into_iter().map(|end| rounded(end, 100 * MS)).filter(|end| END_MIN <= *end && *end < now);
         let candidates = ends.map(|end| self.edit(|case| case.resolved.run = RunLength::For(end))).collect();
-        self.improve("cut after the failure", candidates)
+        self.improve("earlier end", candidates)
     }
 
-    /// Only what happens shortly before the failure, moved to where a leader has just been elected: such runs are
-    /// short, and everything after this is cheap.
+    /// Keeps only the items shortly before the failure, and moves them to just after the first election. The resulting
+    /// runs are short, which makes all later passes cheap.
     pub(super) fn later_start(&mut self) -> bool {
         if self.signature.as_str() == UNDECIDED {
             return false;
@@ -125,15 +126,15 @@ impl Shrinker<'_> {
             case.resolved.run = RunLength::For(Nanos(just_after(self.at_ns).0 - shift));
             candidates.push(case);
         }
-        self.improve("started later", candidates)
+        self.improve("removed early items", candidates)
     }
 
-    /// Fewer members, and whom things were about counted anew.
+    /// Reduces the cluster size, and renumbers the members that steps and operations refer to.
     pub(super) fn fewer_members(&mut self) -> bool {
         let now = self.best.resolved.cluster.nodes;
         let least = if self.is_expected() { EXPECTED_MEMBERS_MIN } else { 1 };
         let candidates = [1, 2, 3, 5].into_iter().filter(|nodes| (least..now).contains(nodes)).flat_map(|nodes| {
-            // Who is left may be the first ones or the last ones.
+            // Try keeping the first members, and try keeping the last ones.
             [0, now - nodes].map(|shift| {
                 self.edit(|case| {
                     case.resolved.cluster.nodes = nodes;
@@ -145,7 +146,7 @@ impl Shrinker<'_> {
         self.improve("fewer members", candidates)
     }
 
-    /// Settings at their defaults: all of them, or one by one.
+    /// Resets cluster settings to their defaults, all at once or one by one.
     pub(super) fn plain_settings(&mut self) -> bool {
         let mut plain = Cluster::defaults().expect("every key of the cluster has a default");
         let now = self.best.resolved.cluster.clone();
@@ -222,7 +223,7 @@ impl Shrinker<'_> {
         }
         let make = |cluster| self.edit(|case| case.resolved.cluster = cluster);
         let candidates = candidates.into_iter().map(make).collect();
-        if !self.improve("plainer settings", candidates) {
+        if !self.improve("simpler settings", candidates) {
             return false;
         }
         if !self.is_late() {
@@ -231,7 +232,7 @@ impl Shrinker<'_> {
         true
     }
 
-    /// Thresholds that are reached with fewer operations, where a failure needs many.
+    /// Lowers the snapshot and checkpoint thresholds, so that a failure that needs many operations occurs with fewer.
     pub(super) fn lower_thresholds(&mut self) -> bool {
         let many = FEW_ITEMS < items(&self.best.resolved).len();
         let now = &self.best.resolved.cluster;
@@ -255,10 +256,10 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// Random load that is still there: fewer clients, slower, of fewer kinds.
+    /// Reduces any remaining random workload: fewer clients, a lower rate, fewer keys and fewer kinds of operation.
     pub(super) fn less_load(&mut self) -> bool {
         if !self.explicit && self.signature.as_str() == IDLE {
-            return false; // With less load even a healthy cluster has done too little.
+            return false; // With less load, even a healthy cluster completes too few operations.
         }
         let mut candidates = Vec::new();
         for (place, client) in self.best.resolved.clients.iter().enumerate() {
@@ -294,12 +295,12 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// Times of everything that has one, in order.
+    /// Returns the start times in the best case, in ascending order.
     fn times(&self) -> Vec<i64> {
         times(&self.best.resolved)
     }
 
-    /// The case with every time moved, its end with the last one.
+    /// Returns the best case with every start time mapped by `to`. The end of the run moves with the last item.
     fn moved(&self, to: &dyn Fn(i64) -> i64) -> Case {
         self.edit(|case| {
             for step in &mut case.resolved.steps {
@@ -316,7 +317,7 @@ impl Shrinker<'_> {
         })
     }
 
-    /// Less waiting between one thing and the next.
+    /// Shortens the gaps between consecutive items.
     pub(super) fn shorter_gaps(&mut self) -> bool {
         let times = self.times();
         let squeezed = |longest: &dyn Fn(usize) -> i64| {
@@ -331,7 +332,7 @@ impl Shrinker<'_> {
         };
         let mut tables: Vec<Vec<(i64, i64)>> = Vec::new();
         for gap in GAPS {
-            // The first gap is the time to the first leader, which nothing shortens.
+            // The first gap covers the first election, which cannot be made shorter.
             tables.push(squeezed(&|place| if place == 0 { gap.max(1_000 * MS) } else { gap }));
             tables.push(squeezed(&|place| if place == 0 { gap.max(2_000 * MS) } else { gap }));
         }
@@ -340,7 +341,7 @@ impl Shrinker<'_> {
                 tables.extend(GAPS.map(|gap| squeezed(&|place| if place == one { gap } else { i64::MAX })));
             }
         }
-        // Only what shortens by a tenth is worth a new case.
+        // Try only candidates that are at least 10 % shorter.
         let last = times.last().copied().unwrap_or(0);
         tables.retain(|table| table.last().is_some_and(|(_, to)| *to < last - last / 10));
         let move_by = |table: Vec<(i64, i64)>| {
@@ -350,7 +351,7 @@ impl Shrinker<'_> {
         self.improve("shorter gaps", candidates)
     }
 
-    /// Steps that last for round times, of plainer kinds.
+    /// Rounds the durations of steps.
     pub(super) fn plain_steps(&mut self) -> bool {
         let mut candidates = Vec::new();
         for (place, step) in self.best.resolved.steps.iter().enumerate() {
@@ -364,11 +365,12 @@ impl Shrinker<'_> {
         self.improve("round durations", candidates)
     }
 
-    /// Round times: of everything at once, then one by one.
+    /// Rounds start times, all at once and then one by one.
     pub(super) fn round_times(&mut self) -> bool {
         let times = self.times();
         let is_round = |to: i64| times.iter().all(|at| at % to == 0);
-        // Less than what counts as shorter: else the two would undo each other for ever.
+        // Allow less growth than the 10 % that `shorter_gaps` requires, or the two passes would undo each other
+        // forever.
         let latest = times.last().map_or(0, |last| last + last / 12);
         let fits = |time: i64, to: i64| rounded(Nanos(time), to).0 <= latest;
         let all = ROUND.into_iter().take_while(|to| !is_round(*to)).filter(|to| times.iter().all(|at| fits(*at, *to)));
@@ -389,7 +391,7 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// Operations without what they need not have, on keys with short names.
+    /// Removes unnecessary options from operations, and gives keys short names.
     pub(super) fn plain_operations(&mut self) -> bool {
         let mut candidates = Vec::new();
         let renamed = self.edit(rename_keys);
@@ -414,7 +416,7 @@ impl Shrinker<'_> {
                 }
             }
         }
-        let helped = self.improve("plainer operations", candidates);
+        let helped = self.improve("simpler operations", candidates);
         if helped && !self.is_late() {
             self.plain_operations();
         }
@@ -422,7 +424,7 @@ impl Shrinker<'_> {
     }
 }
 
-/// Times of everything that has one, in order.
+/// Returns the distinct start times of all timed steps and operations, in ascending order.
 fn times(resolved: &Resolved) -> Vec<i64> {
     let steps =
         resolved.steps.iter().filter_map(|step| if let Trigger::At(at) = step.trigger { Some(at) } else { None });
@@ -433,7 +435,7 @@ fn times(resolved: &Resolved) -> Vec<i64> {
     times
 }
 
-/// Everything earlier by this much.
+/// Moves every timed step and operation earlier by `shift`.
 fn shift_times(case: &mut Case, shift: i64) {
     for step in &mut case.resolved.steps {
         if let Trigger::At(at) = &mut step.trigger {
@@ -463,7 +465,7 @@ fn renumber(case: &mut Case, to: impl Fn(u64) -> u64) {
     }
 }
 
-/// Whether the action lasts, with its time rounded.
+/// Rounds the duration of an action. Returns false for kinds of action whose duration is not rounded.
 fn round_action(action: &mut Action, to: i64) -> bool {
     let round = |hold: &mut Nanos| *hold = Nanos(rounded(*hold, to).0.max(to));
     match action {
@@ -486,7 +488,7 @@ fn round_action(action: &mut Action, to: i64) -> bool {
     true
 }
 
-/// Plainer things to ask instead, the plainest first.
+/// Returns simpler replacements for a request, simplest first.
 fn plainer(ask: &Ask) -> Vec<Ask> {
     let put = |key: &[u8]| Ask::Put { key: key.to_vec(), lease: None, size: SIZE_DEFAULT, prev_kv: false };
     let mut plain = Vec::new();
@@ -544,7 +546,7 @@ fn plainer(ask: &Ask) -> Vec<Ask> {
     plain
 }
 
-/// `a`, `b`, … in the order of the keys, so that ranges stay ranges.
+/// Renames the keys to `a`, `b` and so on. Their order is preserved, so each range covers the same keys as before.
 fn rename_keys(case: &mut Case) {
     let mut keys = std::collections::BTreeSet::new();
     let ops = || case.resolved.clients.iter().flat_map(|client| &client.knobs.ops.0);
@@ -562,7 +564,7 @@ fn rename_keys(case: &mut Case) {
     }
 }
 
-/// Every key that an operation names; both ends of ranges.
+/// Calls `see` for every key in an operation, including both ends of a range.
 fn visit(ask: &mut Ask, see: &mut dyn FnMut(&mut Vec<u8>)) {
     let mut ends = |keys: &mut Keys| {
         for key in [&mut keys.from, &mut keys.to] {

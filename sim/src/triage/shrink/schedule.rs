@@ -1,25 +1,27 @@
-//! The last thing to be made plainer: the schedule. Draws that decide how long something takes (a message, a sync, a
-//! stall) are replaced by the shortest time, many at once, and what still fails is kept. The repro file lists them as
-//! overrides under their labels; the draws that are still the seed's are those on which the failure hangs.
+//! The last shrinking pass, which simplifies the schedule. It overrides the random choices that decide how long
+//! something takes (a message, an fsync, a stall) with the shortest time, many at once, and keeps the overrides if the
+//! run still fails. The repro file lists the overrides by label. The choices that were tried and still come from the
+//! seed are those that the failure depends on.
 //!
-//! Where a failure hangs on no single time, a fixed latency was found before, and nothing is left to draw. Election
-//! timeouts are drawn by members from seeds of their own, and no part of this.
+//! If the failure depends on no particular delay, an earlier pass has already set a fixed latency, and no choices are
+//! left. Election timeouts are not covered, because each member samples them from its own RNG.
 
 use super::{Case, Shrinker};
 use crate::record::trace_reader;
 use crate::runner::pool::Extras;
 use crate::triage::draws;
 
-/// So many draws before the failure are looked at, the last ones: each is a line of the file.
+/// The maximum number of choices to consider, counting back from the failure. Each override is a line in the repro
+/// file.
 const DRAWS_MAX: usize = 128;
-/// So many runs are spent at most.
+/// The maximum number of runs for this pass.
 const RUNS_MAX: u64 = 96;
-/// What is drawn is told so often: draws told so soon after the failure may have come before it.
+/// Choices are recorded at this interval, so one recorded this soon after the failure may have been made before it.
 const LATE_NS: u64 = 50_000_000;
-/// The draw of the shortest time.
+/// The random value that yields the shortest time.
 const SHORTEST: u64 = 0;
 
-/// Whether the draws of a label decide how long something takes.
+/// Whether the random choices with this label decide how long something takes.
 fn is_time(label: &str) -> bool {
     match label.split('/').collect::<Vec<_>>()[..] {
         ["net", _, kind] => [".drop", ".dup", ".reorder"].iter().all(|fate| !kind.contains(fate)),
@@ -30,7 +32,7 @@ fn is_time(label: &str) -> bool {
 }
 
 impl Shrinker<'_> {
-    /// Shorter times: all, then halves, then smaller and smaller parts.
+    /// Minimizes delays: first all of them, then halves, and then ever smaller chunks.
     pub(super) fn plain_schedule(&mut self) -> bool {
         let mut drawn = self.times_drawn();
         let (mut helped, mut chunk, before) = (false, drawn.len(), self.runs);
@@ -45,7 +47,7 @@ impl Shrinker<'_> {
                 for (label, occurrence) in part {
                     case.decisions.set_override(label, *occurrence, SHORTEST);
                 }
-                match self.improve("shorter times", vec![case]) {
+                match self.improve("shorter delays", vec![case]) {
                     true => helped = true,
                     false => left.extend_from_slice(part),
                 }
@@ -56,7 +58,7 @@ impl Shrinker<'_> {
         helped
     }
 
-    /// The draws of times before the failure that are the seed's: label and occurrence, the last ones first.
+    /// Returns the label and occurrence of each delay before the failure that is not yet overridden, latest first.
     fn times_drawn(&self) -> Vec<(String, u64)> {
         let Ok(traced) = tempfile::NamedTempFile::new() else { return Vec::new() };
         let extras = Extras { trace: Some(traced.path().to_owned()), ..Extras::default() };
