@@ -1,4 +1,5 @@
-//! The course of a run: boot, load and script, calm, last reads, verdict.
+//! The lifecycle of a run: boot the cluster, run the workload and the steps, end all faults, perform the final reads,
+//! and return the verdict.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,38 +30,39 @@ use crate::workload::client::{self, Client, Shared};
 use crate::workload::users::Users;
 use crate::workload::{scripted, watcher};
 
-/// How often expectations and oracles are looked at.
+/// The interval at which expectations and checkers are evaluated.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// Members that ended by themselves are started again so often, once the cluster must work.
+/// The interval at which members that exited on their own are restarted, once the cluster is required to work.
 const REVIVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Members that are watched through the whole run where members' own word does not count.
+/// The maximum number of members with an audit watch, in runs that do not rely on the members' internal state.
 const AUDITS_MAX: usize = 3;
 
-/// The run ended too soon to show something.
+/// The failure name of a run that ended too early to decide an expectation.
 pub const UNDECIDED: &str = "undecided";
-/// Why a run that broke off says nothing about something.
-const BROKE_OFF: &str = "the run ended before";
-/// What the outcome of a step is called begins so; its id follows.
+/// The reason given for an expectation or step that a run did not reach, because it stopped at a failure.
+const BROKE_OFF: &str = "the run ended early";
+/// The prefix of the name of a step's outcome. The step ID follows it.
 pub const STEP_CLAIM: &str = "step ";
-/// A removed member's process does not end.
+/// The failure name for a removed member whose process does not exit.
 const OVERSTAYS: &str = "overstays";
 
 mod final_checks;
 
-/// A promise of the system, or an expectation of the scenario, that was broken.
+/// A failed check or expectation.
 #[derive(Clone, Debug)]
 pub struct Broken {
-    /// The oracle or expectation.
+    /// The name of the checker or expectation.
     pub what: String,
-    /// When it was noticed.
+    /// When the failure was detected.
     pub at: Duration,
-    /// One sentence.
+    /// A one-sentence description.
     pub message: String,
 }
 
 impl Broken {
-    /// What an oracle says. A search that gave up is a failure of the testbed, and of no promise.
+    /// Converts a checker's violation. A search that gave up is reported as inconclusive, because it is a limit of the
+    /// checker and not a bug in the server.
     fn by(violation: &Violation) -> Broken {
         Broken {
             what: if violation.inconclusive { INCONCLUSIVE } else { violation.oracle }.to_owned(),
@@ -70,24 +72,24 @@ impl Broken {
     }
 }
 
-/// What is known at the end of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Ended {
-    /// The first broken promise.
+    /// The first failure, if any.
     pub broken: Option<Broken>,
-    /// Simulated time that went by.
+    /// The elapsed simulated time.
     pub simulated: Duration,
-    /// What the run says about each expectation.
+    /// The outcome of each expectation.
     pub outcomes: Vec<(String, monitor::Outcome)>,
     /// Values for comparisons between cells.
     pub metrics: BTreeMap<String, Value>,
-    /// Whatever is worth counting.
+    /// Counters of events, failpoint visits, fsyncs and operations.
     pub counters: BTreeMap<String, u64>,
-    /// Where it came.
+    /// The coverage points that the run reached.
     pub coverage: Vec<u32>,
 }
 
-/// Plays one resolved scenario to its end.
+/// Runs one resolved scenario to completion.
 pub async fn run(
     resolved: Resolved,
     metrics: Vec<(String, Expr)>,
@@ -137,7 +139,7 @@ struct Course {
 impl Course {
     fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, ground: &Ground) -> Course {
         let time = Time::current();
-        let oracles = Oracles::new(&oracle_config(&resolved)).expect("no oracle is switched off");
+        let oracles = Oracles::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
         run_log.points().learn(&resolved);
         for (index, group) in resolved.clients.iter().enumerate() {
@@ -149,7 +151,8 @@ impl Course {
         }
         let joiners = admin::joiners(&resolved.steps);
         let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, ground));
-        // Only where it is needed: calls that come with a certificate are not handed on to the leader.
+        // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
+        // the leader.
         let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
         let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
         let urls: Vec<String> = cluster.machines.iter().map(|machine| cluster.client_url(machine.number)).collect();
@@ -196,10 +199,10 @@ impl Course {
         Course { resolved, run_log, cluster, stage, view, shared, stop, finish, load, monitors, calm_since, loaded }
     }
 
-    /// Runs load and script for the scenario's time, or until something is broken.
+    /// Runs the workload and the steps for the length of the scenario, or until the first failure.
     async fn play(&mut self) -> Option<Broken> {
-        // Before the members: a step may wait for a point of their very first steps.
-        // On the clients' machine: some steps are requests.
+        // Start the steps before the members, because a step may wait for a failpoint that a member reaches during
+        // startup. The steps run on the client machine, because some of them send requests.
         let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.stage).play(step.clone()));
         let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
         for number in self.cluster.numbers() {
@@ -271,11 +274,12 @@ impl Course {
         }
     }
 
-    /// The script wanted the faults to end, and what it waited for did not come: nothing was shown about calm.
+    /// Reports an undecided run if the scenario has a `quiesce` step that never fired, because recovery was then not
+    /// tested.
     fn never_calm(&self, at: Duration) -> Option<Broken> {
         let calms = |step: &&Step| matches!(step.action, Action::Quiesce(_));
         let step = self.resolved.steps.iter().find(calms).filter(|_| !self.stage.is_calm())?;
-        let message = format!("the run is over, and step {} has not begun", step.id);
+        let message = format!("the run ended before step {} started", step.id);
         Some(Broken { what: UNDECIDED.to_owned(), at, message })
     }
 
@@ -294,7 +298,8 @@ impl Course {
         self.run_log.coverage().state(self.cluster.members().map(stands));
     }
 
-    /// Calm has lasted as long as the scenario asks for at least, and nothing has still to come true.
+    /// Whether the run may end early: it has been fault-free for the `settle` time, and no expectation or
+    /// administrative operation is pending.
     fn settled(&mut self, now: Duration) -> bool {
         let Some(settle) = self.resolved.settle else { return false };
         if !self.stage.is_calm() {
@@ -305,7 +310,7 @@ impl Course {
         since + settle.to_std() <= now && !waits
     }
 
-    /// Which choices were made since it was told last, for who wants to change one of them.
+    /// Records in the trace which random choices were made since the last call, so that tools can override them.
     fn tell_draws(&self, before: &mut BTreeMap<String, u64>) {
         self.run_log.aside("draws", || {
             self.stage.draws.with(|decisions| {
@@ -317,21 +322,21 @@ impl Course {
         });
     }
 
-    /// What the oracles say, and the answers that nobody may give.
+    /// Returns the first violation found by a checker, or a response that the server must never send.
     fn judged(&self) -> Option<Broken> {
-        // What a member thinks of itself no client sees.
+        // A black-box run ignores the members' internal state, because no client can see it.
         let sees_inside = cluster::FROM_OUTSIDE || !self.resolved.is_black_box();
         if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
             return Some(Broken { what: oracle.to_owned(), at: self.run_log.now(), message });
         }
         if let Some((stray, cluster)) = self.shared.names.stray() {
-            let message = format!("an answer is signed by the cluster {stray:x}, and the first one was by {cluster:x}");
+            let message = format!("a response has cluster ID {stray:x}, but the first response had {cluster:x}");
             return Some(Broken { what: "cluster id".into(), at: self.run_log.now(), message });
         }
         if let Some(violation) = self.run_log.violation() {
             return Some(Broken::by(&violation));
         }
-        // A value that cannot be read is not served.
+        // `DataLoss` is the correct response for a corrupt value, so allow it if the scenario corrupts a disk.
         let rots = |step: &Step| matches!(&step.action, Action::DiskStep(disk) if disk.rot.is_some() || disk.damaged.is_some());
         let told = self.shared.connections.iter().find_map(Connection::odd);
         if let Some((code, message)) = told
@@ -366,9 +371,9 @@ impl Course {
     }
 
     fn end(mut self, mut broken: Option<Broken>, metrics: Vec<(String, Expr)>) -> Ended {
-        // Also when it broke off: clients that nobody can stop any more would not pause between their calls.
+        // Stop the clients after a failure too. Once the sender is dropped, they would no longer pause between calls.
         self.stop.send_replace(true);
-        // Of what was still to come a run says nothing that broke off.
+        // A run that stopped at a failure says nothing about what would have happened later.
         let broke_off = broken.is_some() && self.loaded.is_none();
         let mut outcomes = Vec::new();
         for monitor in &mut self.monitors {
@@ -386,13 +391,14 @@ impl Course {
                         && broken.is_none()
                     {
                         let at = violation.at.to_std();
-                        // What had time left when the load ended: clients that ask for nothing are not served in time either.
+                        // A deadline that expired after the workload stopped is undecided, because idle clients cannot
+                        // be served.
                         let is_late = monitor.has_deadline() && self.loaded.is_some_and(|loaded| loaded < at);
                         let what = if is_late && !cluster::FROM_OUTSIDE { UNDECIDED.to_owned() } else { id.clone() };
                         broken = Some(Broken { what, at, message: violation.message.clone() });
                     }
-                    // Nothing was shown by a run that ended too soon. Not under the name of the expectation: a run that is
-                    // shrunk until it ends too soon does not fail for the same reason.
+                    // A run that ended too early is reported as undecided, not under the expectation's name. Otherwise
+                    // the shrinker could mistake a run that it cut too short for the original failure.
                     if let monitor::Outcome::Undecided(why) = &outcome
                         && broken.is_none()
                         && !cluster::FROM_OUTSIDE
@@ -423,16 +429,17 @@ impl Course {
         Ended { broken, simulated, outcomes, metrics, counters, coverage }
     }
 
-    /// Whether each step came to its turn, and hit somebody: else what the scenario claims about it says nothing.
+    /// Returns, for each step, whether it fired and affected a member. If not, the expectations about it were not
+    /// tested.
     fn stepped(&self, broke_off: bool) -> Vec<(String, monitor::Outcome)> {
         let inner = self.run_log.lock();
         let outcome = |step: &Step| {
             let mut own = inner.happenings.named(STEP_EVENT).filter(|event| event.step.as_ref() == Some(&step.id));
             let why = match own.next() {
                 None if broke_off => BROKE_OFF,
-                None => "its turn never came",
+                None => "it never fired",
                 Some(first) if first.fields.contains_key(MISSED) && own.all(|it| it.fields.contains_key(MISSED)) => {
-                    "it hit nobody"
+                    "it affected no member"
                 }
                 Some(_) => return monitor::Outcome::Held,
             };
@@ -458,16 +465,17 @@ impl Course {
     }
 }
 
-/// What the language knows and this simulator does not do: a run that left it out in silence would claim too much.
+/// Returns a feature of the scenario that the simulator does not support. Ignoring it silently would make a passing run
+/// misleading.
 fn not_simulated(resolved: &Resolved) -> Option<String> {
     use evenkeel_scenario::MessageKind;
     if resolved.swarm.is_some() {
-        return Some("[swarm]: nothing is generated from it".into());
+        return Some("[swarm]: the section was not expanded into steps".into());
     }
     for plant in resolved.cluster.mutants.0.iter().chain(&resolved.cluster.switches.0) {
         if !matches!(plant.on, Selector::All | Selector::Node(_)) {
             return Some(format!(
-                "{}: a bug is planted in all members or in one such as n2, not in {}",
+                "{}: a mutant can be enabled on all members or on one named member such as n2, not on {}",
                 plant.name, plant.on
             ));
         }
@@ -483,12 +491,15 @@ fn not_simulated(resolved: &Resolved) -> Option<String> {
         };
         let clients = matching.as_ref().is_some_and(|messages| messages.0.contains(&MessageKind::Client));
         clients.then(|| {
-            format!("step {}: no client is on a link between members: use `cut_clients` or `slow_clients`", step.id)
+            format!(
+                "step {}: links between members carry no client traffic; use `cut_clients` or `slow_clients`",
+                step.id
+            )
         })
     })
 }
 
-/// The oracle behind a default expectation.
+/// Returns the checker that implements a default expectation.
 fn oracle_of(expect: &str) -> Option<&'static str> {
     use evenkeel_check::{availability, lease, ledger, linearizable, raft, state_hash, watch};
     Some(match expect {
@@ -509,11 +520,11 @@ fn oracle_config(resolved: &Resolved) -> OracleConfig {
         Action::ClockStep(step) => step.drift,
         _ => None,
     });
-    // What must happen in time must do so in calm only, and a clock that crawls is no calm.
+    // Deadlines apply only while no fault is active. An almost stopped clock is such a fault, so its drift is excluded.
     let crawls = |drift: &f64| *drift < -DRIFT_BORNE;
     let drifts: Vec<f64> =
         steps_drift.filter(|drift| !crawls(drift)).chain([clock.drift.low, clock.drift.high]).collect();
-    // From outside nobody knows whether a voter that was added has come up, and without it there may be no quorum.
+    // A black-box check cannot tell whether an added voter has started, and without that voter there may be no quorum.
     let joins = resolved.steps.iter().any(|step| matches!(&step.action, Action::Member(_)));
     let unseen = (resolved.is_black_box() && joins).then_some(evenkeel_check::availability::NAME);
     let farthest = |sign: f64| drifts.iter().map(|drift| sign * drift).fold(0.0, f64::max);
@@ -522,7 +533,7 @@ fn oracle_config(resolved: &Resolved) -> OracleConfig {
         election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
         fast_ppm: (farthest(1.0) * 1e6) as u64,
         slow_ppm: (farthest(-1.0) * 1e6) as u64,
-        // Who reads slowly all the time is late by as much as there is to read.
+        // A watcher that always reads slowly can fall arbitrarily far behind.
         watch_reader_nanos: match resolved.clients.iter().any(|group| Nanos::ZERO < group.knobs.watch_pause.high) {
             true => u64::MAX / 4,
             false => watcher::PAUSES_MAX.as_nanos() as u64,

@@ -1,4 +1,4 @@
-//! From a resolved scenario to what real processes showed.
+//! Runs a resolved scenario against real server processes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,7 +13,7 @@ use crate::cluster::process::members::Ground;
 use crate::record::real_outcome::Skipped;
 use crate::record::{RunEnd, RunInput, Verdict, World};
 
-/// What files are checked against. Nothing is simulated in it.
+/// The world against which scenario files are validated in this build. It cannot execute simulated runs.
 pub const WORLD: World = World {
     run: refuse,
     mutants: mutants::names,
@@ -22,13 +22,13 @@ pub const WORLD: World = World {
     points: evenkeel::env::points::POINTS,
 };
 
-/// So many of the last events explain a violation.
+/// The number of recent events that are reported with a violation.
 const EVENTS_TOLD: usize = 20;
 
 fn refuse(_: RunInput) -> RunEnd {
     let message =
-        "nothing is simulated in this build: install it with RUSTFLAGS=\"--cfg madsim\", or in a checkout use `cargo sim` with \
-         RUSTFLAGS unset, or play with --real SERVER"
+        "this build cannot run simulations: install it with RUSTFLAGS=\"--cfg madsim\", use `cargo sim` in a \
+         checkout with RUSTFLAGS unset, or run against real servers with --real SERVER"
             .to_owned();
     RunEnd {
         verdict: Verdict::Error { message },
@@ -40,10 +40,10 @@ fn refuse(_: RunInput) -> RunEnd {
     }
 }
 
-/// Plays one run to its end, in real time.
+/// Executes one run in real time. Also returns the parts of the scenario that were skipped.
 ///
 /// # Panics
-/// When this process cannot have a runtime, directories or ports.
+/// If the process cannot create a runtime or directories, or cannot allocate ports.
 pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
     let RunInput { resolved, mut metrics, decisions, recorder } = input;
     let Fit { resolved, doubtful, mut skipped } = fit(resolved);
@@ -54,7 +54,7 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
         }
     }
     let log = recorder.clone();
-    // One thread: what happened first is told first.
+    // A single thread ensures that events are recorded in the order in which they happen.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
     let mut ended = runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, Ground { server }));
     drop(runtime);
@@ -62,7 +62,7 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
         if ended.metrics.remove(&of_doubt(&expect.id)) == Some(Value::Bool(true)) {
             ended.outcomes.push((expect.id, Outcome::Held));
         } else {
-            let why = "it does not hold, but the story is not whole".to_owned();
+            let why = "it does not hold, but parts of the scenario were skipped".to_owned();
             skipped.push(Skipped { what: format!("expectation {}", expect.id), why });
         }
     }

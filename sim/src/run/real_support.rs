@@ -1,8 +1,10 @@
-//! What of a scenario can be played with real processes, and what is left out, each with its reason.
+//! Determines which parts of a scenario can run against real processes, and gives a reason for each part that is
+//! skipped.
 //!
-//! Nobody here cuts links between processes, slows disks, bends clocks or takes the power, and a process does not tell
-//! what is in its log. Steps that need it are left out; expectations that ask for what nobody can see, or that name a
-//! step that was left out, are not judged. Of an `always` the parts that can be judged are, and of a `never`.
+//! With real processes, the simulator does not partition the network, slow down disks, skew clocks or cut power, and it
+//! cannot inspect a member's Raft log. Steps that need any of these are skipped. An expectation is not evaluated if it
+//! depends on state that cannot be observed or on a skipped step. For `always` and `never`, the operands that can be
+//! evaluated are kept.
 
 use std::collections::BTreeSet;
 
@@ -15,22 +17,23 @@ use evenkeel_scenario::{EventFilter, Expect, ExpectKind, Expr, Resolved};
 
 use crate::record::real_outcome::Skipped;
 
-/// A scenario as it can be played, and what is missing.
+/// The part of a scenario that can run against real processes, and what was removed from it.
 pub struct Fit {
-    /// What is played.
+    /// The scenario to run.
     pub resolved: Resolved,
-    /// `at_end`s of a story that is not whole: worth looking at, but nobody is to blame for them.
+    /// The `at_end` expectations of a scenario with skipped steps or settings. They are evaluated, but cannot fail the
+    /// run.
     pub doubtful: Vec<Expect>,
-    /// What is left out.
+    /// The skipped steps, settings and expectations.
     pub skipped: Vec<Skipped>,
 }
 
-/// Takes out what cannot be played or judged.
+/// Removes everything that cannot be executed or evaluated with real processes.
 pub fn fit(mut resolved: Resolved) -> Fit {
     let mut skipped = settings(&resolved.cluster);
     let mut missing = Missing::default();
     let all = std::mem::take(&mut resolved.steps);
-    // A step may wait for one that comes later in the file: until nothing changes.
+    // A step may wait for one that comes later in the file, so repeat until nothing changes.
     loop {
         let before = missing.steps.len();
         for step in &all {
@@ -49,7 +52,7 @@ pub fn fit(mut resolved: Resolved) -> Fit {
     let played: BTreeSet<&str> = resolved.steps.iter().map(|step| step.action.verb()).collect();
     missing.verbs = all.iter().map(|step| step.action.verb()).filter(|verb| !played.contains(verb)).collect();
 
-    // Settings that cannot be made change a story as well.
+    // Skipped settings also change the scenario.
     let (whole, exact) = (missing.steps.is_empty(), skipped.is_empty());
     for default in resolved.default_expects() {
         let reason = default.expressions().into_iter().find_map(|expr| missing.of(expr));
@@ -66,48 +69,48 @@ pub fn fit(mut resolved: Resolved) -> Fit {
                 skipped.extend(why.map(|why| Skipped { what: format!("{what}, in part"), why }));
                 match expect.kind {
                     ExpectKind::Sometimes(_) | ExpectKind::Ratio { .. } if !whole => {
-                        let why = "steps of the story are left out".to_owned();
+                        let why = "some steps of the scenario are skipped".to_owned();
                         skipped.push(Skipped { what, why });
                     }
                     ExpectKind::AtEnd(_) if !exact => doubtful.push(expect),
                     _ => resolved.expects.push(expect),
                 }
             }
-            (None, why) => skipped.push(Skipped { what, why: why.expect("it is left out for a reason") }),
+            (None, why) => skipped.push(Skipped { what, why: why.expect("a skipped expectation has a reason") }),
         }
     }
     Fit { resolved, doubtful, skipped }
 }
 
-/// What is not there to be waited for or asked about.
+/// The skipped steps, which triggers and expectations cannot refer to.
 #[derive(Default)]
 struct Missing {
     steps: BTreeSet<String>,
-    /// Verbs of which no step is played.
+    /// The verbs all of whose steps are skipped.
     verbs: BTreeSet<&'static str>,
 }
 
-/// Nobody outside a member sees these.
+/// The probes and events that cannot be observed from outside a member, each with the reason.
 const UNSEEN: &[(&str, &str)] = &[
-    ("log_match", "a process does not tell what is in its log"),
-    ("committed_never_lost", "a process does not tell what is in its log"),
-    ("ledger", "a process does not tell what it sends, nor its disk what is durable"),
-    ("log_entries", "a process does not tell what it holds in memory"),
-    ("log_bytes", "a process does not tell what it holds in memory"),
-    ("snapshots_sent", "a process does not tell of snapshots"),
-    ("snapshots_installed", "a process does not tell of snapshots"),
-    ("snapshot", "a process does not tell of snapshots"),
-    ("snapshot_begin", "a process does not tell of snapshots"),
-    ("login", "nobody logs in"),
-    ("denied", "nobody logs in"),
-    ("checkpoint", "a process does not tell of checkpoints"),
-    ("storage.migrate", "a process does not tell of migrations"),
-    ("fault.power_loss", "a killed process loses nothing: the page cache survives it"),
-    (POINT, "a server as it ships has no points"),
+    ("log_match", "a real server does not expose its Raft log"),
+    ("committed_never_lost", "a real server does not expose its Raft log"),
+    ("ledger", "a real server does not expose its messages or its durable state"),
+    ("log_entries", "a real server does not expose its in-memory state"),
+    ("log_bytes", "a real server does not expose its in-memory state"),
+    ("snapshots_sent", "a real server does not report snapshots"),
+    ("snapshots_installed", "a real server does not report snapshots"),
+    ("snapshot", "a real server does not report snapshots"),
+    ("snapshot_begin", "a real server does not report snapshots"),
+    ("login", "clients do not authenticate in real runs"),
+    ("denied", "clients do not authenticate in real runs"),
+    ("checkpoint", "a real server does not report checkpoints"),
+    ("storage.migrate", "a real server does not report migrations"),
+    ("fault.power_loss", "killing a process loses no data, because the page cache survives"),
+    (POINT, "a release build has no failpoints"),
 ];
 
 impl Missing {
-    /// Why an expression has no value.
+    /// Returns the reason why an expression cannot be evaluated, if there is one.
     fn of(&self, expr: &Expr) -> Option<String> {
         let mut found = None;
         expr.walk(&mut |part| {
@@ -123,7 +126,7 @@ impl Missing {
     }
 
     fn event(&self, filter: &EventFilter) -> Option<String> {
-        let gone = |what: &str| format!("{what} is left out");
+        let gone = |what: &str| format!("{what} is skipped");
         match &filter.step {
             Some(step) if self.steps.contains(step) => return Some(gone(&format!("step {step}"))),
             None if filter.name != STEP_EVENT && self.verbs.contains(filter.name.as_str()) => {
@@ -139,7 +142,7 @@ fn unseen(name: &str) -> Option<String> {
     UNSEEN.iter().find(|(unseen, _)| *unseen == name).map(|(name, why)| format!("{name}: {why}"))
 }
 
-/// Why a step is left out.
+/// Returns the reason why a step must be skipped, if there is one.
 fn why_not(step: &Step, missing: &Missing) -> Option<String> {
     let action = match &step.action {
         Action::Cut(_) | Action::Slow(_) | Action::Drop(_) | Action::Dup(_) | Action::Reorder(_) => {
@@ -149,12 +152,12 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         | Action::CutClients(_)
         | Action::SlowClients(_)
         | Action::ResetClients(_)
-        | Action::Swizzle(_) => Some("connections between processes are left alone"),
-        Action::DiskStep(step) if step.wiped == Some(true) => Some("a disk is not taken from under a process"),
-        Action::Users(_) => Some("a process does not tell at which revision its users change"),
-        Action::Backup(_) => Some("no second cluster is started"),
-        Action::Stall(_) => Some("a released server has no points in its code"),
-        Action::DiskStep(_) => Some("real disks do as they please"),
+        | Action::Swizzle(_) => Some("faults cannot be injected into real connections"),
+        Action::DiskStep(step) if step.wiped == Some(true) => Some("the disk of a real server cannot be wiped"),
+        Action::Users(_) => Some("a real server does not report at which revision its users change"),
+        Action::Backup(_) => Some("real runs do not start a second cluster"),
+        Action::Stall(_) => Some("a release build has no failpoints"),
+        Action::DiskStep(_) => Some("the behavior of real disks cannot be controlled"),
         Action::ClockStep(_) => Some("processes share the machine's clock"),
         Action::Restart(restart) if restart.kind == RestartKind::PowerLoss => {
             Some("the page cache survives a killed process")
@@ -169,10 +172,10 @@ fn why_not(step: &Step, missing: &Missing) -> Option<String> {
         Trigger::After(filter, _) => missing.event(filter),
         Trigger::When { condition, .. } => missing.of(condition),
     };
-    action.map(str::to_owned).or(trigger.map(|why| format!("it waits for what does not come: {why}")))
+    action.map(str::to_owned).or(trigger.map(|why| format!("its trigger cannot fire: {why}")))
 }
 
-/// What of an expectation can be judged, and why not all of it.
+/// Returns the part of an expectation that can be evaluated, and the reason if that is not all of it.
 fn judged(mut expect: Expect, missing: &Missing) -> (Option<Expect>, Option<String>) {
     let split = match &expect.kind {
         ExpectKind::Always(expr) => Some((Op::And, expr)),
@@ -190,7 +193,7 @@ fn judged(mut expect: Expect, missing: &Missing) -> (Option<Expect>, Option<Stri
     if why.is_some() { (None, why) } else { (Some(expect), None) }
 }
 
-/// The operands of `op` that have a value.
+/// Keeps the operands of `op` that can be evaluated.
 fn keep(op: Op, expr: &Expr, missing: &Missing, why: &mut Option<String>) -> Option<Expr> {
     if let ExprNode::Binary(found, left, right) = &expr.node
         && *found == op
@@ -212,26 +215,26 @@ fn keep(op: Op, expr: &Expr, missing: &Missing, why: &mut Option<String>) -> Opt
     }
 }
 
-/// Settings that a process is not told, where they are not what they are anyway.
+/// Returns the settings that differ from their defaults and cannot be applied to a real server.
 fn settings(cluster: &Cluster) -> Vec<Skipped> {
     const NOT_TOLD: &[(&str, &str)] = &[
-        ("check_quorum", "a server as it ships always checks"),
-        ("segment_bytes", "a server as it ships decides it by itself"),
-        ("snapshot_piece", "a server as it ships decides it by itself"),
-        ("raft_log_bytes", "a server as it ships decides it by itself"),
-        ("lease_checkpoint", "a server as it ships decides it by itself"),
-        ("corrupt_check", "a server as it ships decides it by itself"),
-        ("auto_compaction", "nobody outside sees when it happens, and could judge watches"),
-        ("auto_compaction_revisions", "nobody outside sees when it happens, and could judge watches"),
-        ("watch_fragment", "a server as it ships decides it by itself"),
-        ("watch_batch", "a server as it ships decides it by itself"),
-        ("watch_log", "a server as it ships decides it by itself"),
-        ("limits", "a server as it ships decides them by itself"),
-        ("net", "loopback loses nothing and delays hardly anything"),
-        ("disk", "real disks do as they please"),
+        ("check_quorum", "a release build always has check-quorum enabled"),
+        ("segment_bytes", "real runs use the server's built-in value"),
+        ("snapshot_piece", "real runs use the server's built-in value"),
+        ("raft_log_bytes", "real runs use the server's built-in value"),
+        ("lease_checkpoint", "real runs use the server's built-in value"),
+        ("corrupt_check", "real runs use the server's built-in value"),
+        ("auto_compaction", "the watch checker cannot observe when a real server compacts"),
+        ("auto_compaction_revisions", "the watch checker cannot observe when a real server compacts"),
+        ("watch_fragment", "real runs use the server's built-in value"),
+        ("watch_batch", "real runs use the server's built-in value"),
+        ("watch_log", "real runs use the server's built-in value"),
+        ("limits", "real runs use the server's built-in values"),
+        ("net", "the loopback interface has no loss and almost no latency"),
+        ("disk", "the behavior of real disks cannot be controlled"),
         ("clock", "processes share the machine's clock"),
-        ("mutants", "a server as it ships has no planted bugs"),
-        ("switches", "a server as it ships has all its mechanisms"),
+        ("mutants", "a release build has no mutants"),
+        ("switches", "a release build cannot switch mechanisms off"),
     ];
     let normal = Cluster::defaults().expect("every key has a default").literals();
     let differs = |(name, value): &(&'static str, Option<String>)| normal.iter().all(|(n, v)| n != name || v != value);
@@ -300,19 +303,19 @@ at_end = "count(elected) >= 9"
         let fit = fit(scenario.resolve(&scenario.cells()[0], &mut decisions));
         let told: Vec<String> =
             fit.skipped.iter().map(|skipped| format!("{}: {}", skipped.what, skipped.why)).collect();
-        let unseen = "a process does not tell what is in its log";
+        let unseen = "a real server does not expose its Raft log";
         assert_eq!(
             told,
             [
-                "setting segment_bytes = 65536: a server as it ships decides it by itself".to_owned(),
+                "setting segment_bytes = 65536: real runs use the server's built-in value".to_owned(),
                 "step power: the page cache survives a killed process".to_owned(),
-                "step next: it waits for what does not come: step power is left out".to_owned(),
+                "step next: its trigger cannot fire: step power is skipped".to_owned(),
                 format!("expectation log_match: log_match: {unseen}"),
                 format!("expectation committed_never_lost: committed_never_lost: {unseen}"),
-                "expectation ledger: ledger: a process does not tell what it sends, nor its disk what is durable"
+                "expectation ledger: ledger: a real server does not expose its messages or its durable state"
                     .to_owned(),
                 format!("expectation safe, in part: log_match: {unseen}"),
-                "expectation after it: step next is left out".to_owned(),
+                "expectation after it: step next is skipped".to_owned(),
             ]
         );
         assert_eq!(fit.resolved.steps.iter().map(|step| step.id.as_str()).collect::<Vec<_>>(), ["killed"]);

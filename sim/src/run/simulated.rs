@@ -1,4 +1,5 @@
-//! Between the runner, which knows nothing of clusters, and the world, which knows nothing of processes.
+//! Connects the runner, which knows nothing about clusters, to the simulated cluster, which knows nothing about
+//! processes.
 
 use std::time::Duration;
 
@@ -17,13 +18,13 @@ pub const WORLD: World = World {
     points: evenkeel::env::points::POINTS,
 };
 
-/// A run that takes this much longer than its scenario says never ends.
+/// A run that exceeds its scenario's length by this much simulated time is considered endless.
 const OVERTIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// So many of the last events explain a violation.
+/// The number of recent events that are reported with a violation.
 const EVENTS_TOLD: usize = 20;
 
-/// Messages that flow all the time and seldom explain anything.
+/// Frequent message kinds that rarely explain a failure, and are omitted from those events.
 const CHATTER: [&str; 3] = [" kind=raft.heartbeat", " kind=raft.read", " kind=peer.ask"];
 
 fn relevant(line: &str) -> bool {

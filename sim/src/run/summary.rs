@@ -1,5 +1,5 @@
-//! What a run showed in a few numbers that mean the same in every world: how long a cluster was without a leader, and
-//! how its clients fared.
+//! Computes statistics that mean the same in simulated and real runs: how long the cluster had no leader, and the
+//! availability and latency that its clients saw.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,29 +10,30 @@ use evenkeel_scenario::{Event, Nanos, Value, Word};
 use crate::nemesis::steps::KIND;
 use crate::observe::stats::Stats;
 
-/// Acknowledged operations.
+/// The number of acknowledged operations.
 pub const OPERATIONS: &str = "operations";
-/// Elections.
+/// The number of elections won.
 pub const ELECTIONS: &str = "figure elections";
-/// How often a leader that was told to stop handed over, and how long it took on average, in microseconds.
+/// The number of graceful leader changes, and their mean duration in microseconds.
 pub const HANDOVERS: (&str, &str) = ("figure hand-overs", "figure hand-over us");
-/// How often a leader was lost, and how long it took on average until there was another one, in microseconds.
+/// The number of leader failures, and the mean time until a new leader was elected, in microseconds.
 pub const FAILOVERS: (&str, &str) = ("figure failovers", "figure failover us");
-/// How often the next leader then answered a write, and how long that took on average from the loss, in microseconds.
+/// The number of leader failures that were followed by an acknowledged write, and the mean time from the failure to
+/// that write, in microseconds.
 pub const FAILOVERS_WRITE: (&str, &str) = ("figure failovers to write", "figure failover to write us");
-/// The longest time in which no write of anybody was answered, in microseconds.
+/// The longest time without an acknowledged write from any client, in microseconds.
 pub const UNWRITTEN: &str = "figure unwritten us";
 /// The longest time between two acknowledged operations of any group of clients, in microseconds.
 pub const UNAVAILABLE: &str = "figure unavailable us";
 /// Latencies of acknowledged operations, in microseconds: the median, and the 99th percentile.
 pub const LATENCIES: (&str, &str) = ("figure latency p50 us", "figure latency p99 us");
 
-/// How a reign ended.
+/// How a member lost its leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Loss {
-    /// The leader was told to stop, or stepped down.
+    /// The leader shut down gracefully or stepped down.
     Left,
-    /// It was killed, or stopped where it was.
+    /// The leader was killed, exited or was paused.
     Lost,
 }
 
@@ -42,11 +43,11 @@ struct Change {
     loss: Loss,
     /// When the old leader was lost.
     from: Nanos,
-    /// When the new one was seen.
+    /// When the new leader was elected.
     to: Nanos,
 }
 
-/// When each change of leaders took place.
+/// Returns the leader changes of a run.
 fn changes(happenings: &[Event]) -> Vec<Change> {
     let (mut leader, mut loss, mut paused) = (None, None::<(Loss, Nanos)>, None);
     let mut changes = Vec::new();
@@ -58,7 +59,7 @@ fn changes(happenings: &[Event]) -> Vec<Change> {
                 loss = Some((if clean { Loss::Left } else { Loss::Lost }, event.at));
             }
             "step_down" if of_leader && loss.is_none() => loss = Some((Loss::Left, event.at)),
-            // Who was told to stop is gone later, too.
+            // A graceful shutdown also ends with one of these events, but `loss` is already set by then.
             "fault.kill" | "fault.power_loss" | "exit" if of_leader && loss.is_none() => {
                 loss = Some((Loss::Lost, event.at));
             }
@@ -75,7 +76,7 @@ fn changes(happenings: &[Event]) -> Vec<Change> {
     changes
 }
 
-/// The figures of a run, as counters.
+/// Returns the statistics of a run as counters.
 pub fn figures(happenings: &[Event], stats: &Stats, groups: usize, until: Duration) -> BTreeMap<String, u64> {
     let mut figures = BTreeMap::new();
     let mut note = |name: &str, value: u64| _ = figures.insert(name.to_owned(), value);
@@ -103,7 +104,7 @@ pub fn figures(happenings: &[Event], stats: &Stats, groups: usize, until: Durati
     if let Some(longest) = silences.chain(writes.last().map(|last| until.saturating_sub(*last))).max() {
         note(UNWRITTEN, longest.as_micros() as u64);
     }
-    // Until a group's first answer there is no cluster yet.
+    // Ignore the time before a group's first response, when the cluster is still bootstrapping.
     let served = (0..groups).filter_map(|index| {
         let group = stats.group(index);
         Some((group, group.acks(Duration::ZERO, until).first()?.at))

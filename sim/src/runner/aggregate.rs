@@ -1,4 +1,4 @@
-//! What all runs of a file say together.
+//! Evaluates a scenario's expectations across all of its runs.
 
 use std::collections::BTreeMap;
 
@@ -9,38 +9,38 @@ use super::plan::PlannedFile;
 use crate::record::RunReport;
 use crate::run::lifecycle::STEP_CLAIM;
 
-/// Which expectations over many runs can be judged.
+/// Determines which multi-run expectations can be evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// More than one seed was run: shares and "at least once" mean something.
+    /// Whether more than one seed was run, which `ratio` and `sometimes` expectations require.
     pub many_seeds: bool,
-    /// Every cell was run: cells can be compared.
+    /// Whether every matrix cell was run, which comparisons between cells require.
     pub all_cells: bool,
 }
 
-/// A judgement.
+/// The result of one expectation, with what is needed to decide whether to print it.
 pub struct Told {
-    /// What is thought of an expectation.
+    /// The result of the expectation.
     pub judgement: Judgement,
-    /// It needed many runs.
+    /// Whether the expectation spans several runs.
     about_many: bool,
-    /// The file makes it itself: it is no promise of every run.
+    /// Whether the scenario defines the expectation itself, as opposed to a default expectation.
     own: bool,
 }
 
 impl Told {
-    /// The file claims something that no run put to the test.
+    /// Whether this is one of the scenario's own expectations and no run exercised it.
     pub fn is_untested(&self) -> bool {
         self.own && self.judgement.holds && !self.judgement.asked
     }
 
-    /// Whether people should read it: it is a failure, or a figure, or claims more than was shown.
+    /// Whether the result should be printed: it failed, it spans several runs, or no run exercised it.
     pub fn is_worth_it(&self) -> bool {
         !self.judgement.holds || self.about_many || (self.own && !self.judgement.asked)
     }
 }
 
-/// Judges the runs of one file, as far as they allow it.
+/// Evaluates the expectations of one file, as far as `scope` allows.
 pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<Told> {
     let tell = |judgement: Judgement| {
         let spec = file.scenario.expects.iter().find(|spec| spec.id == judgement.expect);
@@ -49,7 +49,7 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
         let over_seeds =
             matches!(kind, Some(ExpectKindSpec::Run { kind: ExpectKind::Sometimes(_) | ExpectKind::Ratio { .. }, .. }));
         let possible = (scope.many_seeds || !(across || over_seeds)) && (scope.all_cells || !across);
-        // Steps that a seed drew itself are no claim of the file.
+        // Steps that `[swarm]` generated do not count as the scenario's own.
         let step = judgement.expect.strip_prefix(STEP_CLAIM);
         let own = spec.is_some() || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
         possible.then_some(Told { judgement, about_many: across || over_seeds, own })
@@ -57,10 +57,10 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
     judge(&file.scenario, runs).into_iter().filter_map(tell).collect()
 }
 
-/// What judging needs of a run.
+/// Extracts the parts of a report that are needed to evaluate expectations.
 pub fn summary(report: &RunReport, cell: &Cell) -> RunSummary {
     let outcome = |(id, outcome): &(String, crate::record::wire::Outcome)| (id.clone(), outcome.clone().of(id));
-    // A run that failed ended there: what did not happen until then says nothing about the scenario.
+    // A failed run stops early, so its vacuous and untested outcomes say nothing about the scenario.
     let says = |(_, outcome): &(String, Outcome)| {
         report.verdict.passed() || !matches!(outcome, Outcome::Vacuous | Outcome::Untested(_))
     };
@@ -73,7 +73,7 @@ pub fn summary(report: &RunReport, cell: &Cell) -> RunSummary {
     }
 }
 
-/// What a cell is compared with others by: each metric that all its runs have, with its mean (durations in seconds).
+/// Returns the mean of each metric that all runs of `cell` have, for comparing cells. Durations are in seconds.
 pub fn means(runs: &[RunSummary], cell: &Cell) -> BTreeMap<String, f64> {
     let runs: Vec<&RunSummary> = runs.iter().filter(|run| run.cell == *cell).collect();
     let value = |value: &Value| match value {

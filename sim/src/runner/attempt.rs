@@ -1,4 +1,4 @@
-//! One try: a scenario's text, a seed, and the draws that are not the seed's. Run in a process of its own.
+//! Executes one run, in its own process, from a scenario's text, a seed and any overridden random choices.
 
 use std::io::{self, BufReader};
 
@@ -10,34 +10,35 @@ use crate::record::events::{self, Event};
 use crate::record::trace::Window;
 use crate::record::{RunReport, Verdict, World};
 
-/// A whole log of more events than this is not compared line by line.
+/// The maximum number of events that are kept as text for a line-by-line comparison.
 pub const LOG_EVENTS_MAX: u64 = 65_536;
 
-/// What is run.
+/// The input of one run.
 #[derive(Clone, Debug)]
 pub struct Attempt {
-    /// A scenario; of its cells the first is run.
+    /// The text of a scenario. If it has a matrix, the first cell is run.
     pub text: String,
-    /// The name of its file, for messages.
+    /// The name of the scenario's file, for messages.
     pub file: String,
-    /// The choices.
+    /// The source of random choices.
     pub decisions: Decisions,
 }
 
 impl Attempt {
-    /// What a repro file says.
+    /// Returns the run that a repro file records.
     pub fn of(repro: &Repro, file: &str) -> Result<Attempt, String> {
         Ok(Attempt { text: repro.run.scenario.clone(), file: file.to_owned(), decisions: repro.decisions()? })
     }
 
-    /// Runs it once.
+    /// Executes the run once.
     pub fn run(&self, extras: &Extras, world: &World) -> RunReport {
         let mut ended = None;
         run_attempts([((), self.clone())], 1, WALL_LIMIT, extras, world, |(), report| ended = Some(report));
         ended.expect("one attempt has one report")
     }
 
-    /// Runs it once, and hands back its whole log: every event, and every line as far as lines are kept.
+    /// Executes the run once, and also returns all of its events. The report holds the first [`LOG_EVENTS_MAX`] as
+    /// text.
     pub fn run_told(&self, world: &World) -> io::Result<(RunReport, Vec<Event>)> {
         let trace = tempfile::NamedTempFile::new()?;
         let window: Window = 0..LOG_EVENTS_MAX;

@@ -1,7 +1,8 @@
-//! Where scenarios come from: files of people, as they really save them, and those that came with the program.
+//! Reads scenarios from files, in the encodings that editors and shells produce, or from the copy embedded in the
+//! binary.
 //!
-//! A file on the disk always goes first. A bare name means the project's scenario of that name. Where there is no folder
-//! `scenarios/`, as for a simulator that was installed, paths into it lead to the copy inside the program.
+//! A file on disk always takes precedence. A bare name refers to the project's scenario of that name. If there is no
+//! `scenarios/` directory, as is usual for an installed simulator, paths under it refer to the embedded copy.
 #![allow(clippy::disallowed_methods, reason = "uses real files, outside every simulated run")]
 
 use std::io::{self, ErrorKind};
@@ -10,21 +11,21 @@ use std::sync::OnceLock;
 
 use include_dir::Dir;
 
-/// Where scenarios are when nobody says.
+/// The default directory of scenarios.
 pub const SCENARIOS_DIR: &str = "scenarios";
-/// And those that tell of public outages.
+/// The directory of scenarios that reproduce publicly reported outages.
 pub const OUTAGES_DIR: &str = "scenarios/outages";
-/// Where a bare name is looked for, in this order.
+/// The directories that are searched for a bare name, in order.
 const NAMED_IN: [&str; 3] = [SCENARIOS_DIR, OUTAGES_DIR, "scenarios/regressions"];
 
 static BUNDLED: OnceLock<&Dir<'_>> = OnceLock::new();
 
-/// The program was built with this copy of `scenarios/`.
+/// Registers the copy of `scenarios/` that is embedded in the binary.
 pub fn bundle(scenarios: &'static Dir<'_>) {
     BUNDLED.get_or_init(|| scenarios);
 }
 
-/// The text of a file in UTF-8, or in the UTF-16 that PowerShell's `>` writes. An error names the line.
+/// Reads a file in UTF-8, or in the UTF-16 that PowerShell's `>` writes. A decoding error includes the line number.
 pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
     let path = path.as_ref();
     let bytes = match std::fs::read(path) {
@@ -34,12 +35,12 @@ pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
     evenkeel::config::encoding::decoded(bytes).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
 }
 
-/// Whether this is a folder, on the disk or in the program.
+/// Whether `path` is a directory, either on disk or in the embedded copy.
 pub fn is_dir(path: impl AsRef<Path>) -> bool {
     path.as_ref().is_dir() || lacks_scenarios() && bundled_dir(path.as_ref()).is_some()
 }
 
-/// The files `*.toml` of a folder, in order.
+/// Returns the `*.toml` files of a directory, sorted by path.
 pub fn toml_files(dir: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
     let dir = dir.as_ref();
     let mut paths: Vec<PathBuf> = match bundled_dir(dir).filter(|_| lacks_scenarios()) {
@@ -51,7 +52,7 @@ pub fn toml_files(dir: impl AsRef<Path>) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// The scenario that somebody who typed `path` probably meant: a path, or the name of one inside the program.
+/// Suggests a correction for a mistyped `path`: another path, or the name of an embedded scenario.
 pub fn nearest(path: &str) -> Option<PathBuf> {
     fn stem(path: &Path) -> Option<&str> {
         path.file_stem()?.to_str()
@@ -63,14 +64,14 @@ pub fn nearest(path: &str) -> Option<PathBuf> {
     known.iter().find(|path| stem(path) == Some(near)).cloned()
 }
 
-/// The names of the scenarios inside the program.
+/// Returns the names of the embedded scenarios.
 pub fn bundled_names() -> impl Iterator<Item = String> {
     let paths =
         [SCENARIOS_DIR, OUTAGES_DIR].into_iter().filter_map(|dir| bundled_dir(Path::new(dir))).flat_map(paths_in);
     paths.filter_map(|path| Some(path.file_name()?.to_str()?.strip_suffix(".toml")?.to_owned()))
 }
 
-/// The scenario of this name or path inside the program, whatever is on the disk.
+/// Returns the embedded scenario with this name or path, regardless of the files on disk.
 pub fn bundled_text(name: &str) -> Option<String> {
     let mut places = places_of(Path::new(name)).into_iter().chain([name.into()]);
     String::from_utf8(places.find_map(|place| bundled_file(&place))?).ok()
@@ -80,7 +81,7 @@ fn places_of(name: &Path) -> [PathBuf; 3] {
     NAMED_IN.map(|dir| Path::new(dir).join(name).with_extension("toml"))
 }
 
-/// What a path means that leads to no file.
+/// Resolves a path that does not exist, as a bare name or as a path into the embedded copy.
 fn elsewhere(path: &Path) -> Option<io::Result<Vec<u8>>> {
     if path.parent() != Some(Path::new("")) || path.extension().is_some() {
         return bundled_file(path).filter(|_| lacks_scenarios()).map(Ok);

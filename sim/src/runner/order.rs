@@ -1,8 +1,8 @@
-//! Results in the order in which their runs began, whichever ends first.
+//! Reorders results into the order in which their runs started, regardless of the order in which they finish.
 
 use std::collections::BTreeMap;
 
-/// Results that wait for those before them.
+/// A buffer that holds each result until all earlier results have been returned.
 #[derive(Debug)]
 pub struct InOrder<T> {
     begun: u64,
@@ -17,23 +17,23 @@ impl<T> Default for InOrder<T> {
 }
 
 impl<T> InOrder<T> {
-    /// The number of a run that begins.
+    /// Registers the start of a run and returns its sequence number.
     pub fn begin(&mut self) -> u64 {
         self.begun += 1;
         self.begun - 1
     }
 
-    /// So many have begun and were not handed on.
+    /// The number of runs that have started and whose results have not been returned yet.
     pub fn open(&self) -> u64 {
         self.begun - self.next
     }
 
-    /// A run has ended.
+    /// Stores the result of a finished run.
     pub fn put(&mut self, number: u64, result: T) {
         self.waiting.insert(number, result);
     }
 
-    /// The next result, if its run has ended.
+    /// Returns the next result, if its run has finished.
     pub fn pop(&mut self) -> Option<T> {
         let result = self.waiting.remove(&self.next)?;
         self.next += 1;

@@ -1,4 +1,4 @@
-//! Which runs a command means: files, cells, seeds.
+//! Expands the files, matrix cells and seeds of a command into a list of runs.
 
 use std::ops::Range;
 
@@ -9,10 +9,10 @@ use super::repro_file::Repro;
 use crate::error::Error;
 use crate::record::World;
 
-/// So many cells of a matrix are named.
+/// The maximum number of matrix cells that an error message lists.
 const CELLS_TOLD: usize = 30;
 
-/// Values of matrix parameters that must match.
+/// A filter for matrix cells: the parameter values that a cell must have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CellChoice(pub Vec<(String, String)>);
 
@@ -31,27 +31,27 @@ pub struct Job {
 pub struct PlannedFile {
     /// The path, as it was given or found.
     pub path: String,
-    /// What is in it.
+    /// The parsed scenario.
     pub scenario: Scenario,
     /// Every cell of its matrix.
     pub cells: Vec<Cell>,
-    /// Indexes of the cells that were asked for.
+    /// The indexes of the selected cells.
     pub chosen: Vec<usize>,
-    /// Seeds that were asked for.
+    /// The seeds to run.
     pub seeds: Range<u64>,
-    /// Of a repro file: the choices of its run, which are not all its seed's.
+    /// For a repro file, the recorded seed and overridden random choices.
     pub recorded: Option<Decisions>,
 }
 
 impl PlannedFile {
-    /// The choices of the run of a seed.
+    /// Returns the source of random choices for `seed`. A repro file's overrides apply only to its recorded seed.
     pub fn decisions(&self, seed: u64) -> Decisions {
         let recorded = self.recorded.as_ref().filter(|recorded| recorded.seed() == seed);
         recorded.cloned().unwrap_or_else(|| Decisions::new(seed))
     }
 }
 
-/// Everything that is to be run.
+/// All runs of a command.
 pub struct Plan {
     /// The files, in order.
     pub files: Vec<PlannedFile>,
@@ -96,7 +96,7 @@ impl Plan {
         Ok(Plan { files })
     }
 
-    /// The runs: file by file, seed by seed, the cells of one seed side by side.
+    /// Returns the runs, ordered by file, then by seed, then by cell.
     pub fn jobs(&self) -> Vec<Job> {
         let of_file = |(index, file): (usize, &PlannedFile)| {
             let chosen = file.chosen.clone();
@@ -107,7 +107,7 @@ impl Plan {
     }
 }
 
-/// The scenario files that paths lead to; without paths those in `scenarios/`.
+/// Expands files and directories into scenario files. The default is `scenarios/` and `scenarios/outages/`.
 pub fn find(paths: &[String]) -> Result<Vec<String>, Error> {
     let mut default = vec![SCENARIOS_DIR.to_owned()];
     default.extend(input::is_dir(OUTAGES_DIR).then(|| OUTAGES_DIR.to_owned()));
@@ -127,15 +127,15 @@ pub fn find(paths: &[String]) -> Result<Vec<String>, Error> {
     Ok(files)
 }
 
-/// A scenario, or why it is refused.
+/// A valid scenario, or its validation errors.
 type Checked = Result<Scenario, Vec<Problem>>;
 
-/// Reads one file, a scenario or a repro. Refused files come back as their problems.
+/// Reads a scenario file or a repro file. If the scenario is invalid, the inner result holds its problems.
 pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
     Ok(load_recorded(path, world)?.0)
 }
 
-/// As [`load`], with the choices of the run in a repro.
+/// Works like [`load`], and also returns the random choices of a repro file.
 fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
     let checked = check(&text, path, world).and_then(|scenario| {
@@ -145,7 +145,7 @@ fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions
     Ok((checked, recorded))
 }
 
-/// The text of a file, or of the scenario with this name.
+/// Reads a file, or the scenario with this name. If neither exists, the error suggests a similar name.
 pub fn text_of(path: &str) -> Result<String, Error> {
     read_text(path).map_err(|error| {
         let near = input::nearest(path).filter(|_| error.kind() == std::io::ErrorKind::NotFound);
@@ -154,18 +154,19 @@ pub fn text_of(path: &str) -> Result<String, Error> {
     })
 }
 
-/// The text of the scenario in a file, and if it is a repro file, the choices of its run.
+/// Returns the text of the scenario in a file and, for a repro file, its random choices.
 pub fn read(path: &str) -> Result<(String, Option<Decisions>), Error> {
     let text = text_of(path)?;
     if !Repro::is_repro(&text) {
         return Ok((text, None));
     }
     let repro = Repro::parse(&text).and_then(|repro| Ok((repro.decisions()?, repro.run.scenario)));
-    let (decisions, scenario) = repro.map_err(|error| Error::Usage(format!("{path} is no repro file: {error}")))?;
+    let (decisions, scenario) =
+        repro.map_err(|error| Error::Usage(format!("{path} is not a valid repro file: {error}")))?;
     Ok((scenario, Some(decisions)))
 }
 
-/// Reads and checks the text of a scenario.
+/// Parses and validates the text of a scenario.
 pub fn check(text: &str, path: &str, world: &World) -> Checked {
     let scenario = Scenario::parse(text, path)?;
     let mut problems = scenario.check_planted(&(world.mutants)(), &(world.switches)());
@@ -177,25 +178,25 @@ pub fn check(text: &str, path: &str, world: &World) -> Checked {
     if problems.is_empty() { Ok(scenario) } else { Err(problems) }
 }
 
-/// [`check`], where one text that is wrong ends the command.
+/// Works like [`check`], and turns the problems into a usage error.
 pub fn checked(text: &str, path: &str, world: &World) -> Result<Scenario, Error> {
     check(text, path, world).map_err(|problems| Error::Usage(render_problems(&problems)))
 }
 
-/// Problems one below the other.
+/// Formats a list of problems, followed by their count.
 pub fn render_problems(problems: &[Problem]) -> String {
     let each: Vec<String> = problems.iter().map(Problem::to_string).collect();
     let (count, noun) = (problems.len(), if problems.len() == 1 { "problem" } else { "problems" });
     format!("{}\n\n{count} {noun}", each.join("\n\n"))
 }
 
-/// A cell as `--cell` takes it: `a=1,b=two`.
+/// Formats a cell in the syntax of `--cell`, such as `a=1,b=two`.
 pub fn cell_key(cell: &Cell) -> String {
     let pairs: Vec<String> = cell.0.iter().map(|(name, value)| format!("{name}={}", value.plain())).collect();
     pairs.join(",")
 }
 
-/// The only cell of a scenario that was chosen.
+/// Returns the cell that `choice` selects. It is an error if no cell or more than one matches.
 pub fn one_cell(scenario: &Scenario, choice: Option<&CellChoice>, path: &str) -> Result<Cell, Error> {
     let none = CellChoice::default();
     let choice = choice.unwrap_or(&none);
@@ -208,7 +209,7 @@ pub fn one_cell(scenario: &Scenario, choice: Option<&CellChoice>, path: &str) ->
     }
 }
 
-/// That one of these cells must be chosen.
+/// Returns the error message that asks the user to select one of `cells`.
 pub fn several_cells(cells: &[Cell]) -> String {
     let named = cells.iter().take(CELLS_TOLD).map(|cell| format!("\n  --cell {}", cell_key(cell)));
     let more = match cells.len().saturating_sub(CELLS_TOLD) {
@@ -216,7 +217,7 @@ pub fn several_cells(cells: &[Cell]) -> String {
         more => format!("\n  and {more} more"),
     };
     format!(
-        "one run is needed, and these are {} cells of a matrix; give one of:{}{more}",
+        "this command needs a single run, but {} matrix cells match; select one with:{}{more}",
         cells.len(),
         named.collect::<String>()
     )
@@ -238,6 +239,6 @@ fn no_such_cell(cell: &CellChoice, scenarios: &[&Scenario]) -> String {
         }
     }
     let known =
-        if known.is_empty() { "there is no matrix".to_owned() } else { format!("there are {}", known.join("; ")) };
+        if known.is_empty() { "there is no matrix".to_owned() } else { format!("the matrix has {}", known.join("; ")) };
     format!("no cell has {}: {known}", wanted.join(","))
 }

@@ -1,4 +1,4 @@
-//! One run in the process that was forked for it, and many of them from the parent's side.
+//! Executes runs in forked child processes: the code that runs in each child, and the parent's process pool.
 #![allow(clippy::disallowed_methods, reason = "uses real files, outside every simulated run")]
 
 use std::fs::File;
@@ -19,25 +19,25 @@ use crate::os::panics;
 use crate::record::trace::{ChainSummary, Recorder, RecorderOptions, Window};
 use crate::record::{RunEnd, RunInput, RunReport, Verdict, World, wire};
 
-/// A run that takes longer than this hangs.
+/// The wall-clock timeout of a run. A run that exceeds it is considered hung.
 pub const WALL_LIMIT: Duration = Duration::from_secs(300);
 
-/// Generated runs are short.
+/// The wall-clock timeout of a generated run, which is expected to be short.
 pub const MADE_WALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// So many of the last events explain a panic.
+/// The number of recent events that are reported with a panic.
 const PANIC_EVENTS: usize = 20;
 
-/// What to keep of each run besides its report.
+/// The output to keep from each run in addition to its report.
 #[derive(Clone, Debug, Default)]
 pub struct Extras {
-    /// Every event goes to this file.
+    /// The file to which the trace is written.
     pub trace: Option<std::path::PathBuf>,
-    /// These events come back as text.
+    /// The range of events to include in the report as text.
     pub window: Option<Window>,
 }
 
-/// Runs every job, `parallel` at once, each in a process of its own; reports come as runs end.
+/// Runs each job in its own process, `parallel` at a time, and calls `done` as the runs finish.
 pub fn run_jobs(
     files: &[PlannedFile],
     jobs: impl IntoIterator<Item = Job>,
@@ -56,16 +56,16 @@ pub fn run_jobs(
     });
 }
 
-/// A scenario of one run that no file holds, and its seed.
+/// A generated single-run scenario and its seed.
 pub struct Made {
-    /// The scenario, named as its file would be.
+    /// The scenario, with the name that its file would have.
     pub scenario: Scenario,
     /// The seed.
     pub seed: u64,
 }
 
-/// As [`run_jobs`], for scenarios that are made in the process that runs them; `name` tells file and seed of a job
-/// whose process died.
+/// Works like [`run_jobs`], for scenarios that `make` generates in the child process. `name` returns the file name and
+/// seed to report if that process dies.
 pub fn run_made<J>(
     jobs: impl IntoIterator<Item = J>,
     parallel: usize,
@@ -85,8 +85,8 @@ pub fn run_made<J>(
     });
 }
 
-/// Runs attempts, each in a process of its own; their texts are read and checked there. Each report comes with the
-/// name that its attempt was given.
+/// Runs each attempt in its own process, which also parses and validates its scenario. `done` receives each report with
+/// the tag of its attempt.
 pub fn run_attempts<T>(
     attempts: impl IntoIterator<Item = (T, Attempt)>,
     parallel: usize,
@@ -105,17 +105,17 @@ pub fn run_attempts<T>(
     });
 }
 
-/// Children at once, when nobody says: one per core.
+/// The default number of parallel child processes: one per core.
 pub fn default_parallel() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The run itself. Panics of the world become part of the report.
+/// Executes a run in this process. A panic in the world is caught and becomes the verdict.
 fn run_here(scenario: &Scenario, cell: &Cell, decisions: Decisions, extras: &Extras, world: &World) -> RunReport {
     run_decided(scenario, cell, decisions, extras, world.run)
 }
 
-/// The run of a seed with whatever runs it.
+/// Executes the run of one seed in this process, using `run` instead of a [`World`].
 pub fn run_with(
     scenario: &Scenario,
     cell: &Cell,
@@ -145,7 +145,7 @@ fn run_decided(
     let input = RunInput { metrics: scenario.metrics(&resolved), resolved, decisions, recorder: recorder.clone() };
     let end = catch_unwind(AssertUnwindSafe(|| run(input)));
 
-    // A panic may have happened while the world held the lock; the log is complete up to there.
+    // The world may have panicked while it held the lock. The event log is still complete up to that point.
     let mut recorder = recorder.lock().unwrap_or_else(PoisonError::into_inner);
     let end = end.unwrap_or_else(|_| panicked(&recorder));
     let (chain, verdict) = match recorder.finish() {
@@ -190,11 +190,11 @@ fn panicked(recorder: &Recorder) -> RunEnd {
     }
 }
 
-/// Adds what only the parent knows.
+/// Completes a report with what only the parent process knows: resource usage, and the cause if the child died.
 pub fn complete(finished: Finished<RunReport>, path: &str, cell: &Cell, seed: u64) -> RunReport {
     let mut report = finished.result.unwrap_or_else(|(death, output)| {
         let hint = match death {
-            Death::Timeout(_) => ": it may stand at one moment of simulated time for ever; --trace FILE shows at which",
+            Death::Timeout(_) => ": simulated time may have stopped advancing; use --trace FILE to see where",
             _ => "",
         };
         let output = if output.is_empty() { String::new() } else { format!("\n{output}") };
@@ -205,7 +205,7 @@ pub fn complete(finished: Finished<RunReport>, path: &str, cell: &Cell, seed: u6
     report
 }
 
-/// The report of a run that came to no end.
+/// Returns the report of a run that did not finish.
 pub fn unfinished(path: &str, cell: &Cell, seed: u64, message: String) -> RunReport {
     RunReport {
         file: path.to_owned(),
@@ -240,7 +240,10 @@ mod tests {
         let report = complete(finished, "a.toml", &Cell::default(), 7);
         assert_eq!((report.file.as_str(), report.seed), ("a.toml", 7));
         let Verdict::Error { message } = report.verdict else { panic!("{:?}", report.verdict) };
-        assert!(message.contains("was killed after 300 s without a result: it may stand at one moment"), "{message}");
+        assert!(
+            message.contains("was killed after 300 s without a result: simulated time may have stopped"),
+            "{message}"
+        );
         assert!(message.ends_with("\nlast words"), "{message}");
     }
 }

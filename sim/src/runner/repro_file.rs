@@ -1,8 +1,9 @@
-//! The repro file: everything that one failing run depends on, and what it was.
+//! The repro file: everything that one failing run depends on, and a record of how it failed.
 //!
-//! Promise: labels, names and texts, never positions in a stream. A repro therefore outlives edits that do not touch
-//! its story. What can only be compared with the very build it was made by (hash, checkpoints, marks) is kept apart
-//! in `[chain]`, and a difference there ends nothing: see [`crate::triage::replay`].
+//! The file identifies things by labels, names and text, and never by positions in a random stream. A repro therefore
+//! survives code changes that do not affect its scenario. The data that is valid only for the build that wrote the file
+//! (the hash, checkpoints and marks) is kept separately in `[chain]`. A mismatch there does not stop a replay: see
+//! [`crate::triage::replay`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,35 +22,35 @@ use crate::record::{RunReport, Verdict};
 /// The version of the format.
 pub const VERSION: u32 = 1;
 
-/// Lines of the event log behind one mark, in files that do not say how many events are.
+/// The number of event log lines per mark in files without `mark_every`.
 pub const MARK_LINES: usize = 16;
 
-/// What the file is about today.
+/// The result that the run is expected to have with the current code.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Today {
-    /// The run fails with the signature: a planted bug, or one that nobody has mended yet.
+    /// The run fails with the recorded signature, because of a mutant or a bug that is not fixed yet.
     #[default]
     Fails,
-    /// The bug is mended: the run passes.
+    /// The bug is fixed, and the run passes.
     Passes,
 }
 
-/// Which build a repro was made by.
+/// The build that wrote a repro file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Build {
-    /// The commit, with `-dirty` when files differed from it.
+    /// The Git commit, with the suffix `-dirty` if there were uncommitted changes.
     pub commit: String,
-    /// The compiler.
+    /// The compiler version.
     pub rustc: String,
 }
 
-/// What the simulator and the server in it are made of: a difference elsewhere makes no other build.
+/// The source paths of the simulator and the server. Changes elsewhere do not count as a different build.
 const SOURCES: [&str; 6] = ["Cargo.toml", "Cargo.lock", "client", "proto", "server", "sim"];
 
 impl Build {
-    /// The sources and the compiler as they were when this process first asked: it should do so before it runs anything.
+    /// Returns the commit and compiler version at the time of the first call. Call it before starting any run.
     pub fn current() -> Build {
         static CURRENT: OnceLock<Build> = OnceLock::new();
         CURRENT.get_or_init(Build::read).clone()
@@ -64,28 +65,30 @@ impl Build {
         Build { commit: head.unwrap_or_else(unknown), rustc: ask("rustc", &["--version"]).unwrap_or_else(unknown) }
     }
 
-    /// Which build this is, and how to get its simulator, for whoever has another one.
+    /// Names this build and explains how to install its simulator.
     pub fn how_to_get(&self) -> String {
         let commit = self.commit.trim_end_matches(DIRTY);
-        // It comes from a file, and goes into a command.
+        // The commit comes from a file and is printed as part of a shell command, so it must be validated.
         if commit.is_empty() || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return "it does not say which build it belongs to".to_owned();
+            return "the repro file does not record which build wrote it".to_owned();
         }
-        let changed = if commit == self.commit { "" } else { ", with changes that were not committed" };
+        let changed = if commit == self.commit { "" } else { ", with uncommitted changes" };
         format!(
-            "it belongs to the build {commit}{changed}. This installs sim-{commit}/bin/sim; URL is the address of the repository:\n  \
+            "the repro file was written by build {commit}{changed}. To install that build as sim-{commit}/bin/sim, \
+             run this with the repository's address as URL:\n  \
              RUSTFLAGS=\"--cfg madsim\" cargo install --locked --git URL --rev {commit} --root sim-{commit} evenkeel-sim"
         )
     }
 
-    /// Commits since then that changed the sources, as far as the history here knows that commit.
+    /// Counts the later commits that changed the sources. Returns `None` if the local history lacks this build's
+    /// commit.
     pub fn commits_since(&self) -> Option<u64> {
         commits_since(self.commit.trim_end_matches(DIRTY))
     }
 }
 
-/// Commits that changed the sources since the one that last changed a file: at least so many are younger than what the
-/// file was made by.
+/// Counts the commits that changed the sources since `path` was last committed. This is a lower bound on the age of the
+/// build that wrote the file.
 pub fn commits_since_change_of(path: &Path) -> Option<u64> {
     let path = path.canonicalize().ok()?;
     let last = git(&["log", "-1", "--format=%H", "--", path.to_str()?])?;
@@ -97,52 +100,52 @@ fn commits_since(commit: &str) -> Option<u64> {
     git(&[&["rev-list", "--count", "--first-parent", &range, "--"], &SOURCES[..]].concat())?.parse().ok()
 }
 
-/// Sources that differed from the commit.
+/// The suffix of a commit whose sources had uncommitted changes.
 const DIRTY: &str = "-dirty";
 
-/// Git in the directory that this was built from.
+/// Runs Git in the directory from which this binary was built.
 fn git(arguments: &[&str]) -> Option<String> {
     let top = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     ask("git", &[&["-C", top], arguments].concat())
 }
 
-#[allow(clippy::disallowed_methods, reason = "the parent's side: real processes, outside every run")]
+#[allow(clippy::disallowed_methods, reason = "starts real processes in the parent, outside every run")]
 fn ask(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// How the failure showed itself.
+/// Where and how the failure occurred.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Failure {
     /// The scenario file in which it was found.
     pub found_in: String,
-    /// Its cell there; empty without a matrix.
+    /// The matrix cell. Empty if the scenario has no matrix.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cell: String,
-    /// Simulated time.
+    /// The simulated time of the failure, in nanoseconds.
     pub at_ns: u64,
-    /// What was said.
+    /// The failure message.
     pub message: String,
 }
 
-/// How large a run is.
+/// The size of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Size {
-    /// Members at the start.
+    /// The initial number of members.
     pub members: u64,
-    /// Steps that fired.
+    /// The number of faults and operator actions that were executed.
     pub faults: u64,
-    /// Operations of clients.
+    /// The number of client operations.
     pub operations: u64,
-    /// Simulated time until the failure.
+    /// The simulated time until the failure, in milliseconds.
     pub simulated_ms: u64,
 }
 
 impl Size {
-    /// Faults and operations.
+    /// The total number of faults and operations.
     pub fn events(self) -> u64 {
         self.faults + self.operations
     }
@@ -152,104 +155,104 @@ impl Size {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Shrunk {
-    /// As found.
+    /// The size of the original run.
     pub from: Size,
-    /// As it is here.
+    /// The size of the run in this file.
     pub to: Size,
 }
 
-/// The identity of the run in the build that made the file.
+/// The hashes that identify the run. They are valid only for the build that wrote the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Chain {
     /// The hash over all events.
     pub hash: Hash128,
-    /// Their number.
+    /// The number of events.
     pub events: u64,
-    /// Events between two marks; 0 in files whose marks are hashes of 16 lines each.
+    /// The number of events between two marks. 0 in older files, where each mark is the hash of 16 log lines.
     #[serde(default)]
     pub mark_every: u64,
-    /// The hash after every so many events, shortened.
+    /// The hash after every `mark_every` events, truncated to 32 bits.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub marks: String,
-    /// Of files without `mark_every`: the hash after every 1,024th event.
+    /// The hash after every 1,024 events. Only files without `mark_every` have it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checkpoints: Vec<Hash128>,
 }
 
 impl Chain {
-    /// Of a run.
+    /// Converts the hashes of a run to their form in a repro file.
     pub fn of(chain: &ChainSummary) -> Chain {
         let marks = chain.marks.hashes.iter().map(|mark| format!("{mark:08x}")).collect::<Vec<_>>().join(" ");
         let mark_every = chain.marks.every;
         Chain { hash: chain.hash, events: chain.events, mark_every, marks, checkpoints: Vec::new() }
     }
 
-    /// The marks, in files that say how many events lie between them.
+    /// Returns the marks, if the file has `mark_every`.
     pub fn marks(&self) -> Option<Marks> {
         let hashes = self.marks.split_whitespace().map(|mark| u32::from_str_radix(mark, 16).unwrap_or(0)).collect();
         (0 < self.mark_every).then_some(Marks { every: self.mark_every, hashes })
     }
 }
 
-/// A few digits for some lines, as files without `mark_every` have them.
+/// Computes the mark of some log lines, in the format of files without `mark_every`.
 pub fn mark(lines: &[String]) -> String {
     let mut chain = crate::record::trace::Chain::default();
     lines.iter().for_each(|line| chain.bytes(line.as_bytes()));
     format!("{:08x}", chain.hash().0 as u32)
 }
 
-/// The run.
+/// The input of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Played {
     /// The seed.
     pub seed: u64,
-    /// Draws that are not the seed's: `label#occurrence`, and the number drawn.
+    /// The overridden random choices. Each key is `label#occurrence`, and each value is a hexadecimal number.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("propertyNames" = { "pattern": "^.+#[0-9]+$" }, "additionalProperties" = { "type": "string", "pattern": "^0x[0-9a-fA-F]{1,16}$" }))]
     pub overrides: BTreeMap<String, String>,
-    /// A scenario of one cell, everything in it fixed.
+    /// The scenario as TOML, with a single matrix cell and all random settings resolved.
     pub scenario: String,
 }
 
-/// A repro file. [`Repro::to_toml`] and [`Repro::parse`] are its text.
+/// A repro file: the input of one failing simulator run, and a record of its failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Repro {
     /// The version of the format.
     #[schemars(extend("const" = VERSION))]
     pub repro: u32,
-    /// Which failure.
+    /// The signature that identifies the failure.
     pub signature: Signature,
-    /// Whether it still comes.
+    /// Whether the run is expected to fail or to pass with the current code.
     #[serde(default)]
     pub today: Today,
-    /// What happens, in sentences.
+    /// The timeline of the run, as `sim explain` prints it.
     #[serde(default)]
     pub story: Vec<String>,
-    /// How it showed itself.
+    /// Where and how the failure occurred.
     pub failure: Failure,
-    /// How much was left of it.
+    /// The size of the run before and after shrinking.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shrunk: Option<Shrunk>,
-    /// What it was made by.
+    /// The build that wrote this file.
     #[serde(default)]
     pub build: Build,
-    /// What it was, event by event.
+    /// The hashes of the run's events.
     #[serde(default)]
     pub chain: Chain,
-    /// How to see it again.
+    /// The input that reproduces the run.
     pub run: Played,
 }
 
 impl Repro {
-    /// The repro of a run that failed; none for a run that passed, or whose process crashed.
+    /// Builds the repro of a failed run. Returns `None` if the run passed or its process crashed.
     pub fn from_failure(scenario: &Scenario, cell: &Cell, seed: u64, report: &RunReport) -> Option<Repro> {
         Repro::of_decisions(scenario, cell, &mut Decisions::new(seed), report)
     }
 
-    /// The same for a run whose draws were not all its seed's.
+    /// Works like [`Repro::from_failure`], for a run with overridden random choices.
     pub fn of_decisions(
         scenario: &Scenario,
         cell: &Cell,
@@ -283,19 +286,19 @@ impl Repro {
         })
     }
 
-    /// The file.
+    /// Serializes the repro as TOML.
     ///
     /// # Panics
-    /// With a seed above what TOML can write.
+    /// If the seed is too large for a TOML integer.
     pub fn to_toml(&self) -> String {
         toml::to_string_pretty(self).expect("a repro can be written as TOML")
     }
 
-    /// Reads a file; the error says what is wrong with it.
+    /// Parses and validates a repro file.
     pub fn parse(text: &str) -> Result<Repro, String> {
         let repro: Repro = toml::from_str(text).map_err(|error| error.to_string())?;
         if repro.repro != VERSION {
-            return Err(format!("this version of repro files is unknown: {}", repro.repro));
+            return Err(format!("the repro file format version is unknown: {}", repro.repro));
         }
         repro.decisions()?;
         Ok(repro)
@@ -306,7 +309,7 @@ impl Repro {
         text.lines().any(|line| line.split('=').next().is_some_and(|key| key.trim() == "repro"))
     }
 
-    /// The choices of its run.
+    /// Returns the source of random choices for the run: its seed and its overrides.
     pub fn decisions(&self) -> Result<Decisions, String> {
         let mut decisions = Decisions::new(self.run.seed);
         for (point, value) in &self.run.overrides {

@@ -1,15 +1,15 @@
-//! Repro files as a JSON Schema, for editors: made of the very types that read and write them.
+//! Generates the JSON Schema of repro files, for editors, from the types that read and write those files.
 //!
-//! What stands in `run.scenario` is a scenario as a text, and beyond what a schema can look into.
+//! `run.scenario` holds a scenario as a string, so the schema cannot validate its contents.
 
 use schemars::generate::SchemaSettings;
 
 use super::repro_file::Repro;
 
-/// The schema as the file that editors are pointed to. Draft 7, which is what they understand for TOML.
+/// Returns the contents of the schema file. It uses draft 7, the version that TOML editors support.
 pub fn text() -> String {
     let mut schema = SchemaSettings::draft07().into_generator().into_root_schema_for::<Repro>();
-    schema.insert("title".to_owned(), "A kept failure of the simulator".into());
+    schema.insert("title".to_owned(), "Evenkeel simulator repro file".into());
     let mut text = serde_json::to_string_pretty(&schema).expect("a schema is JSON");
     text.push('\n');
     text

@@ -1,4 +1,4 @@
-//! The end of a run: the cluster comes to rest, and every member is asked what it holds.
+//! The final phase of a run: waits for the cluster to become idle, then reads and checks the state of every voter.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,32 +15,32 @@ use crate::cluster::connection::Connection;
 use crate::nemesis::steps;
 use crate::observe::names::Names;
 
-/// How long the last reads may take in all.
+/// The total time allowed for a member's final read, including retries.
 const LAST_READS_MAX: Duration = Duration::from_secs(30);
 
-/// A client that waits for an answer gives up so much later than it meant to, at most.
+/// The maximum time by which a client may overrun its request timeout.
 const LATE_AT_MOST: Duration = Duration::from_secs(1);
 
-/// With no load, so long at most until all watches have caught up and all leases have ended.
+/// The maximum time to wait, without load, for all watches to catch up and all leases to expire.
 const QUIET_MAX: Duration = Duration::from_secs(12);
 
-/// Rounds of last reads: the longest lease is over before the last of them.
+/// The maximum number of rounds of final reads. The longest lease expires before the last round.
 const LAST_ROUNDS: usize = 60;
 
-/// How long one of them may take.
+/// The timeout of one attempt at a final read.
 const LAST_READ_PATIENCE: Duration = Duration::from_secs(8);
 
-/// After the load has ended, answers may still come for so long.
+/// How long to wait for outstanding responses after the workload stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(10);
 
-/// An operator who is at work at the end of a run has so long to find out what came of it.
+/// How long to wait for an administrative operation that is still in progress at the end of the run.
 const LAST_OPERATION: Duration = Duration::from_secs(100);
 
-/// How long the last events may take to arrive.
+/// How long to wait for the last watch events.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(5);
 
 impl Course {
-    /// Ends the load, heals everything, reads everything once more on each member.
+    /// Stops the workload, ends all faults, reads the whole store from each voter, and runs the final checks.
     pub(super) async fn close(&mut self) -> Option<Broken> {
         let _ = self.stop.send(true);
         let now = self.run_log.now();
@@ -53,7 +53,7 @@ impl Course {
         while !self.load.iter().all(|task| task.is_finished()) && self.run_log.now() < give_up {
             self.run_log.time().sleep(LOOK_INTERVAL).await;
         }
-        // Who is asked depends on who belongs.
+        // The final reads go to the voters, so membership changes must finish first.
         let give_up = self.run_log.now() + LAST_OPERATION;
         while self.stage.is_operated() && self.run_log.now() < give_up {
             self.stage.revive();
@@ -73,7 +73,7 @@ impl Course {
         let moment = inner.moment(now);
         let timeouts = self.resolved.clients.iter().map(|group| group.knobs.timeout.to_std());
         let longest = timeouts.fold(steps::REQUEST_PATIENCE, Duration::max);
-        // Real machines have more to do than to look at the clock.
+        // On a real machine timers can fire late, so client timeouts are not checked.
         let patience_nanos = (!cluster::FROM_OUTSIDE).then_some((longest + LATE_AT_MOST).as_nanos() as u64);
         let report = inner.oracles.finish(moment, &Finish { reads, hashes, patience_nanos });
         drop(inner);
@@ -81,8 +81,8 @@ impl Course {
         report.first().map(Broken::by)
     }
 
-    /// Waits until it can be said whether watches catch up and leases end. It costs little: nobody asks for anything.
-    /// Real machines would have to be waited for.
+    /// Waits until the checkers can decide whether watches catch up and leases expire. This is cheap in simulated time,
+    /// because there is no load. Real runs skip it, because they would have to wait in real time.
     async fn quiet(&self) {
         if cluster::FROM_OUTSIDE {
             return;
@@ -100,8 +100,8 @@ impl Course {
         }
     }
 
-    /// Members' own word does not count: watches tell what each revision did, so that an operation whose answer was
-    /// lost is found, not guessed.
+    /// Whether the checkers may not rely on the members' internal state. In that case audit watches record what each
+    /// revision changed, so that the outcome of an operation whose response was lost is observed rather than guessed.
     pub(super) fn is_audited(&self) -> bool {
         cluster::FROM_OUTSIDE || self.resolved.is_black_box()
     }
@@ -111,7 +111,7 @@ impl Course {
         self.cluster.members().map(|machine| machine.look.with(|seen| seen.revision)).max().unwrap_or_default()
     }
 
-    /// Waits, within limits, until a watch has shown everything up to a revision.
+    /// Waits, with a timeout, until an audit watch has delivered all events up to revision `newest`.
     async fn last_events(&self, newest: i64) {
         let give_up = self.run_log.now() + LAST_EVENTS_MAX;
         while self.shared.audited.load(Ordering::Relaxed) <= newest && self.run_log.now() < give_up {
@@ -119,8 +119,8 @@ impl Course {
         }
     }
 
-    /// One read of everything on each member, all at the same revision (leases may still end and move it), and a hash of
-    /// the history.
+    /// Reads the whole store and the hash of its history from each voter. Retries until all reads are at the same
+    /// revision, which expiring leases may still advance.
     async fn last_reads(&self) -> Result<(Vec<FinalRead>, Vec<HashKv>), String> {
         for _ in 0..LAST_ROUNDS {
             let mut reads = Vec::new();
@@ -142,11 +142,12 @@ impl Course {
             }
             self.run_log.time().sleep(Duration::from_millis(500)).await;
         }
-        Err("with all faults healed and no load, the revision does not come to rest".into())
+        Err("the revision keeps changing after all faults and the workload have ended".into())
     }
 
     async fn last_read(&self, number: u64) -> Result<FinalRead, String> {
-        // Not part of the history: the order of these reads is no client's, and leases may end between them.
+        // These reads are not recorded in the client history: no client issues them, and leases may expire between
+        // them.
         let outcome = self.last_answer(number, |connection, names| async move {
             let everything = Request::Range(Range::of(KeyRange::all()));
             match connection.call(&everything, LAST_READ_PATIENCE, &move |header| names.signer(header)).await {
@@ -167,7 +168,7 @@ impl Course {
         outcome.await
     }
 
-    /// Asks a member, from the clients' machine, until it answers or patience is over.
+    /// Sends a request to a member from the client machine, and retries until it succeeds or the timeout expires.
     async fn last_answer<T: Send + 'static, F: Future<Output = Result<T, String>> + Send + 'static>(
         &self,
         number: u64,
@@ -186,7 +187,7 @@ impl Course {
             self.run_log.time().sleep(Duration::from_millis(200)).await;
         }
         let reason = self.cluster.machine(number).look.with(|seen| seen.fatal.clone());
-        let why = reason.map_or_else(String::new, |reason| format!("; it stopped: {reason}"));
-        Err(format!("with all faults healed, n{number} does not answer a read: {last}{why}"))
+        let why = reason.map_or_else(String::new, |reason| format!("; it exited: {reason}"));
+        Err(format!("n{number} does not respond to a read after all faults have ended: {last}{why}"))
     }
 }
