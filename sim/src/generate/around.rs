@@ -1,8 +1,8 @@
-//! `[swarm]` in a file: faults that each seed draws around the script.
+//! Implements the `[swarm]` section, which adds random faults to a written scenario for each seed.
 //!
-//! They are made by the generator's own tables, and added to the scenario before it is resolved. So they are ordinary steps,
-//! and whatever is worked out from a script, such as how long it takes, knows them. They depend on the seed, and on the cell
-//! only where cells have other members or clocks.
+//! The generator creates the faults and adds them before the scenario is resolved. They are therefore ordinary steps,
+//! and anything derived from the steps, such as the length of the run, accounts for them. They depend on the seed, and
+//! on the matrix cell only if cells differ in their cluster size or timing.
 
 use evenkeel_scenario::{Action, Cell, Decisions, FaultFamily, Resolved, RunLength, Scenario, Setting, Swarm};
 
@@ -13,26 +13,26 @@ use super::profile::Family;
 use super::scenario::parse;
 use super::{faults, operations};
 
-/// Begins the names of steps that nobody wrote.
+/// The prefix of the IDs of generated steps.
 const PREFIX: &str = "swarm_";
-/// A family takes part in half of the seeds.
+/// The probability that a family is enabled for a seed.
 const TAKES_PART: f64 = 0.5;
-/// The strength at which faults are as strong as those of generated runs.
+/// The `strength` at which faults are as intense as in generated scenarios.
 const USUAL_STRENGTH: f64 = 0.5;
-/// Of the usual rate, so much is left in a seed with a calm workload.
+/// The fraction of the request rate that remains in a seed with a light workload.
 const CALM_RATE: f64 = 0.2;
-/// Election timeouts until the cluster stands.
+/// The number of election timeouts allowed for bootstrap before faults start.
 const FOUNDING_ELECTIONS: f64 = 3.0;
-/// Faults are made for election timeouts from here on.
+/// The minimum election timeout by which faults are scaled.
 const ELECTION_MIN_MS: f64 = 20.0;
-/// The share of a run without `quiesce` in which faults may begin.
+/// The fraction of a run without `quiesce` during which faults may start.
 const FAULTY_PART: f64 = 0.6;
-/// So long may they begin where nobody knows beforehand when calm comes.
+/// How long faults may keep starting if the time of `quiesce` or of the end of the run is not known in advance.
 const FAULTY_MS: f64 = 8_000.0;
-/// How much may be written is the file's business.
+/// This setting is never varied, because a suitable value depends on how much the scenario writes.
 const NOT_VARIED: &str = "snapshot_rate";
 
-/// As [`Scenario::resolve`], with what `[swarm]` adds.
+/// Works like [`Scenario::resolve`], and adds the faults and settings that `[swarm]` requests.
 pub fn resolve(scenario: &Scenario, cell: &Cell, decisions: &mut Decisions) -> Resolved {
     if scenario.swarm.is_none() {
         return scenario.resolve(cell, decisions);
@@ -107,7 +107,7 @@ fn frame(script: &Resolved, swarm: &Swarm, choices: &mut Choices) -> Frame {
     Frame { nodes: cluster.nodes, election_ms, from_ms, until_ms, calm: false, families, strength }
 }
 
-/// Who belongs to the cluster, and which release runs, is the script's business.
+/// Maps a `[swarm]` fault family to the generator's families. Membership and release changes are left to the scenario.
 fn made_of(family: FaultFamily) -> &'static [Family] {
     match family {
         FaultFamily::Network => &[Family::Cuts, Family::Mess],

@@ -1,20 +1,21 @@
-//! Draws with the distributions of exploration, each under its own label.
+//! The random distributions of the scenario generator. Each random choice has its own label.
 
 use evenkeel_scenario::Decisions;
 
-/// The choices of one generated scenario. Labels begin with `explore/`, so that they meet none of the run's own.
+/// The random choices of one generated scenario. They use a seed that is derived under an `explore/` label, so they are
+/// independent of the choices made during the run.
 #[derive(Debug)]
 pub struct Choices(Decisions);
 
 impl Choices {
-    /// The choices of a seed. Different `stream`s of one seed are independent.
+    /// Creates the choices for a seed. Different `stream`s of one seed are independent.
     pub fn new(seed: u64, stream: &str) -> Choices {
         let mut decisions = Decisions::new(seed);
         let derived = decisions.draw(&format!("explore/{stream}"));
         Choices(Decisions::new(derived))
     }
 
-    /// A whole number between both ends, ends included.
+    /// Returns a uniformly distributed integer in `low..=high`.
     pub fn range(&mut self, label: &str, low: u64, high: u64) -> u64 {
         self.0.range(label, low, high)
     }
@@ -29,7 +30,7 @@ impl Choices {
         *self.0.pick(label, items)
     }
 
-    /// One of `items`, each as likely as its weight says.
+    /// One of `items`, with a probability proportional to its weight.
     pub fn weighted<T: Copy>(&mut self, label: &str, items: &[(T, f64)]) -> T {
         let total: f64 = items.iter().map(|(_, weight)| weight).sum();
         let mut left = self.unit(label) * total;
@@ -47,30 +48,30 @@ impl Choices {
         evenkeel_scenario::decision::unit(self.0.draw(label))
     }
 
-    /// A number between both ends, whose logarithm is evenly spread: small ones are as likely as large ones.
+    /// Returns a log-uniformly distributed number between `low` and `high`: every order of magnitude is equally likely.
     pub fn log(&mut self, label: &str, low: f64, high: f64) -> f64 {
         assert!(0.0 < low && low <= high, "{label}: a logarithmic range from {low} to {high}");
         low * (high / low).powf(self.unit(label))
     }
 
-    /// As [`Choices::log`], in whole numbers.
+    /// Works like [`Choices::log`], for integers.
     pub fn log_whole(&mut self, label: &str, low: u64, high: u64) -> u64 {
         (self.log(label, low as f64, high as f64 + 0.999) as u64).clamp(low, high)
     }
 }
 
-/// Milliseconds as TOML.
+/// Formats a duration in milliseconds as TOML.
 pub fn ms(millis: f64) -> String {
     format!("\"{}ms\"", millis.round().max(1.0))
 }
 
-/// A range of milliseconds as TOML.
+/// Formats a range of milliseconds as TOML.
 pub fn ms_range(low: f64, high: f64) -> String {
     let (low, high) = (low.round().max(1.0), high.round().max(1.0));
     if low < high { format!("\"{low}ms..{high}ms\"") } else { ms(low) }
 }
 
-/// A share as TOML, with three digits at most.
+/// Formats a fraction as TOML, with at most three decimals.
 pub fn share(value: f64) -> String {
     format!("{:?}", (value * 1000.0).round() / 1000.0)
 }

@@ -1,8 +1,9 @@
-//! A corpus: scenarios that came where none had been before, and how new ones are made of them.
+//! The corpus of a guided search: the scenarios that reached new coverage, and the mutations that derive new scenarios
+//! from them.
 //!
-//! Half of the effort always goes to fresh seeds, so that a search does not sink into the neighbourhood of what it
-//! already knows. What a mutation makes is a scenario like any other; one that lint would refuse is thrown away, and
-//! limits of recoverability are kept: steps that change the membership are never copied.
+//! Half of all runs use newly generated scenarios, so that the search does not get stuck near what it already knows. A
+//! mutation produces an ordinary scenario, which is discarded if it is invalid. Mutations keep a run recoverable: they
+//! never copy steps that change the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +15,13 @@ use super::draft::{Draft, Table};
 use super::load;
 use super::scenario::{IDLE, millis, reconcile, timed_verbs, until_ms};
 
-/// Entries at most; the oldest go.
+/// The maximum number of entries. The oldest entry is evicted first.
 const ENTRIES_MAX: usize = 2_000;
-/// The rarest of so many drawn entries is taken.
+/// The tournament size: a parent is the entry with the rarest coverage among this many random entries.
 const TOURNAMENT: usize = 4;
-/// Mutations of one scenario, at most.
+/// The maximum number of mutations applied to one scenario.
 const MUTATIONS_MAX: u64 = 4;
-/// A copied step is one of these.
+/// The verbs of the steps that a mutation may copy.
 const COPIED: &[&str] = &[
     "cut",
     "slow",
@@ -42,24 +43,24 @@ const COPIED: &[&str] = &[
     "reset_clients",
 ];
 
-/// What a search has seen so far.
+/// The coverage that a search has reached, and the scenarios that reached it first.
 #[derive(Clone, Debug, Default)]
 pub struct Corpus {
-    /// In how many runs each place was hit.
+    /// The number of runs that reached each coverage point.
     hits: BTreeMap<u32, u32>,
     entries: Vec<Entry>,
 }
 
-/// A scenario that came where none had been.
+/// A scenario that reached new coverage.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     draft: Draft,
-    /// The places it was the first to hit.
+    /// The coverage points that it reached first.
     own: Vec<u32>,
 }
 
 impl Corpus {
-    /// Takes in where a run came. It is kept when it was the first at some place.
+    /// Records the coverage of a run. Keeps its scenario, and returns true, if it reached a new coverage point.
     pub fn add(&mut self, draft: &Draft, places: &[u32]) -> bool {
         let mut own = Vec::new();
         for place in places {
@@ -83,7 +84,7 @@ impl Corpus {
         true
     }
 
-    /// Takes in what another search has seen: of its scenarios those that came where none here had been.
+    /// Merges the corpus of another search. Keeps only the scenarios that reached a point that is new to this corpus.
     pub fn merge(&mut self, hits: &BTreeMap<u32, u32>, entries: impl IntoIterator<Item = Entry>) {
         let known: BTreeSet<u32> = self.hits.keys().copied().collect();
         for (place, count) in hits {
@@ -95,7 +96,7 @@ impl Corpus {
         }
     }
 
-    /// In how many runs each place was hit.
+    /// The number of runs that reached each coverage point.
     pub fn hits(&self) -> &BTreeMap<u32, u32> {
         &self.hits
     }
@@ -105,12 +106,13 @@ impl Corpus {
         &self.entries
     }
 
-    /// How many places were hit so far.
+    /// The number of distinct coverage points reached so far.
     pub fn places(&self) -> usize {
         self.hits.len()
     }
 
-    /// A child of what is here, or none while there is nothing: `fresh` gives it parts that no parent has.
+    /// Mutates a corpus entry into a new scenario. `fresh` supplies the parts that do not come from a parent. Returns
+    /// `None` if the corpus is empty or the result is invalid.
     pub fn child(&self, number: u64, fresh: &Draft) -> Option<Draft> {
         let choices = &mut Choices::new(number, "corpus");
         let parent = &self.pick("parent", choices)?.draft;
@@ -123,7 +125,7 @@ impl Corpus {
             mutate(&mut child, other, fresh, &format!("{round}"), choices);
         }
         child.name = format!("{}-child", fresh.name);
-        // What is planted is the search's business, wherever a parent comes from.
+        // Use the mutants of this search, even if a parent comes from a search with other mutants.
         match fresh.cluster.get("mutants") {
             Some(plants) => child.cluster.set("mutants", plants),
             None => child.cluster.remove("mutants"),
@@ -160,19 +162,19 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
         .collect();
     let chosen = (!timed.is_empty()).then(|| choices.pick(&label("step"), &timed));
     match (choices.range(&label("kind"), 0, 7), chosen) {
-        // Earlier or later.
+        // Move a step earlier or later.
         (0, Some(place)) => {
             let shift = choices.log(&label("shift"), 1.0, 2_000.0);
             let shift = if choices.chance(&label("back"), 0.5) { -shift } else { shift };
             let moved = at(&draft.steps[place]).unwrap_or(0.0) + shift;
             draft.steps[place].set("at", ms(moved.clamp(1.0, calm - 1.0)));
         }
-        // Somebody else.
+        // Change the target of a step.
         (1, Some(place)) if draft.steps[place].get("node").is_some() && draft.steps[place].get("change").is_none() => {
             let node = choices.pick(&label("node"), &["leader", "random(1)", "minority", "all"]);
             draft.steps[place].set("node", format!("\"{node}\""));
         }
-        // Once more.
+        // Duplicate a step.
         (2, Some(place)) if COPIED.contains(&draft.steps[place].get_text("do").unwrap_or_default()) => {
             let mut twin = draft.steps[place].clone();
             twin.remove("id");
@@ -180,9 +182,9 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
             twin.set("at", ms(moved.clamp(1.0, calm - 1.0)));
             draft.steps.insert(place, twin);
         }
-        // Not at all.
+        // Remove a step.
         (3, Some(place)) if draft.steps[place].get("id").is_none() => _ = draft.steps.remove(place),
-        // As this one up to some moment, as another one after it.
+        // Crossover: keep this scenario's steps up to a random time, and use the other scenario's steps after it.
         (4, _) => {
             let cut = choices.unit(&label("cut")) * calm.min(12_000.0);
             let copied = |step: &&Table| {
@@ -195,7 +197,7 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
             });
             draft.steps.extend(other.steps.iter().filter(copied).cloned());
         }
-        // Another setting.
+        // Change a cluster setting.
         (5, _) => {
             let knobs =
                 ["snapshot_count", "snapshot_catchup", "segment_bytes", "snapshot_piece", "pre_vote", "tick_advance"];
@@ -205,9 +207,9 @@ fn mutate(draft: &mut Draft, other: &Draft, fresh: &Draft, label: &str, choices:
                 None => draft.cluster.remove(key),
             }
         }
-        // Another load.
+        // Use the other scenario's workload.
         (6, _) => draft.clients.clone_from(&other.clients),
-        // Other draws.
+        // Change the seed.
         _ => draft.seed = fresh.seed,
     }
 }

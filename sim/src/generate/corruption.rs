@@ -1,5 +1,5 @@
-//! The family that corrupts the newest write of one member's WAL. A run has at most one such step and loses no other disk,
-//! because a cluster only promises to survive the fault of one disk.
+//! The fault family that corrupts the newest write in one member's WAL. A run has at most one such step and loses no
+//! other disk, because a cluster is only guaranteed to survive the failure of one disk.
 
 use super::choice::{Choices, ms};
 use super::draft::Table;
@@ -8,8 +8,9 @@ use super::knobs::Frame;
 /// The scenario key of the fault.
 pub(super) const KEY: &str = "corrupt_tail";
 
-/// The corruption, and often the situation in which it is dangerous: a bare majority has the newest entries, and its other
-/// members are down while the corrupt member and those that lag could elect a leader.
+/// Returns the corruption step, often with the situation that makes it dangerous: only a bare quorum has the newest
+/// entries, and the other members of that quorum are down while the corrupt member and the lagging ones could elect a
+/// leader.
 pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let at = frame.moment("Corruption/at", choices);
     let first = choices.range("Corruption/node", 1, frame.nodes);
@@ -31,7 +32,8 @@ pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     steps
 }
 
-/// Makes every corruption harmless that would be the fault of a second disk. The step stays, because an expectation may count it.
+/// Turns every corruption step that would affect a second disk into a harmless step. The step is not removed, because
+/// an expectation may count it.
 pub(super) fn limit_to_one_disk(steps: &mut [Table]) {
     let is_replaced = steps.iter().any(|step| step.get_text("change") == Some("replace"));
     for step in steps.iter_mut().filter(|step| step.get(KEY).is_some()).skip(usize::from(!is_replaced)) {

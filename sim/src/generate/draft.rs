@@ -1,7 +1,7 @@
-//! A scenario as tables of keys with their TOML, before it is text.
+//! A scenario under construction, represented as tables of keys and TOML values.
 //!
-//! The generator fills one, mutators change one, and its text is an ordinary scenario. Values are TOML already, so that
-//! a draft needs no model of the language: `Scenario::parse` is the judge of what it says.
+//! The generator fills a draft, mutations modify it, and its text is an ordinary scenario file. The values are already
+//! TOML, so a draft needs no model of the scenario language. `Scenario::parse` validates the result.
 
 use std::fmt::{Display, Write};
 
@@ -18,20 +18,20 @@ impl Table {
         Table::default()
     }
 
-    /// With one more key, or another value for one it has; `value` is TOML.
+    /// Adds or replaces a key. `value` must be TOML.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl Display) -> Table {
         self.set(key, value);
         self
     }
 
-    /// With one more key whose value is a text.
+    /// Adds or replaces a key with a string value.
     #[must_use]
     pub fn text(self, key: &str, value: impl AsRef<str>) -> Table {
         self.with(key, quote(value.as_ref()))
     }
 
-    /// Gives a key a value; `value` is TOML.
+    /// Sets a key. `value` must be TOML.
     pub fn set(&mut self, key: &str, value: impl Display) {
         let value = value.to_string();
         match self.0.iter_mut().find(|(known, _)| known == key) {
@@ -40,7 +40,7 @@ impl Table {
         }
     }
 
-    /// Takes a key away.
+    /// Removes a key.
     pub fn remove(&mut self, key: &str) {
         self.0.retain(|(known, _)| known != key);
     }
@@ -50,7 +50,7 @@ impl Table {
         self.0.iter().find(|(known, _)| known == key).map(|(_, value)| value.as_str())
     }
 
-    /// The value of a key that is a text.
+    /// The value of a key that holds a string, without its quotes.
     pub fn get_text(&self, key: &str) -> Option<&str> {
         self.get(key)?.strip_prefix('"')?.strip_suffix('"')
     }
@@ -61,14 +61,14 @@ impl Table {
     }
 }
 
-/// A scenario of one run.
+/// A scenario with a single run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Draft {
-    /// Its name.
+    /// The name of the scenario.
     pub name: String,
-    /// A sentence.
+    /// A one-sentence description.
     pub about: String,
-    /// The seed it is run with.
+    /// The seed of the run.
     pub seed: u64,
     /// `[run]`
     pub run: Table,
@@ -83,10 +83,10 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// The scenario file.
+    /// Returns the text of the scenario file.
     pub fn text(&self) -> String {
         let mut out = String::new();
-        let mut line = |text: &str| writeln!(out, "{text}").expect("a string takes everything");
+        let mut line = |text: &str| writeln!(out, "{text}").expect("writing to a string cannot fail");
         line("scn = 1");
         line(&format!("name = {}", quote(&self.name)));
         line(&format!("about = {}", quote(&self.about)));

@@ -1,10 +1,10 @@
-//! Steps of the fault families.
+//! Generates the steps of the fault families.
 //!
-//! Each family draws its own strength (the share of the time that it is on) and its own style (how long each of its
-//! faults lasts), both evenly over orders of magnitude, and so ranges from few long faults to many short ones. Every
-//! fault has an end, and `quiesce` ends the rest: what a run demands at its end is always possible.
+//! Each family samples its strength (the fraction of time for which it is active) and the typical duration of its
+//! faults. Both are log-uniform, so a family ranges from a few long faults to many short ones. `quiesce` ends every
+//! fault that is still active, so the cluster can always meet the expectations at the end of the run.
 //!
-//! Each fault is drawn by itself. Gathering them around a moment and a member does not pay: it finds fewer planted bugs.
+//! Faults are sampled independently. Clustering them around one time and one member detects fewer mutants.
 
 use super::choice::{Choices, ms, ms_range, share};
 use super::corruption;
@@ -12,20 +12,20 @@ use super::draft::Table;
 use super::knobs::Frame;
 use super::profile::Family;
 
-/// Strength and usual length in milliseconds, when they are not drawn.
+/// The strength, and the typical duration in milliseconds, for profiles that do not sample them.
 const PLAIN: (f64, f64) = (0.15, 500.0);
-/// The most faults of one family in a run.
+/// The maximum number of faults of one family in a run.
 const FAULTS_MAX: u64 = 8;
-/// Attrition lasts so many times as long as one crash does.
+/// The duration of an `attrition` step, as a multiple of the duration of one crash.
 const ATTRITION_LASTS: f64 = 3.0;
-/// The share of clock faults in which the clock almost stands still.
+/// The fraction of clock faults in which the clock almost stops.
 const CRAWLS: f64 = 0.25;
-/// Election timeouts that such a clock crawls at least.
+/// The minimum duration of such a fault, in election timeouts.
 const CRAWL_ELECTIONS_MIN: f64 = 4.0;
-/// The most changes of which part of the code is the slowest.
+/// The maximum number of times that a different part of the code becomes the slowest.
 const PRIORITIES_MAX: u64 = 4;
 
-/// The steps of all families of faults that take part.
+/// Returns the steps of all enabled fault families.
 pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Table> {
     let mut steps = Vec::new();
     for family in &frame.families {
@@ -80,14 +80,14 @@ pub(super) fn steps(frame: &Frame, swarm: bool, choices: &mut Choices) -> Vec<Ta
     steps
 }
 
-/// One fault: its label, when it begins, how long it lasts.
+/// The parameters of one fault: its label, its start time and its duration.
 struct Fault {
     label: String,
     at: f64,
     lasts: f64,
-    /// A member, for faults of several steps.
+    /// The target member, for faults that consist of several steps.
     own: u64,
-    /// A clock almost stands still.
+    /// Whether this is a clock fault in which the clock almost stops.
     crawls: bool,
 }
 
@@ -101,7 +101,7 @@ impl Fault {
     }
 }
 
-/// One member or a few.
+/// Returns a random selector for one member or a few.
 fn members(frame: &Frame, label: &str, choices: &mut Choices) -> String {
     let own = format!("n{}", choices.range(&format!("{label}/number"), 1, frame.nodes));
     let minority = if frame.nodes > 2 { 1.0 } else { 0.0 };
@@ -123,14 +123,14 @@ fn link(frame: &Frame, label: &str, choices: &mut Choices) -> String {
         (format!("random(1) -> random({two})"), 2.0),
         ("random(1) -> others".to_owned(), 1.0),
         ("minority -/- others".to_owned(), if frame.nodes > 2 { 1.5 } else { 0.0 }),
-        // With who has joined, neither side need be a majority, and a learner may be all that a leader has left.
+        // After members have joined, neither side may have a quorum, and a leader may be left with only a learner.
         (format!("random({half}) -/- others"), if frame.nodes > 2 { 1.5 } else { 0.0 }),
     ];
     let weights: Vec<(usize, f64)> = links.iter().map(|(_, weight)| *weight).enumerate().collect();
     links[choices.weighted(label, &weights)].0.clone()
 }
 
-/// All messages, or only some kinds.
+/// With probability `share`, restricts a step to some kinds of message.
 fn kinds(mut step: Table, label: &str, share: f64, choices: &mut Choices) -> Table {
     const KINDS: [&str; 8] = [
         "raft.vote",
@@ -200,7 +200,7 @@ fn restart(frame: &Frame, fault: &Fault, kind: &str, all: f64, choices: &mut Cho
     step
 }
 
-/// Down once, or down and up again and again.
+/// Returns a single restart, or repeated restarts.
 fn crash(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     if choices.chance(&fault.at("attrition"), 0.15) {
         let step = fault.step("attrition").text("node", members(frame, &fault.at("node"), choices));
@@ -239,7 +239,7 @@ fn bad_disk(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     if error == "eio" { step.with("share", share) } else { step }
 }
 
-/// Rot shows at a start, so one follows.
+/// Corrupt reads are detected at startup, so the caller adds a restart.
 fn rot(_: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let share = share(choices.log(&fault.at("share"), 0.1, 1.0));
     fault.step("disk").text("node", format!("n{}", fault.own)).with("rot", share).with("for", ms(fault.lasts))
@@ -267,8 +267,8 @@ fn clock(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     step.with("drift", format!("{drift:.4}")).with("for", ms(fault.lasts))
 }
 
-/// A machine whose clock crawls gets hardly any time, and so often no word out either. It cannot know that others have
-/// gone on without it.
+/// Sometimes also isolates a member whose clock almost stops. A machine that is starved of CPU time often cannot send
+/// messages either, and does not learn that the cluster has moved on without it.
 fn starved(frame: &Frame, clock: &Table, fault: &Fault, choices: &mut Choices) -> Option<Table> {
     let node = clock.get_text("node").filter(|node| !node.starts_with("random") && *node != "minority")?;
     if !fault.crawls || frame.nodes == 1 || !choices.chance(&fault.at("starved"), 0.5) {
@@ -278,13 +278,13 @@ fn starved(frame: &Frame, clock: &Table, fault: &Fault, choices: &mut Choices) -
     Some(step.with("for", ms(crawl_ms(frame, fault) * choices.log(&fault.at("starved/for"), 0.5, 1.0))))
 }
 
-/// Long enough for others to notice.
+/// The duration of an almost stopped clock, which must be long enough for the other members to notice.
 fn crawl_ms(frame: &Frame, fault: &Fault) -> f64 {
     fault.lasts.max(CRAWL_ELECTIONS_MIN * frame.election_ms)
 }
 
-/// One part of the code after another is the slowest of all, everywhere (Burckhardt et al., "A randomized scheduler with
-/// probabilistic guarantees of finding bugs", 2010: few changes of priority find most bugs of order).
+/// Makes one part of the code after another the slowest, on all members. A few priority changes find most ordering bugs
+/// (Burckhardt et al., "A randomized scheduler with probabilistic guarantees of finding bugs", 2010).
 fn priorities(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let changes = choices.range("priorities/changes", 1, PRIORITIES_MAX);
     let mut moments: Vec<f64> = (0..changes).map(|n| frame.moment(&format!("priorities/{n}/at"), choices)).collect();
@@ -299,8 +299,9 @@ fn priorities(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     moments.into_iter().enumerate().zip(ends).map(slowest).collect()
 }
 
-/// Watch streams are written slowly, everywhere and from beginning to end. It stands in for a transport that is full,
-/// which so little load seldom makes it: without it a watch from the past has caught up before its client asks again.
+/// Slows down watch delivery on all members for the whole fault phase. This imitates transport backpressure, which the
+/// light workload rarely causes. Without it, a watch on a past revision catches up before its client sends the next
+/// request.
 fn slow_streams(frame: &Frame, choices: &mut Choices) -> Table {
     let by = choices.log("slow-streams/by", 2.0, 40.0);
     let step = Table::new().with("at", ms(frame.from_ms)).text("do", "stall").text("point", "watch.before_delivery");
@@ -309,8 +310,8 @@ fn slow_streams(frame: &Frame, choices: &mut Choices) -> Table {
     step.with("share", often).with("for", ms(frame.until_ms - frame.from_ms))
 }
 
-/// Everybody, or some, are slow at one point or in one part of the code; often enough it is the same task of a member
-/// every time.
+/// Delays some or all members at one failpoint, or at all failpoints in one part of the code. Often this affects the
+/// same task of a member every time.
 fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let mut point = point(&fault.at("point"), choices).to_owned();
     if choices.chance(&fault.at("part"), 0.3) {
@@ -323,7 +324,7 @@ fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     step.with("share", share(choices.log(&fault.at("share"), 0.05, 1.0))).with("for", ms(fault.lasts))
 }
 
-/// A point; all parts of the code are equally likely, however many points they have.
+/// Picks a failpoint. Every part of the code is equally likely, regardless of how many failpoints it has.
 fn point(label: &str, choices: &mut Choices) -> &'static str {
     let chosen = part(label, choices);
     let inside: Vec<&str> =
@@ -331,7 +332,7 @@ fn point(label: &str, choices: &mut Choices) -> &'static str {
     choices.pick(label, &inside)
 }
 
-/// A part of the code that has points.
+/// Picks a part of the code that has failpoints.
 fn part(label: &str, choices: &mut Choices) -> String {
     let mut parts: Vec<&str> = evenkeel::env::points::POINTS.iter().map(|(name, _)| part_of(name)).collect();
     parts.dedup();
@@ -342,21 +343,21 @@ fn part_of(point: &str) -> &str {
     point.split('.').next().unwrap_or(point)
 }
 
-/// A fault in the moment in which a member stands at a named point.
+/// Returns a fault that is injected when a member reaches a failpoint.
 fn at_point(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let point = point(&fault.at("point"), choices);
     let nth = choices.log_whole(&fault.at("nth"), 1, 150);
     struck(frame, fault, point, nth, choices)
 }
 
-/// Points between two steps of a change of who belongs.
+/// The failpoints between the stages of a membership change.
 const BETWEEN_CHANGES: [&str; 4] =
     ["membership.appended", "membership.joint.appended", "apply.before_config", "apply.configured"];
-/// How often a run comes to one of them, about.
+/// The approximate number of times that a run reaches each of them.
 const CHANGES: u64 = 8;
 
-/// A change of who belongs takes several steps, and is over within milliseconds in a run of seconds. What interrupts it
-/// comes when it is under way, or soon after.
+/// Returns a fault that is injected during a membership change or shortly after it. A change has several stages but
+/// lasts only milliseconds, so a fault at a random time would rarely interrupt it.
 pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> Table {
     let label = format!("amid/{number}");
     let lasts = choices.log(&format!("{label}/lasts"), 30.0, 3_000.0);
@@ -370,7 +371,7 @@ pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> 
     step.with("delay", ms(choices.log(&fault.at("delay"), 1.0, 300.0)))
 }
 
-/// Something happens to the member that comes to this point for so many times.
+/// Returns a fault that is injected when `point` is reached for the `nth` time.
 fn struck(frame: &Frame, fault: &Fault, point: &str, nth: u64, choices: &mut Choices) -> Table {
     let on = choices.weighted(&fault.at("on"), &[("", 3.0), (" on leader", 2.0), (" on followers", 1.0)]);
     let on = if frame.nodes == 1 { "" } else { on };

@@ -1,8 +1,8 @@
-//! A guided search: every second run is made of earlier ones.
+//! Coverage-guided search, in which every second run is a mutation of earlier runs.
 //!
-//! What a run is made of depends on numbers and never on which run ended first: run `n` knows what exactly the runs
-//! before `n - WINDOW` saw, even when more of them have ended by then. So the same seeds give the same runs however many are
-//! under way at once, and a search can be repeated.
+//! A run depends only on sequence numbers, never on the order in which runs finish. Run `n` uses the coverage of
+//! exactly the runs up to `n - WINDOW`, even if later ones have already finished. The same seeds therefore produce the
+//! same runs at any degree of parallelism, and a search can be repeated.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use evenkeel_scenario::cluster::Planted;
 
 use super::{Corpus, Draft, Profile, draft};
 
-/// So many runs may be under way at once; each knows what the runs up to so many before it saw.
+/// The maximum number of runs in flight. A run uses only the coverage of runs that are at least this far before it.
 pub const WINDOW: u64 = 32;
 
 /// A run of a guided search.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guided {
-    /// Which of the search, from 0.
+    /// The sequence number of the run, starting at 0.
     pub number: u64,
-    /// What is run.
+    /// The scenario to run.
     pub draft: Draft,
-    /// It was made of earlier ones: no seed alone makes it again.
+    /// Whether the scenario is a mutation of earlier ones, in which case its seed alone does not reproduce it.
     pub is_child: bool,
 }
 
-/// A guided search under way.
+/// The state of a guided search.
 #[derive(Debug)]
 pub struct Guide<'a> {
     profile: &'a Profile,
@@ -32,21 +32,22 @@ pub struct Guide<'a> {
     corpus: Corpus,
     /// The number of the next run.
     next: u64,
-    /// Runs that ended and are not in the corpus yet, with the places they came to.
+    /// The finished runs that are not in the corpus yet, with their coverage points.
     ended: BTreeMap<u64, (Draft, Vec<u32>)>,
     /// The first run that is not in the corpus.
     taken: u64,
 }
 
 impl<'a> Guide<'a> {
-    /// A search that begins with what is known already.
+    /// Starts a search from an existing corpus.
     pub fn new(profile: &'a Profile, planted: &'a Planted, corpus: Corpus) -> Guide<'a> {
         Guide { profile, planted, corpus, next: 0, ended: BTreeMap::new(), taken: 0 }
     }
 
-    /// The next run, with a seed that no run had before; none as long as an earlier one must end first.
+    /// Returns the next run, or `None` if an earlier run must finish first. `seed` must not have been used before.
     ///
-    /// Every second one is fresh: by its number here, since the seeds of a shard may all be even.
+    /// Every second run is newly generated. The sequence number decides which, because the seeds of a shard may all be
+    /// even.
     pub fn next(&mut self, seed: u64) -> Option<Guided> {
         while self.taken + WINDOW <= self.next {
             self.take()?;
@@ -59,23 +60,23 @@ impl<'a> Guide<'a> {
         Some(Guided { number, draft: child.unwrap_or(fresh), is_child })
     }
 
-    /// A run has ended, having come to these places.
+    /// Records that a run has finished, with the coverage points that it reached.
     pub fn ended(&mut self, run: Guided, places: &[u32]) {
         self.ended.insert(run.number, (run.draft, places.to_owned()));
     }
 
-    /// What the next run may know.
+    /// Returns the corpus that the next run may use.
     pub fn corpus(&self) -> &Corpus {
         &self.corpus
     }
 
-    /// Everything that was seen. Nothing is run after it.
+    /// Adds the remaining finished runs to the corpus and returns it. No run may be started afterwards.
     pub fn finish(&mut self) -> &Corpus {
         while self.take().is_some() {}
         &self.corpus
     }
 
-    /// Takes the next run into the corpus, if it has ended.
+    /// Adds the next run to the corpus, if it has finished.
     fn take(&mut self) -> Option<()> {
         let (draft, places) = self.ended.remove(&self.taken)?;
         self.corpus.add(&draft, &places);
@@ -88,13 +89,13 @@ impl<'a> Guide<'a> {
 mod tests {
     use super::*;
 
-    /// The places of a run, the same for equal runs.
+    /// Fake coverage points, which are equal for equal runs.
     fn places(run: &Guided) -> Vec<u32> {
         let text = run.draft.text();
         vec![run.draft.steps.len() as u32, 1_000 + text.len() as u32 / 50]
     }
 
-    /// A search with so many runs at once, of which the one ends that `choose` says.
+    /// Runs a search with `parallel` runs in flight. `choose` selects the run that finishes next.
     fn search(seeds: impl Iterator<Item = u64>, parallel: usize, choose: fn(usize) -> usize) -> Vec<Guided> {
         let planted = Planted::default();
         let mut guide = Guide::new(Profile::find("default").unwrap(), &planted, Corpus::default());

@@ -1,4 +1,5 @@
-//! `[cluster]`: sizes and settings, most of them far below what anybody would run, so that rare paths become common.
+//! Generates the `[cluster]` section. Most sizes and thresholds are far below production values, so that rare code
+//! paths run often.
 
 use evenkeel::config::limits::Limit;
 
@@ -6,40 +7,40 @@ use super::choice::{Choices, ms_range, share};
 use super::draft::Table;
 use super::profile::{Family, Profile};
 
-/// What the other parts of a scenario need to know of the cluster.
+/// The parameters that all parts of a generated scenario share.
 #[derive(Clone, Debug)]
 pub(super) struct Frame {
-    /// Members at the start.
+    /// The initial number of members.
     pub nodes: u64,
     /// The election timeout.
     pub election_ms: f64,
     /// When faults may begin.
     pub from_ms: f64,
-    /// When the last fault begins; the calm phase follows.
+    /// The latest time at which a fault may begin. The fault-free phase follows.
     pub until_ms: f64,
-    /// The workload is gentle.
+    /// Whether the workload is light.
     pub calm: bool,
-    /// The families of this seed.
+    /// The families that are enabled for this seed.
     pub families: Vec<Family>,
-    /// How much of the time faults are on, for as much as is usual.
+    /// A multiplier for the fraction of time during which faults are active. The normal value is 1.
     pub strength: f64,
 }
 
 impl Frame {
-    /// Draws size, length and families.
+    /// Samples the cluster size, the timing and the families.
     pub fn draw(profile: &Profile, choices: &mut Choices) -> Frame {
         let nodes = choices.weighted("nodes", profile.nodes);
         let election_ms = choices.log("election", 150.0, 1_500.0);
         let calm = choices.chance("calm", profile.calm);
         let until_ms = choices.log("length", 4_000.0, 12_000.0);
-        // Either from the first moment, while the cluster is being founded, or when it stands.
+        // Faults start either at once, during bootstrap, or after the cluster has formed.
         let from_ms = if choices.chance("early", 0.25) { 50.0 } else { 3.0 * election_ms };
         let fitting: Vec<Family> = Family::ALL.iter().map(|(family, _)| *family).filter(|f| f.fits(nodes)).collect();
         let chosen = |family: &Family, choices: &mut Choices| {
             choices.chance(&format!("family/{family:?}"), profile.probability(*family))
         };
         let mut families: Vec<Family> = fitting.iter().copied().filter(|family| chosen(family, choices)).collect();
-        // Whoever joins would have to know which release the cluster is at by then.
+        // A joining member would need to know which release the cluster runs at that time.
         if families.contains(&Family::Releases) {
             families.retain(|family| *family != Family::Membership);
         }
@@ -51,19 +52,19 @@ impl Frame {
         Frame { nodes, election_ms, from_ms, until_ms, calm, families, strength: 1.0 }
     }
 
-    /// Whether a family takes part.
+    /// Whether a family is enabled.
     pub fn has(&self, family: Family) -> bool {
         self.families.contains(&family)
     }
 
-    /// A moment while faults may begin, in milliseconds.
+    /// Returns a random start time for a fault, in milliseconds.
     pub fn moment(&self, label: &str, choices: &mut Choices) -> f64 {
         // A step at the very millisecond of `quiesce` would not fire.
         (self.from_ms + choices.unit(label) * (self.until_ms - self.from_ms)).min(self.until_ms - 1.0)
     }
 }
 
-/// Settings that are the same in every seed when they are not drawn: small, as in a scenario written by hand.
+/// The settings of profiles that do not sample them. The values are small, as in a written scenario.
 const PLAIN: [(&str, &str); 4] = [
     ("snapshot_count", "100"),
     ("snapshot_catchup", "20"),
@@ -71,20 +72,22 @@ const PLAIN: [(&str, &str); 4] = [
     ("lease_checkpoint", "\"500ms\""),
 ];
 
-/// Limits that are times, and longer than most runs unless they are drawn: what waits for them would never happen.
+/// The intervals whose defaults exceed the length of most runs, each with the range to sample from. With the defaults,
+/// the work that waits for them would never happen.
 const SOON: [(&str, u64, u64); 4] =
     [("healthy_for", 1, 1_000), ("promote_look", 50, 1_000), ("version_look", 50, 4_000), ("collect_look", 50, 2_000)];
-/// The share of seeds that draw other limits, and how many of them they draw, as a share.
+/// The fraction of seeds that vary the other limits. `LIMITS_DRAWN` is the range of the fraction of limits that they
+/// vary.
 const LIMITS: f64 = 0.5;
 const LIMITS_DRAWN: (f64, f64) = (0.05, 0.5);
-/// Of these, so many are at their least.
+/// The probability that a varied limit gets its minimum value.
 const AT_LEAST: f64 = 0.35;
-/// The share of seeds with changes of who belongs in which every entry is worth a checkpoint.
+/// The fraction of seeds with membership changes that write a checkpoint after every entry.
 const EACH_ENTRY: f64 = 0.3;
-/// No load of a generated run fills more.
+/// The upper bound for a sampled limit. No generated workload reaches a larger one.
 const AMPLE: u64 = 1 << 16;
 
-/// The section.
+/// Generates the `[cluster]` section.
 pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Table {
     let ticks = choices.pick("ticks", &[3_u64, 5, 10, 15]);
     let tick_ms = (frame.election_ms / ticks as f64).round().max(10.0);
@@ -101,7 +104,8 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     }
     if swarm {
         shrunk(&mut table, choices);
-        // Half of a change lasts for milliseconds: a checkpoint of that must not wait for more entries.
+        // The intermediate state of a membership change lasts only milliseconds. To capture it, a checkpoint must not
+        // wait for more entries.
         if frame.has(Family::Membership) && choices.chance("snapshot_count/each", EACH_ENTRY) {
             table.set("snapshot_count", 1);
         }
@@ -122,8 +126,8 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
     table
 }
 
-/// How much of a member waits, or goes at once: down to the least that is legal, so that what happens when it is reached
-/// happens. There is no list here: a limit that the server gets is drawn from then on.
+/// Lowers the server's limits, such as queue and batch sizes, as far as their minimum, so that runs reach them. The
+/// limits come from the server's own list, so a new limit is covered automatically.
 pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     let often = if choices.chance("limits", LIMITS) {
         choices.log("limits/share", LIMITS_DRAWN.0, LIMITS_DRAWN.1)
@@ -138,11 +142,12 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
         };
         let Some((low, high)) = value else { continue };
         let lowest = choices.chance(&format!("limit/{name}/least"), AT_LEAST);
-        // (A logarithm has no zero.)
+        // Shift the range by one, because a log-uniform range cannot include zero.
         let value = if lowest { low } else { choices.log_whole(&format!("limit/{name}/value"), low + 1, high + 1) - 1 };
         drawn.push(format!("{name} = {value}"));
     }
-    // In a round trip a follower must get what is written meanwhile, and a snapshot must get somewhere.
+    // Do not combine limits that prevent progress. In one round trip, a follower must receive at least what is written
+    // in that time, and a snapshot transfer must advance.
     let has = |name: &str| drawn.iter().any(|limit: &String| limit.starts_with(name));
     let (narrow, few_pieces) = (has("inflight_"), has("snapshot_pieces"));
     drawn.retain(|limit| !(narrow && limit.starts_with("append_bytes")));
@@ -154,7 +159,7 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
     }
 }
 
-/// Settings that decide how soon something happens, each small in most seeds.
+/// Gives small random values to the thresholds and intervals that decide how soon something happens.
 pub(super) fn shrunk(table: &mut Table, choices: &mut Choices) {
     let mut small = |key: &str, probability: f64, draw: &dyn Fn(&mut Choices) -> u64| {
         if choices.chance(&format!("small/{key}"), probability) {
@@ -191,8 +196,8 @@ pub(super) fn shrunk(table: &mut Table, choices: &mut Choices) {
     }
 }
 
-/// Links whose usual latency is far below the election timeout: what is wrong with them beyond that ends with the
-/// faults.
+/// Generates the `net` setting. Its latency is far below the election timeout, and larger delays come only from faults,
+/// which end.
 fn net(frame: &Frame, choices: &mut Choices) -> String {
     let high = choices.log("net/latency", 1.0, frame.election_ms / 12.0);
     let mut text = format!("{{ latency = {}", ms_range((high / 4.0).max(0.5), high));
@@ -210,7 +215,7 @@ fn net(frame: &Frame, choices: &mut Choices) -> String {
 fn disk(frame: &Frame, choices: &mut Choices) -> String {
     let high = choices.log("disk/fsync", 0.5, frame.election_ms / 12.0);
     let torn = choices.chance("disk/torn", 0.6);
-    // As few as a server with little to itself has left for its log.
+    // The number of file descriptors that a server with a low open-file limit has left for its WAL.
     let files = if choices.chance("disk/few_files", 0.2) { ", files = 64" } else { "" };
     format!("{{ fsync = \"{}us..{}us\", torn = {torn}{files} }}", (high * 250.0).round(), (high * 1000.0).round())
 }

@@ -1,4 +1,5 @@
-//! `[[client]]`: who does what, how often, to how many keys. Leaving operations out is part of the search.
+//! Generates the `[[client]]` sections: the operations, the request rate and the number of keys. As part of swarm
+//! testing, each seed omits some operations.
 
 use evenkeel_scenario::defaults;
 
@@ -7,7 +8,7 @@ use super::draft::Table;
 use super::knobs::Frame;
 use super::profile::Profile;
 
-/// Operations with their usual weight, and the probability that they take part.
+/// Each operation, with its usual weight and the probability that it is enabled.
 const OPERATIONS: &[(&str, f64, f64)] = &[
     ("put", 4.0, 1.0),
     ("get", 3.0, 0.9),
@@ -22,10 +23,10 @@ const OPERATIONS: &[(&str, f64, f64)] = &[
     ("lease_any", 0.5, 0.4),
     ("compact", 0.4, 0.5),
 ];
-/// Operations of all groups per second when the load is calm, and when it is not.
+/// The range of the total request rate per second, for a normal workload and for a light one.
 const RATES: [(f64, f64); 2] = [(20.0, 140.0), (5.0, 25.0)];
 
-/// Sizes of values: weight, and the largest.
+/// The ranges of value sizes, each with its weight and its maximum in bytes.
 const SIZES: [(&str, f64, f64); 4] = [
     ("\"8..16\"", 2.0, 16.0),
     ("\"8..64\"", 3.0, 64.0),
@@ -33,7 +34,7 @@ const SIZES: [(&str, f64, f64); 4] = [
     ("\"1KiB..16KiB\"", 0.7, 16_384.0),
 ];
 
-/// What these write in a second at most.
+/// Returns the maximum number of bytes that these clients write per second.
 pub(super) fn bytes_per_second(clients: &[Table]) -> f64 {
     let number = |client: &Table, key| client.get(key).and_then(|value| value.parse::<f64>().ok()).unwrap_or_default();
     let largest = |client: &Table| {
@@ -43,15 +44,14 @@ pub(super) fn bytes_per_second(clients: &[Table]) -> f64 {
     clients.iter().map(|client| number(client, "rate") * largest(client)).sum()
 }
 
-/// Operations that ask the leader whether it still leads, and write nothing.
+/// The operations that make the leader confirm its leadership without a write.
 const READS: [&str; 3] = ["get", "range", "lease_any"];
-/// The share of seeds in which only few read, and rarely: then a leader can be without a question for so long that others
-/// lead before the next one comes.
+/// The fraction of seeds in which reads are rare. A leader can then be replaced between one read and the next.
 const RARE_READS: f64 = 0.15;
-/// Operations of those who read rarely, all together, per second.
+/// The range of the total rate of those rare reads, per second.
 const RARE_RATE: (f64, f64) = (1.0, 4.0);
 
-/// One or two groups, and perhaps those who read for them.
+/// Generates one or two client groups, and a separate group of readers if reads are rare.
 pub(super) fn clients(profile: &Profile, frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let keys = choices.log_whole("keys", 1, 64);
     let (low, high) = RATES[usize::from(frame.calm)];
@@ -140,17 +140,17 @@ fn group(
     table
 }
 
-/// Answered operations of a run, at least.
+/// The minimum number of acknowledged operations in a run.
 const ACKS_MIN: f64 = 15.0;
-/// The share of what clients ask for while faults may be on that is answered all the same, at least.
+/// The minimum fraction of the requests in the fault phase that must be acknowledged.
 const ACKS_SHARE_MIN: f64 = 0.1;
-/// And of what they ask for in the calm, so many milliseconds' worth.
+/// The additional operations required for the fault-free phase, in milliseconds of workload.
 const ACKS_CALM_MS: f64 = 1_000.0;
 
-/// No generated run is longer.
+/// An upper bound on the length of a generated run.
 const RUN_MAX: &str = "3600s";
 
-/// Until the slowest clients can be said to be served, as the language's own expectation has it.
+/// Returns the time that the default expectation allows for the slowest clients to be served.
 pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
     let number = |client: &Table, key: &str| client.get(key).and_then(|text| text.parse::<f64>().ok());
     let calls = clients.iter().filter_map(|client| {
@@ -160,9 +160,10 @@ pub(super) fn slowest_calls_ms(clients: &[Table]) -> f64 {
     calls.fold(0.0, f64::max) * 1_000.0
 }
 
-/// What a run must have done at least, or it says nothing: operations answered, in proportion to those that its clients
-/// ask for, and an elected leader. Faults begin to end at `until_ms`. The calm phase goes on until it has, or is over: so
-/// what faults keep from the clients can be made up for, and what does not work at all cannot.
+/// Returns the expectation that the run did enough work to be meaningful: it elected a leader, fired one of `verbs` if
+/// there are any, and acknowledged a number of operations proportional to the request rate. The faults end at
+/// `until_ms`. The fault-free phase then continues until the expectation is met or `within` expires, so a working
+/// cluster can make up for the faults and a broken one cannot.
 pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_ms: f64, within: &str) -> Table {
     // A client waits for each response, so it cannot send more than one request per round trip, whatever its rate.
     let per_client = least_latency_ms(cluster).map_or(f64::INFINITY, |latency| 1_000.0 / (2.0 * latency));
@@ -179,11 +180,11 @@ pub(super) fn minimum(clients: &[Table], cluster: &Table, verbs: &[&str], until_
         parts.push(format!("{} >= 1", counts.join(" + ")));
     }
     let table = Table::new().text("id", super::scenario::IDLE).text("after", "quiesce");
-    // Of the whole run, not of the calm alone.
+    // Count over the whole run, not only the fault-free phase.
     table.with("within", within).text("that", format!("({}) in 0s..{RUN_MAX}", parts.join(" && ")))
 }
 
-/// `None` if it is less than a millisecond.
+/// Returns the minimum network latency, or `None` if it is less than a millisecond.
 fn least_latency_ms(cluster: &Table) -> Option<f64> {
     let (_, latency) = cluster.get("net")?.split_once("latency = \"")?;
     super::scenario::millis(latency.split('"').next()?.split("..").next()?)

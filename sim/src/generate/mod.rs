@@ -1,21 +1,20 @@
-//! Exploration: runs that nobody wrote.
+//! Generates random scenarios for simulation fuzzing.
 //!
-//! A seed becomes a plain scenario ([`generate()`]): text that `lint` accepts, that a person can read, and that every
-//! other tool (shrinking, replaying, reporting) takes like any file. Nothing is random outside the labelled decisions
-//! of that seed, so the same profile and seed always give the same text.
+//! [`generate()`] turns a seed into an ordinary scenario: readable text that `lint` accepts and that shrinking, replay
+//! and reports treat like any other file. All randomness comes from the labelled choices of that seed, so the same
+//! profile and seed always produce the same text.
 //!
-//! The generator is a swarm: each family of faults, each operation and each setting takes part in a seed or not, since
-//! leaving things out finds more than doing everything at once. What it draws stays inside limits that keep a run
-//! recoverable: disks of a majority are never lost, every fault ends, and each run closes with a calm phase in which
-//! the cluster must work.
+//! The generator uses swarm testing: each fault family, operation and setting is enabled or disabled per seed, because
+//! omitting features finds more bugs than always enabling all of them. Every generated run is recoverable. A quorum
+//! never loses its disks, every fault ends, and the run closes with a fault-free phase in which the cluster must work.
 //!
-//! - [`mod@draft`]: a scenario as tables of keys, before it is text; what mutators change.
-//! - [`choice`]: draws with the distributions of exploration.
-//! - [`profile`]: which families and sizes a campaign prefers.
-//! - [`corpus`]: what a search has seen, and scenarios made of those that saw something new.
-//! - [`guide`]: a search that makes every second run so, the same however many run at once.
-//! - `around`: faults around a script, as its `[swarm]` asks for them.
-//! - `knobs`, `load`, `faults`, `operations`, `users`: the parts of a scenario.
+//! - [`mod@draft`] represents a scenario as tables of keys, which can be mutated before they become text.
+//! - [`choice`] provides the random distributions.
+//! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
+//! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
+//! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
+//! - `around` adds random faults to a written scenario, as its `[swarm]` section requests.
+//! - `knobs`, `load`, `faults`, `corruption`, `operations` and `users` generate the parts of a scenario.
 
 mod around;
 pub mod choice;

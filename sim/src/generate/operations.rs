@@ -1,5 +1,6 @@
-//! Steps that are an operator's work. Their limits keep a run recoverable: at most one voter in a run loses its disk
-//! (by being replaced, perhaps twice), only where the others are a majority without it, and not where members also leave.
+//! Generates administrative steps, within limits that keep a run recoverable. At most one voter per run loses its disk,
+//! by being replaced (possibly more than once). That happens only if the other voters form a quorum without it, and
+//! never in a run that also removes members.
 
 use super::choice::{Choices, ms, ms_range};
 use super::draft::Table;
@@ -7,14 +8,14 @@ use super::faults::amid_change;
 use super::knobs::Frame;
 use super::profile::Family;
 
-/// The largest cluster that members are added to.
+/// Members are added only to clusters smaller than this.
 const GROWS_BELOW: u64 = 7;
-/// The most hand-overs, and the most compactions by an operator.
+/// The maximum number of leadership transfers, and of maintenance steps.
 const REPEATS_MAX: u64 = 6;
-/// The most faults that strike in the middle of a change of who belongs.
+/// The maximum number of faults that are injected during membership changes.
 const AMID_MAX: u64 = 2;
 
-/// The steps of the families that operate the cluster.
+/// Returns the steps of the enabled administrative families.
 pub(super) fn steps(frame: &Frame, choices: &mut Choices) -> Vec<Table> {
     let mut steps = Vec::new();
     if frame.has(Family::Membership) {
@@ -57,7 +58,8 @@ fn member(frame: &Frame, label: &str, change: &str, choices: &mut Choices) -> Ta
 
 fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
     let first = steps.len();
-    // Who joins must know the addresses of all, and machines are told those that the members had at first.
+    // A joining member needs the addresses of all members, but is configured with the initial ones. A run therefore
+    // either changes an address or adds members.
     let moves = choices.chance("member/update", 0.2);
     if moves {
         let who = choices.pick("member/update/node", &["random(1)", "leader"]);
@@ -73,14 +75,14 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
             let step = step.text("do", "member").text("change", "promote");
             steps.push(step.text("node", format!("n{}", frame.nodes + 1)));
         } else if choices.chance("member/learner/replace", 0.6) {
-            // Often before its name is committed.
+            // This often happens before the learner's name is committed.
             replace_after("learns", "member/learner/replace", &format!("n{}", frame.nodes + 1), choices, steps);
         }
     }
     if grows && choices.chance("member/add", 0.4) {
         steps.push(member(frame, "member/add", "add", choices));
     }
-    // Members that leave and disks that are lost together could leave no majority with what was promised.
+    // Removing members and losing a disk in the same run could leave no quorum that has all acknowledged data.
     let leaves = frame.nodes >= 3 && choices.chance("member/leaves", 0.5);
     if leaves {
         for number in 0..choices.range("member/remove/count", 1, (frame.nodes - 1) / 2) {
@@ -88,7 +90,7 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
             let who = choices.pick(&format!("{label}/node"), &["random(1)", "leader"]);
             let step = member(frame, &label, "remove", choices).text("node", who);
             if number == 0 && grows && choices.chance("member/return", 0.5) {
-                // Another takes its place.
+                // Add a new member as a replacement.
                 let delay = choices.log("member/return/delay", 20.0, 3_000.0);
                 let back = Table::new().text("after", "leaves").with("delay", ms_range(delay / 2.0, delay));
                 steps.extend([step.text("id", "leaves"), back.text("do", "member").text("change", "add")]);
@@ -112,7 +114,7 @@ fn membership(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
     }
 }
 
-/// The machine `node` loses its disk soon after the step `after`, and sometimes once more after that.
+/// Replaces `node`, which wipes its disk, soon after the step `after`, and sometimes a second time.
 fn replace_after(after: &str, label: &str, node: &str, choices: &mut Choices, steps: &mut Vec<Table>) {
     let mut after = after.to_owned();
     for number in 0..choices.range(&format!("{label}/count"), 1, 2) {
@@ -124,8 +126,8 @@ fn replace_after(after: &str, label: &str, node: &str, choices: &mut Choices, st
     }
 }
 
-/// Up, and sometimes a downgrade that is begun, or begun and cancelled. A roll takes as long as it takes: the calm phase
-/// waits for it.
+/// Adds a rolling upgrade, and sometimes a downgrade that is enabled and possibly cancelled. The duration of the
+/// upgrade is not known in advance, so `quiesce` waits for it.
 fn releases(frame: &Frame, choices: &mut Choices, steps: &mut Vec<Table>) {
     let order = choices.pick("roll/order", &["followers-then-leader", "leader-first", "by-number", "random"]);
     let wait = choices.weighted("roll/wait", &[("healthy", 2.0), ("none", 1.0)]);

@@ -1,39 +1,40 @@
-//! Profiles: what a campaign prefers. A profile only moves probabilities; whatever it says, runs stay recoverable.
+//! Profiles, which bias a fuzzing run toward certain faults and operations. A profile only changes probabilities, and
+//! the runs of every profile are recoverable.
 
 use evenkeel_scenario::nearest;
 
-/// Faults and operations that belong together; each takes part in a seed or not.
+/// A group of related faults or operations, which is enabled or disabled per seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Family {
     /// Links are cut, one way or both, for all messages or some kinds.
     Cuts,
-    /// Messages are lost, repeated, delayed and reordered.
+    /// Messages are dropped, duplicated, delayed and reordered.
     Mess,
-    /// Processes are killed or stopped in good order.
+    /// Processes are killed or shut down gracefully.
     Crash,
-    /// Power is lost, of one or of all.
+    /// Some or all members lose power.
     Power,
-    /// Members stall.
+    /// Members are paused.
     Pause,
     /// Disks are slow.
     SlowDisk,
     /// Disks fail or are full.
     BadDisk,
-    /// What a disk gives back at a start is not what was stored.
+    /// Reads return corrupt data while a member restarts.
     Rot,
     /// Clocks drift and jump.
     Clock,
-    /// Members join, learn, are promoted, replaced and removed.
+    /// Voters and learners are added, promoted, replaced and removed.
     Membership,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
-    /// Compaction at the head, and defragmentation.
+    /// The history is compacted at or near the current revision, and members are defragmented.
     Maintenance,
-    /// Faults at named points in the code.
+    /// Faults are injected at failpoints.
     Points,
-    /// Tasks that come to a named point are held up there.
+    /// Tasks are delayed when they reach a failpoint.
     Stalls,
-    /// Releases change while the cluster serves.
+    /// Rolling upgrades and downgrade requests happen under load.
     Releases,
     /// The connections of clients are cut, slowed and reset.
     Clients,
@@ -42,7 +43,7 @@ pub enum Family {
 }
 
 impl Family {
-    /// Every family, with the probability that it takes part in a seed of the default profile.
+    /// Every family, with the probability that the default profile enables it for a seed.
     pub const ALL: [(Family, f64); 17] = [
         (Family::Cuts, 0.5),
         (Family::Mess, 0.5),
@@ -63,7 +64,7 @@ impl Family {
         (Family::Corruption, 0.25),
     ];
 
-    /// Whether it makes sense in a cluster of this size.
+    /// Whether the family applies to a cluster of this size.
     pub fn fits(self, nodes: u64) -> bool {
         match self {
             Family::Cuts | Family::Mess | Family::Transfer => nodes > 1,
@@ -72,33 +73,33 @@ impl Family {
     }
 }
 
-/// What a campaign prefers.
+/// The probabilities and weights from which a fuzzing run generates its scenarios.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Profile {
-    /// Its name.
+    /// The name of the profile.
     pub name: &'static str,
-    /// One line.
+    /// A one-line description.
     pub about: &'static str,
     /// Sizes of the cluster, with weights.
     pub nodes: &'static [(u64, f64)],
-    /// Other probabilities than the default ones.
+    /// Overrides of the default probabilities of families.
     pub families: &'static [(Family, f64)],
-    /// Whether families, operations, settings and strengths are drawn at all.
+    /// Whether the operations, settings and fault intensities vary between seeds.
     pub swarm: bool,
-    /// Share of seeds that are drawn as those of `plain`.
+    /// The fraction of seeds that use the `plain` profile instead.
     pub plain: f64,
-    /// Share of seeds that are drawn as those of a profile that prefers something: one of `SPECIAL`.
+    /// The fraction of the remaining seeds that use one of the specialized profiles in `SPECIAL` instead.
     pub special: f64,
-    /// Share of seeds with a calm workload.
+    /// The fraction of seeds with a light workload.
     pub calm: f64,
-    /// Factors on the weights of operations, by their names.
+    /// Multipliers for the weights of operations, by operation name.
     pub operations: &'static [(&'static str, f64)],
 }
 
 const SIZES: &[(u64, f64)] = &[(1, 1.0), (2, 0.7), (3, 4.0), (4, 1.0), (5, 2.0), (6, 0.4), (7, 0.6)];
 const SWARM: Profile = Profile {
     name: "default",
-    about: "everything",
+    about: "all fault families, mixed with the plain and specialized profiles",
     nodes: SIZES,
     families: &[],
     swarm: true,
@@ -108,16 +109,18 @@ const SWARM: Profile = Profile {
     operations: &[],
 };
 
-/// What the profiles are made of that prefer something: a seed of `plain` would not.
+/// The base of the specialized profiles. They never delegate a seed to another profile, which would lose their bias.
 const PREFERRING: Profile = Profile { plain: 0.0, special: 0.0, ..SWARM };
 
-/// Profiles that know where some bugs are met. Their seeds have a share in those of `default`, which is what people run.
+/// The profiles that target known kinds of bugs. `default`, the profile that most people run, gives them some of its
+/// seeds.
 pub(super) const SPECIAL: [&str; 4] = ["power", "membership", "watch", "lease"];
 
-/// Everything at once. Two in three of a swarm's seeds leave out one of two common things, and so miss what needs both.
+/// Enables the common features in every seed. About two thirds of swarm seeds omit at least one of any two common
+/// features, and so miss the bugs that need both.
 pub(super) const PLAIN: Profile = Profile {
     name: "plain",
-    about: "the same mixture in every seed: everything at once",
+    about: "three members, with the common faults and all operations enabled in every seed",
     nodes: &[(3, 1.0)],
     families: &[
         (Family::Cuts, 1.0),
@@ -146,22 +149,26 @@ pub(super) const PLAIN: Profile = Profile {
 pub const PROFILES: &[Profile] = &[
     SWARM,
     PLAIN,
-    Profile { name: "no-plain", about: "everything, but no seed has all of it at once, for comparison", ..PREFERRING },
+    Profile {
+        name: "no-plain",
+        about: "like default, but without plain or specialized seeds (for comparison)",
+        ..PREFERRING
+    },
     Profile {
         name: "no-stalls",
-        about: "as no-plain, but no task is held up at a point, for comparison",
+        about: "like no-plain, but without stalls at failpoints (for comparison)",
         families: &[(Family::Stalls, 0.0)],
         ..PREFERRING
     },
     Profile {
         name: "no-points",
-        about: "as no-plain, but nothing happens at named points, for comparison",
+        about: "like no-plain, but without any use of failpoints (for comparison)",
         families: &[(Family::Stalls, 0.0), (Family::Points, 0.0)],
         ..PREFERRING
     },
     Profile {
         name: "power",
-        about: "power losses, failing disks, faults at points",
+        about: "power loss, disk errors and faults at failpoints",
         families: &[
             (Family::Power, 1.0),
             (Family::BadDisk, 0.5),
@@ -173,14 +180,14 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "membership",
-        about: "members come and go",
+        about: "membership changes",
         nodes: &[(1, 1.0), (2, 2.0), (3, 4.0), (4, 2.0), (5, 1.0)],
         families: &[(Family::Membership, 1.0), (Family::Transfer, 0.7), (Family::Releases, 0.0)],
         ..PREFERRING
     },
     Profile {
         name: "watch",
-        about: "watches behind snapshots and compactions",
+        about: "watches that lag behind snapshots and compactions",
         families: &[(Family::Maintenance, 0.9), (Family::Cuts, 0.7), (Family::Releases, 0.0)],
         operations: &[("watch", 6.0), ("compact", 3.0), ("delete", 2.0)],
         ..PREFERRING
@@ -194,14 +201,14 @@ pub const PROFILES: &[Profile] = &[
     },
     Profile {
         name: "single",
-        about: "one member",
+        about: "single-member clusters",
         nodes: &[(1, 1.0)],
         families: &[(Family::Membership, 0.0), (Family::Releases, 0.0), (Family::Power, 0.8)],
         ..PREFERRING
     },
     Profile {
         name: "releases",
-        about: "releases change under load",
+        about: "rolling upgrades and downgrades under load",
         nodes: &[(2, 1.0), (3, 4.0), (5, 1.0)],
         families: &[(Family::Releases, 1.0), (Family::Membership, 0.1)],
         ..PREFERRING
@@ -209,7 +216,7 @@ pub const PROFILES: &[Profile] = &[
 ];
 
 impl Profile {
-    /// The profile with this name; the error says which there are.
+    /// Returns the profile with this name. The error suggests a similar name or lists all of them.
     pub fn find(name: &str) -> Result<&'static Profile, String> {
         let names = || PROFILES.iter().map(|profile| profile.name);
         PROFILES.iter().find(|profile| profile.name == name).ok_or_else(|| match nearest(name, names()) {
@@ -218,13 +225,13 @@ impl Profile {
         })
     }
 
-    /// The probability that a family takes part in a seed.
+    /// Returns the probability that a family is enabled for a seed.
     pub fn probability(&self, family: Family) -> f64 {
         let default = Family::ALL.iter().find(|(known, _)| *known == family).expect("every family is listed").1;
         self.families.iter().find(|(known, _)| *known == family).map_or(default, |(_, own)| *own)
     }
 
-    /// The factor on the weight of an operation.
+    /// Returns the multiplier for the weight of an operation.
     pub fn factor(&self, operation: &str) -> f64 {
         self.operations.iter().find(|(known, _)| *known == operation).map_or(1.0, |(_, factor)| *factor)
     }

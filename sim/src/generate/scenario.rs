@@ -1,4 +1,4 @@
-//! A seed becomes a scenario.
+//! Generates a complete scenario from a seed.
 
 use evenkeel_scenario::Scenario;
 use evenkeel_scenario::cluster::Planted;
@@ -9,49 +9,49 @@ use super::knobs::{Frame, cluster};
 use super::profile::{Family, PLAIN, Profile, SPECIAL};
 use super::{corruption, faults, load, operations, users};
 
-/// The expectation that a run was worth its time; its name is the kind of failure.
+/// The ID, and failure signature, of the expectation that a run did a minimum amount of work.
 pub const IDLE: &str = "idle";
 
-/// The expectation that no member ends by itself where nothing gives it a reason.
+/// The ID of the expectation that no member exits with an error unless a step gives it a reason to.
 pub const ENDS: &str = "ends";
 
-/// Election timeouts and a little more that the calm phase lasts at most: as long as the default expectations wait.
+/// The base length of the fault-free phase, in election timeouts. It matches how long the default expectations wait.
 const CALM_ELECTIONS: f64 = 10.0;
-/// Time for one more operation, as the default expectations give it, and some slack.
+/// Additional time in that phase: what the default expectations allow for one more operation, plus a margin.
 const CALM_MORE_MS: f64 = 5_000.0;
-/// A run ends so long after calm has returned, when everything works again.
+/// How long after the faults end a run may stop early, if the cluster has recovered.
 const SETTLE: &str = "\"1.5s\"";
-/// The share of runs that use the calm phase to its end: what is stuck for good shows itself only there.
+/// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
 const PATIENT: f64 = 0.2;
-/// A member that joins looks for the others so long at most before it is started again.
+/// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
-/// A change of releases may take so long.
+/// The time allowed for a rolling upgrade.
 const ROLL_MS: f64 = 60_000.0;
 
-/// What a selector calls a member by what it does now.
+/// The selectors that choose members by their current role.
 const ROLES: [&str; 3] = ["leader", "follower", "minority"];
 
-/// The scenario of a seed, with these bugs planted. It is to be run with the same seed.
+/// Generates the scenario of a seed, with the given mutants enabled. Run it with the same seed.
 ///
 /// # Panics
-/// When it is not a valid scenario: a mistake in the generator, which its tests look for.
+/// If the result is not a valid scenario, which is a bug in the generator.
 pub fn generate(profile: &Profile, seed: u64, planted: &Planted) -> Scenario {
     parse(&draft(profile, seed, planted))
 }
 
-/// The scenario that a draft stands for.
+/// Parses a draft into a scenario.
 ///
 /// # Panics
-/// When it is none.
+/// If the draft is not a valid scenario.
 pub fn parse(draft: &Draft) -> Scenario {
     let text = draft.text();
     Scenario::parse(&text, &draft.name).unwrap_or_else(|problems| {
         let told: Vec<String> = problems.iter().map(ToString::to_string).collect();
-        panic!("the generator wrote a scenario that is none:\n{text}\n{}", told.join("\n"))
+        panic!("the generator produced an invalid scenario:\n{text}\n{}", told.join("\n"))
     })
 }
 
-/// As [`generate`], before it is text.
+/// Works like [`generate`], and returns the scenario as a draft.
 pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
@@ -103,22 +103,22 @@ pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
     draft
 }
 
-/// When faults end, or after which time once a change of releases is done.
+/// Returns the time of the `quiesce` step, or its delay if it waits for a rolling upgrade.
 pub(super) fn until_ms(steps: &[Table]) -> Option<f64> {
     let calm = steps.iter().find(|step| step.get_text("do") == Some("quiesce"))?;
     millis(calm.get("at").or(calm.get("delay"))?)
 }
 
-/// What one part asks of another, wherever the parts come from.
+/// Enforces the constraints between the parts of a scenario, whether they were generated or mutated.
 pub(super) fn reconcile(draft: &mut Draft) {
     let Draft { cluster, clients, steps, expects, .. } = draft;
     corruption::limit_to_one_disk(steps);
-    // Who talks to one member only has nobody left when that one leaves.
+    // A client that is pinned to one member would have no endpoint left if that member were removed.
     if steps.iter().any(|step| step.get_text("change") == Some("remove")) {
         let alone = clients.iter_mut().filter(|client| client.get_text("on") == Some("n1"));
         alone.for_each(|client| client.set("on", "\"any\""));
     }
-    // What was written, to a whole minority, before the calm phase is half over.
+    // Snapshots must be fast enough to send all written data to a whole minority within half of the fault-free phase.
     let until_ms = until_ms(steps);
     let number = |key: &str| cluster.get(key).and_then(|value| value.parse::<f64>().ok());
     if let (Some(rate), Some(nodes), Some(until_ms)) = (number("snapshot_rate"), number("nodes"), until_ms) {
@@ -126,7 +126,8 @@ pub(super) fn reconcile(draft: &mut Draft) {
         let minority = ((nodes - 1.0) / 2.0).floor().max(1.0);
         cluster.set("snapshot_rate", rate.max(written * minority / 2.0) as u64);
     }
-    // A member ends by itself when it cannot trust its disk, and when it does not belong (any more); not when that is full.
+    // A member may exit if its disk fails or is corrupt, or if it is not part of the cluster. A full disk is no reason
+    // to exit.
     let disk_fails = |step: &Table| {
         step.get_text("error") == Some("eio") || ["rot", corruption::KEY].iter().any(|key| step.get(key).is_some())
     };
@@ -137,12 +138,12 @@ pub(super) fn reconcile(draft: &mut Draft) {
     }
 }
 
-/// A time in milliseconds, as drafts have them.
+/// Parses a duration in milliseconds, in the format that drafts use.
 pub(super) fn millis(value: &str) -> Option<f64> {
     value.trim_matches('"').strip_suffix("ms")?.parse().ok()
 }
 
-/// All faults end when the last of them has begun and the operator is done.
+/// Returns the step that ends all faults, after the last fault has started and any rolling upgrade has finished.
 fn quiesce(frame: &Frame, steps: &[Table]) -> Table {
     let rolls = steps.iter().rfind(|step| step.get_text("do") == Some("roll"));
     match rolls {
@@ -154,9 +155,9 @@ fn quiesce(frame: &Frame, steps: &[Table]) -> Table {
     }
 }
 
-/// The verbs of steps that fire whatever happens.
+/// Returns the verbs of the steps that are certain to fire.
 pub(super) fn timed_verbs(steps: &[Table]) -> Vec<&str> {
-    // A step for a role finds nobody while nobody has it, and then it does nothing.
+    // A step that targets a role does nothing while no member has that role.
     let of_a_role = |step: &Table| {
         let whom = ["node", "link"].iter().filter_map(|key| step.get(key));
         step.get_text("do") == Some("transfer")

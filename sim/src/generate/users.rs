@@ -5,15 +5,15 @@ use super::draft::{Draft, Table};
 use super::knobs::Frame;
 use super::profile::Family;
 
-/// The share of suitable runs that have users.
+/// The fraction of suitable runs that have users.
 const SHARE: f64 = 0.5;
-/// The share of those in which a disk is full.
+/// The fraction of those runs in which a disk is full.
 const FULL_DISK: f64 = 0.8;
 /// Segments this small fill within a second or two of load.
 const SEGMENT_BYTES: u64 = 4_096;
 
-/// Adds users to some of the runs that have disk faults. The first user needs every member to respond and to run the newest
-/// release, so runs that change members or releases are left alone.
+/// Adds users to some of the runs that have disk faults. Creating the first user requires every member to respond and
+/// to run the newest release, so runs that change members or releases are skipped.
 pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
     let is_suitable = frame.has(Family::BadDisk) && !frame.has(Family::Membership) && !frame.has(Family::Releases);
     if !is_suitable || frame.nodes < 3 || !choices.chance("users", SHARE) {
@@ -26,7 +26,8 @@ pub(super) fn add(draft: &mut Draft, frame: &Frame, choices: &mut Choices) {
         group.set(key, draft.clients[0].get(key).expect("every generated group has it"));
     }
     draft.clients.push(group);
-    // A full member relays calls to the leader, which may have forgotten a simple token. The checker does not model that.
+    // A member with a full disk forwards calls to the leader, which may have forgotten a simple token. The checker does
+    // not model that.
     draft.cluster.set("auth_token", "\"jwt\"");
 
     let window = frame.until_ms - frame.from_ms;
