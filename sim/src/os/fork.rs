@@ -1,13 +1,13 @@
-//! One process per job, forked from a parent that never ran one itself.
+//! Runs each job in its own process, forked from a parent that never runs a job itself.
 //!
-//! A run depends on process-global state that nobody can reset (counters of libraries, random states of maps). Each
-//! job therefore starts from the same pristine memory: the parent stays single-threaded, holds nothing but the plan,
-//! and forks. A child sends one result back through a pipe and exits without running any destructor. What a child
-//! prints goes to a file without a name, and its end is part of the report when the child dies.
+//! A run depends on process-global state that cannot be reset, such as counters in libraries and the random state of
+//! hash maps. Every job must therefore start from the same memory state, so the parent stays single-threaded, holds
+//! only the plan, and forks. A child sends one result through a pipe and exits without running destructors. Its output
+//! goes to an anonymous temporary file, whose tail is included in the report if the child dies.
 //!
-//! This is the only file of the simulator with `unsafe` in it.
+//! This is the only file of the simulator that contains `unsafe` code.
 #![allow(unsafe_code)]
-#![allow(clippy::disallowed_methods, reason = "the parent's side: real files and real time, outside every run")]
+#![allow(clippy::disallowed_methods, reason = "uses real files and real time, outside every run")]
 
 use std::fmt;
 use std::fs::File;
@@ -24,10 +24,10 @@ use serde::{Deserialize, Serialize};
 
 use super::panics;
 
-/// So much of a dead child's output is kept.
+/// The number of bytes kept from the end of a dead child's output.
 const OUTPUT_TAIL_BYTES: u64 = 4096;
 
-/// A result is at most this long; more means that the pipe carries nonsense.
+/// The maximum size of a result. A child that sends more is assumed to be broken.
 const RESULT_BYTES_MAX: usize = 256 << 20;
 
 /// Exit code of a child that panicked outside every run.
@@ -36,31 +36,31 @@ const EXIT_PANIC: i32 = 101;
 /// Exit code of a child that could not send its result.
 const EXIT_PIPE: i32 = 102;
 
-/// A child's heap grows in steps of this.
+/// The increment by which a child's heap grows.
 #[cfg(target_env = "gnu")]
 const HEAP_STEP_BYTES: i32 = 4 << 20;
 
-/// How many children, and for how long.
+/// The limits on the number and the running time of child processes.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Children at once.
+    /// The maximum number of concurrent children.
     pub jobs: usize,
-    /// A child that takes longer is killed.
+    /// The wall-clock time after which a child is killed.
     pub wall: Duration,
 }
 
 /// Why a child has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Death {
-    /// A signal ended it.
+    /// The child was terminated by this signal.
     Signal(i32),
-    /// It exited with this code and without a (whole) result.
+    /// The child exited with this code and without a complete result.
     Exit(i32),
-    /// It was killed after this long.
+    /// The child was killed after this timeout.
     Timeout(Duration),
-    /// It was killed because its result was too large to be one.
+    /// The child was killed because its result exceeded the size limit.
     Flood,
-    /// It was never born.
+    /// The child could not be started.
     Start(String),
 }
 
@@ -70,34 +70,34 @@ impl fmt::Display for Death {
             Death::Signal(libc::SIGABRT) => f.write_str("aborted (SIGABRT)"),
             Death::Signal(libc::SIGSEGV) => f.write_str("crashed (SIGSEGV)"),
             Death::Signal(libc::SIGKILL) => f.write_str("was killed (SIGKILL; out of memory?)"),
-            Death::Signal(signal) => write!(f, "died of signal {signal}"),
+            Death::Signal(signal) => write!(f, "was terminated by signal {signal}"),
             Death::Exit(EXIT_PANIC) => f.write_str("panicked"),
             Death::Exit(code) => write!(f, "exited with code {code} and without a result"),
             Death::Timeout(limit) => write!(f, "was killed after {} s without a result", limit.as_secs_f64()),
-            Death::Flood => f.write_str("sent more than a result can hold"),
+            Death::Flood => f.write_str("was killed because its result exceeded the size limit"),
             Death::Start(error) => write!(f, "could not be started: {error}"),
         }
     }
 }
 
-/// A child that is gone.
+/// A child process that has exited.
 #[derive(Clone, Debug)]
 pub struct Finished<R> {
-    /// Its result, or its death and the end of what it printed.
+    /// The child's result, or the cause of its failure and the tail of its output.
     pub result: Result<R, (Death, String)>,
-    /// CPU time it used.
+    /// The CPU time that the child used.
     pub cpu: Duration,
-    /// Its largest resident memory.
+    /// The child's peak resident memory.
     pub memory_bytes: u64,
-    /// How long it lived.
+    /// The child's wall-clock running time.
     pub wall: Duration,
 }
 
-/// Runs `work` on every job in a process of its own, `limits.jobs` at once, and hands the results to `done` as they
-/// come.
+/// Runs `work` for each job in its own process, `limits.jobs` at a time, and passes each result to `done` as it
+/// arrives.
 ///
 /// # Panics
-/// When this process has more than one thread, or the system has no pipes or files left.
+/// If this process has more than one thread.
 pub fn run_all<J, R: Serialize + DeserializeOwned>(
     jobs: impl IntoIterator<Item = J>,
     limits: Limits,
@@ -138,7 +138,7 @@ struct Child {
     received: Vec<u8>,
     output: File,
     born: Instant,
-    /// Why, when we did it.
+    /// The reason, if the parent killed the child.
     killed: Option<Death>,
 }
 
@@ -162,7 +162,7 @@ impl Child {
         }
     }
 
-    /// Takes what is in the pipe; true when the child has closed it.
+    /// Reads the available data from the pipe. Returns true once the child has closed it.
     fn read_all(&mut self) -> bool {
         loop {
             let mut chunk = [0; 64 << 10];
@@ -185,7 +185,7 @@ impl Child {
         self.killed.get_or_insert(reason);
     }
 
-    /// Waits for the end of the process and sums it up.
+    /// Reaps the process, and returns its result and resource usage.
     fn bury<R: DeserializeOwned>(mut self) -> Finished<R> {
         let mut status = 0;
         // SAFETY: `rusage` is plain data for which zeros are valid.
@@ -214,7 +214,7 @@ impl Child {
         }
     }
 
-    /// The one message of the child: its length, then JSON.
+    /// Decodes the child's only message, which is a length followed by JSON.
     fn message<R: DeserializeOwned>(&self) -> Option<R> {
         let (len, json) = self.received.split_first_chunk::<8>()?;
         if u64::from_le_bytes(*len) != json.len() as u64 {
@@ -235,7 +235,7 @@ impl Child {
 /// Linux counts resident memory in KiB, macOS in bytes.
 const MAXRSS_UNIT: u64 = if cfg!(target_os = "macos") { 1 } else { 1024 };
 
-/// The whole life of a child. Never returns into the parent's code.
+/// The main function of a child. It never returns to the parent's code.
 fn live_and_die<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce() -> R) -> ! {
     let code = catch_unwind(AssertUnwindSafe(|| {
         // SAFETY: plain system calls on descriptors that are open.
@@ -244,7 +244,8 @@ fn live_and_die<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce()
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
             libc::dup2(output.as_raw_fd(), libc::STDOUT_FILENO);
             libc::dup2(output.as_raw_fd(), libc::STDERR_FILENO);
-            // The run gets a thread of its own. A second heap for it would grow page by page, one system call each.
+            // The run has its own thread. A second malloc arena for it would grow one page, and one system call, at a
+            // time.
             #[cfg(target_env = "gnu")]
             {
                 libc::mallopt(libc::M_ARENA_MAX, 1);
@@ -258,12 +259,12 @@ fn live_and_die<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce()
     }))
     .unwrap_or(EXIT_PANIC);
     write_counts();
-    // SAFETY: ends this process; nothing of it is needed any more, and its destructors are the parent's business.
+    // SAFETY: `_exit` ends this process. Nothing in it is needed any more, and only the parent may run destructors.
     unsafe { libc::_exit(code) }
 }
 
-/// What a build with counters has counted (`scripts/trained-sim`): written by hand, as a child ends without ceremony. In
-/// other builds nothing, but there: what calls it should look the same to the compiler.
+/// Writes the profile counters of an instrumented build (`scripts/trained-sim`), because `_exit` skips the exit handler
+/// that would do so. In other builds the function is empty but still exists, so that its caller matches the profile.
 #[inline(never)]
 fn write_counts() {
     #[cfg(profiled)]
@@ -271,12 +272,13 @@ fn write_counts() {
         unsafe extern "C" {
             fn __llvm_profile_write_file() -> i32;
         }
-        // SAFETY: the runtime of the counters has it; it takes nothing and locks the file it adds to.
+        // SAFETY: the profiling runtime defines this function. It takes no arguments and locks the file that it
+        // updates.
         unsafe { __llvm_profile_write_file() };
     }
 }
 
-/// Sleeps until a pipe has news, or until a child has lived too long, and then kills it.
+/// Kills the children that have exceeded the timeout, then sleeps until a pipe is readable or the next timeout expires.
 fn wait_for_any<J>(children: &mut [(J, Child)], limit: Duration) {
     let now = Instant::now();
     let mut next = limit;
@@ -290,7 +292,7 @@ fn wait_for_any<J>(children: &mut [(J, Child)], limit: Duration) {
     poll_readable(&pipes, next + Duration::from_millis(1));
 }
 
-/// Sleeps until one of the files can be read or has been closed, at most for `timeout`; whether that has come.
+/// Waits up to `timeout` until one of the files is readable or closed, and returns whether that happened.
 pub fn poll_readable(files: &[&File], timeout: Duration) -> bool {
     let mut fds: Vec<libc::pollfd> =
         files.iter().map(|file| libc::pollfd { fd: file.as_raw_fd(), events: libc::POLLIN, revents: 0 }).collect();
@@ -300,7 +302,7 @@ pub fn poll_readable(files: &[&File], timeout: Duration) -> bool {
     0 < ready
 }
 
-/// Makes reads of `file` return at once.
+/// Puts `file` in non-blocking mode.
 pub fn set_nonblocking(file: &impl AsRawFd) -> io::Result<()> {
     // SAFETY: plain system calls on a descriptor that is open.
     let result = unsafe {
@@ -322,8 +324,8 @@ fn pipe() -> io::Result<(OwnedFd, OwnedFd)> {
     Ok((read_end, write_end))
 }
 
-/// The process that this command starts is killed when the thread that started it ends, however that happens. (On
-/// Linux; elsewhere it lives on.)
+/// Arranges for the process that `command` starts to be killed when the thread that started it ends for any reason.
+/// This has no effect on systems other than Linux.
 pub fn dies_with_its_parent(command: &mut Command) {
     #[cfg(target_os = "linux")]
     {
@@ -338,9 +340,9 @@ pub fn dies_with_its_parent(command: &mut Command) {
     let _ = command;
 }
 
-/// The process that this command starts has the address-space layout that the system gives when it does not draw one:
-/// surely another than its parent's, where that one was drawn. (On Linux, and where that is not forbidden: see what
-/// [`Place::here`] says.)
+/// Disables address space layout randomization for the process that `command` starts, so that its layout differs from
+/// that of a randomized parent. This works only on Linux and only where it is permitted. [`Place::here`] reports the
+/// actual layout.
 pub fn with_fixed_layout(command: &mut Command) {
     #[cfg(target_os = "linux")]
     {
@@ -355,27 +357,28 @@ pub fn with_fixed_layout(command: &mut Command) {
     let _ = command;
 }
 
-/// In the environment: how the maps of the standard library are salted within runs, beside the run's seed; 0 without it.
+/// The environment variable that salts the standard library's hash maps during runs, in addition to the seed. The
+/// default is 0.
 pub const SALT: &str = "EVENKEEL_SIM_SALT";
 
-/// The salt of this process's environment; one that is no number is 0 (see [`check_salt`]).
+/// Returns the salt from the environment, or 0 if it is invalid (see [`check_salt`]).
 pub fn salt() -> u16 {
     check_salt().unwrap_or_default()
 }
 
-/// The salt, or what is wrong with it: to be said before anything is run.
+/// Returns the salt, or an error if it is invalid. Call this before starting any run.
 pub fn check_salt() -> Result<u16, String> {
     let Some(text) = std::env::var_os(SALT) else { return Ok(0) };
     let number = text.to_str().and_then(|text| text.parse().ok());
-    number.ok_or_else(|| format!("{SALT}={} is no number from 0 to {}", text.display(), u16::MAX))
+    number.ok_or_else(|| format!("{SALT}={} is not a number from 0 to {}", text.display(), u16::MAX))
 }
 
-/// The program that runs, whatever its file may have become since.
+/// Opens the running executable. On Linux this works even if its file has been replaced or deleted.
 pub fn program_file() -> io::Result<File> {
     File::open("/proc/self/exe").or_else(|_| File::open(std::env::current_exe()?))
 }
 
-/// Where a process keeps things, and what its maps are salted with: what no run may depend on.
+/// The memory layout and hash salt of a process. No run may depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// Address of a function.
@@ -388,19 +391,19 @@ pub struct Place {
     pub salt: u16,
 }
 
-/// More blocks than these would cost memory and show nothing new.
+/// The bound on the number of leaked blocks per size. More would use memory without revealing anything new.
 const DISPLACED_MAX: u16 = 64;
 
-/// Blocks of every size that are never given back: all that comes after them lies elsewhere.
+/// Leaks blocks of various sizes, depending on the salt, so that later allocations get different addresses.
 pub fn displace_heap() {
     for _ in 0..salt() % DISPLACED_MAX {
-        // Hidden from the compiler: what nobody looks at need not be allocated.
+        // `black_box` keeps the compiler from removing the unused allocation.
         (3..16).for_each(|power| std::mem::forget(std::hint::black_box(vec![0u8; 1 << power])));
     }
 }
 
 impl Place {
-    /// This process's.
+    /// Returns the layout and salt of this process.
     pub fn here() -> Place {
         let local = Box::new(0u8);
         Place {
@@ -413,7 +416,7 @@ impl Place {
 }
 
 fn assert_single_threaded() {
-    // Only Linux tells; elsewhere the rule is kept by there being no thread in the runner.
+    // Only Linux exposes the thread count. Elsewhere the rule holds because the runner starts no threads.
     if let Ok(tasks) = std::fs::read_dir("/proc/self/task") {
         assert_eq!(tasks.count(), 1, "a process with several threads must not fork");
     }

@@ -1,6 +1,7 @@
-//! Ctrl-C: the first one asks for what there is so far, the second one ends the process.
+//! Handles Ctrl-C. The first one requests a graceful stop with the results so far, and the second terminates the
+//! process.
 //!
-//! What runs already comes to its end: the children of the runner take the first one in the same way.
+//! Runs that are in progress finish, because the runner's child processes inherit the same handler.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +12,7 @@ use signal_hook::flag;
 
 static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
-/// From now on the first Ctrl-C only shows in [`is_asked`].
+/// Installs the handler. From then on, the first Ctrl-C only sets the flag that [`is_asked`] returns.
 pub fn heed() -> io::Result<()> {
     let asked = ASKED.get_or_init(Arc::default);
     flag::register_conditional_default(SIGINT, Arc::clone(asked))?;
@@ -19,7 +20,7 @@ pub fn heed() -> io::Result<()> {
     Ok(())
 }
 
-/// Whether somebody wants an end.
+/// Whether the user has pressed Ctrl-C.
 pub fn is_asked() -> bool {
     ASKED.get().is_some_and(|asked| asked.load(Ordering::Relaxed))
 }

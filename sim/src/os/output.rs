@@ -1,4 +1,4 @@
-//! What goes out beside the results: files that were asked for by name, and words on standard error.
+//! Helpers for output files that the user names, and for messages on standard error.
 #![allow(clippy::disallowed_methods, reason = "uses real files, outside every simulated run")]
 
 use std::fmt;
@@ -9,10 +9,10 @@ use std::path::Path;
 
 use crate::error::Error;
 
-/// Refuses a file that cannot be written, before hours are spent on what is to be in it. What it holds stays; where there is
-/// none, none is left behind.
+/// Checks that `path` is writable, so that a long command fails at its start rather than at its end. An existing file
+/// is not modified, and no new file is left behind.
 pub fn writable(path: &Path) -> Result<(), Error> {
-    // Pipes and devices are opened once, by who writes: a reader may be gone after the first time.
+    // Do not open pipes or devices for this check, because their reader may exit after the first close.
     if fs::metadata(path).is_ok_and(|is| !is.is_file() && !is.is_dir()) {
         return Ok(());
     }
@@ -24,17 +24,18 @@ pub fn writable(path: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// That a file cannot be written, and why.
+/// Returns the usage error for a file that cannot be written.
 pub fn unwritable(path: &Path, error: &io::Error) -> Error {
     Error::Usage(format!("cannot write {}: {error}", path.display()))
 }
 
-/// A file without a name of its own yet, as readable to others as any: to take another one's place when it is whole.
+/// Creates a temporary file in `folder` with normal permissions, to be renamed over its destination once it is
+/// complete.
 pub fn beside(folder: &Path) -> std::io::Result<tempfile::NamedTempFile> {
     tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder)
 }
 
-/// A line on standard error. It is a courtesy: nothing ends because nobody reads it any more.
+/// Writes a line to standard error. Write errors, such as a closed pipe, are ignored.
 pub fn note(line: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! The first panic of a process, with its place in the source.
+//! Records the first panic of a process, with its source location.
 
 use std::io::{self, Write};
 use std::panic::{self, PanicHookInfo};
@@ -6,11 +6,11 @@ use std::sync::Mutex;
 
 static FIRST: Mutex<Option<String>> = Mutex::new(None);
 
-/// From now on the first panic is noted, and every panic is one line on standard error.
+/// Installs a panic hook that records the first panic and prints each panic as one line on standard error.
 pub fn note_them() {
     panic::set_hook(Box::new(|info| {
         let note = describe(info);
-        // A panic while one is told would end the process at once: where nobody reads, there is nothing to say.
+        // Ignore write errors, because a panic inside the hook would abort the process.
         let _ = writeln!(io::stderr(), "panic: {note}");
         if let Ok(mut first) = FIRST.lock() {
             first.get_or_insert(note);
@@ -18,7 +18,7 @@ pub fn note_them() {
     }));
 }
 
-/// The first panic since the last call, as `message (file:line)`.
+/// Returns the first panic since the last call, formatted as `message (file:line)`.
 pub fn take_first() -> Option<String> {
     FIRST.lock().ok()?.take()
 }

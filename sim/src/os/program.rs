@@ -1,17 +1,17 @@
-//! What this program is called in the commands that it suggests, so that they can be copied.
-#![allow(clippy::disallowed_methods, reason = "the parent's side, outside every run")]
+//! The name of this program in the commands that it suggests, chosen so that they can be pasted into a shell.
+#![allow(clippy::disallowed_methods, reason = "used in the parent process, outside every run")]
 
 use std::fmt;
 
 /// `cargo sim` in a checkout, `sim` once it is installed.
 pub const SIM: Program = Program;
 
-/// Shows as the words that start this program.
+/// Displays as the command that starts this program.
 #[derive(Clone, Copy, Debug)]
 pub struct Program;
 
 impl Program {
-    /// Those words.
+    /// Returns the command that starts this program.
     pub fn as_str(self) -> &'static str {
         if is_installed() { "sim" } else { "cargo sim" }
     }
@@ -23,7 +23,7 @@ impl fmt::Display for Program {
     }
 }
 
-/// Neither started by cargo, nor from where cargo has built it.
+/// Whether this program is installed: it was not started by Cargo and is not in a Cargo target directory.
 pub fn is_installed() -> bool {
     let is_where_built = || std::env::current_exe().is_ok_and(|path| path.with_file_name("deps").is_dir());
     std::env::var_os("CARGO").is_none() && !is_where_built()

@@ -1,4 +1,5 @@
-//! What a run hands back, as the runner prints it and as `--format json` writes it: one object per run.
+//! The input and the result of a run. The runner prints the result, and `--format json` writes it as one object per
+//! run.
 //!
 //! - [`trace`] records the events of a run and hashes them. [`trace_reader`] and [`events`] read a trace back.
 //! - [`signature`] decides whether two failures are the same.
@@ -21,32 +22,32 @@ pub mod trace;
 pub mod trace_reader;
 pub mod wire;
 
-/// The event log of a run, shared by the world that fills it and the runner that reads it, also after a panic.
+/// The event log of a run. The world writes it, and the runner reads it, even after a panic.
 pub type SharedRecorder = Arc<Mutex<Recorder>>;
 
-/// What is broken when an oracle cannot tell whether anything is: the testbed.
+/// The failure name used when a checker cannot reach a verdict. It indicates a limit of the checker, not a server bug.
 pub const INCONCLUSIVE: &str = "inconclusive";
 
 /// How a run ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Verdict {
-    /// Everything held.
+    /// All checks and expectations passed.
     Pass,
-    /// An expectation or an oracle was violated.
+    /// An expectation or a checker failed.
     Violation {
-        /// The expect's id or the oracle's name.
+        /// The ID of the expectation or the name of the checker.
         what: String,
-        /// Simulated time.
+        /// The simulated time of the failure.
         at_ns: u64,
-        /// One sentence.
+        /// A one-sentence description.
         message: String,
         /// The last relevant events, oldest first.
         events: Vec<String>,
     },
-    /// Some task panicked. A violation too.
+    /// A task panicked, which also counts as a failure.
     Panic {
-        /// The message and the place in the source.
+        /// The panic message and its source location.
         message: String,
         /// Simulated time of the last event.
         at_ns: u64,
@@ -55,63 +56,63 @@ pub enum Verdict {
     },
     /// The process of the run crashed, hung or could not be started.
     Error {
-        /// What happened, with the end of its error output.
+        /// The cause, followed by the last part of the process's output.
         message: String,
     },
 }
 
 impl Verdict {
-    /// True when nothing is wrong.
+    /// Whether the run passed.
     pub fn passed(&self) -> bool {
         *self == Verdict::Pass
     }
 }
 
-/// What the world is given for a run.
+/// The input that the world receives for a run.
 pub struct RunInput {
-    /// The scenario, everything drawn.
+    /// The scenario, with all random settings resolved.
     pub resolved: Resolved,
-    /// What to evaluate at the end, by name, for comparisons between cells.
+    /// Named expressions to evaluate at the end of the run, for comparisons between cells.
     pub metrics: Vec<(String, Expr)>,
-    /// The choices of the run, as far as resolving left them open.
+    /// The source of the random choices that remain after resolving the scenario.
     pub decisions: Decisions,
-    /// Where events go.
+    /// The event log.
     pub recorder: SharedRecorder,
 }
 
-/// What the world knows at the end of a run.
+/// The result that the world returns for a run.
 #[derive(Clone, Debug)]
 pub struct RunEnd {
-    /// How it ended.
+    /// The verdict.
     pub verdict: Verdict,
-    /// Simulated time that went by.
+    /// The elapsed simulated time.
     pub simulated: Duration,
-    /// What it said about each expectation, defaults included.
+    /// The outcome of each expectation, including the default ones.
     pub outcomes: Vec<(String, Outcome)>,
     /// The values of [`RunInput::metrics`].
     pub metrics: BTreeMap<String, Value>,
-    /// Whatever is worth counting: what happened, syncs, operations.
+    /// Counters of events, failpoint visits, fsyncs and operations.
     pub counters: BTreeMap<String, u64>,
-    /// Where the run came: places of the maps that guide a search.
+    /// The coverage points that the run reached, which guide fuzzing.
     pub coverage: Vec<u32>,
 }
 
 /// Everything the command line needs from the simulated world.
 #[derive(Clone, Copy)]
 pub struct World {
-    /// Runs one seed, to its end. A panic in it is a violation.
+    /// Runs one seed to completion. A panic in this function fails the run.
     pub run: fn(RunInput) -> RunEnd,
-    /// The planted bugs that scenarios may name.
+    /// The mutants that scenarios may enable.
     pub mutants: fn() -> Vec<&'static str>,
     /// The mechanisms that scenarios may switch off.
     pub switches: fn() -> Vec<&'static str>,
     /// The limits that scenarios may set.
     pub limits: fn() -> Vec<Limit>,
-    /// The points in the code that scenarios may wait for: names, and one line each.
+    /// The failpoints that scenarios may wait for, each with a one-line description.
     pub points: &'static [(&'static str, &'static str)],
 }
 
-/// One run.
+/// The report of one run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RunReport {
     /// The scenario file.
@@ -120,15 +121,15 @@ pub struct RunReport {
     pub cell: String,
     /// The seed.
     pub seed: u64,
-    /// How it ended.
+    /// The verdict.
     pub verdict: Verdict,
-    /// Simulated time that went by.
+    /// The elapsed simulated time.
     pub simulated_ns: u64,
     /// CPU time of the run's process.
     pub cpu_ns: u64,
-    /// The largest resident memory of the run's process.
+    /// The peak resident memory of the run's process.
     pub memory_bytes: u64,
-    /// The identity of the run: hash, number of events, checkpoints.
+    /// The hashes and event count that identify the run.
     pub chain: ChainSummary,
     /// See [`RunEnd::outcomes`].
     pub outcomes: Vec<(String, wire::Outcome)>,
@@ -139,7 +140,7 @@ pub struct RunReport {
     /// See [`RunEnd::coverage`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub coverage: Vec<u32>,
-    /// The events of the window that was asked for.
+    /// The events in the requested window, as text.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub window: Vec<String>,
 }

@@ -1,36 +1,36 @@
-//! A scenario played with real processes: what the player is told, and what it answers.
+//! The request and the response of the helper process that runs a scenario against real servers.
 
 use serde::{Deserialize, Serialize};
 
 use super::RunReport;
 
-/// What a player is told: one JSON object on its standard input.
+/// The request to the helper process, which reads it as one JSON object from standard input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Orders {
-    /// The server's program.
+    /// The path of the server binary.
     pub server: String,
     /// The scenario file.
     pub path: String,
-    /// Which of the cells of its matrix.
+    /// The index of the matrix cell.
     pub cell: usize,
-    /// The seed: the same choices as in a simulated run, as far as they depend on nothing that happens.
+    /// The seed. Random choices that do not depend on the course of the run are the same as in a simulated run.
     pub seed: u64,
 }
 
-/// Something of the scenario that was left out, or an expectation that was not judged.
+/// A step or setting that was skipped, or an expectation that was not evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Skipped {
-    /// What, such as `step cut1`.
+    /// The skipped item, such as `step cut1`.
     pub what: String,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
-/// What came of it.
+/// The result of a run against real servers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Played {
-    /// As of a simulated run; its times are real.
+    /// The report, in the same form as for a simulated run, but with wall-clock times.
     pub report: RunReport,
-    /// What was not played or not judged.
+    /// The parts of the scenario that were skipped or not evaluated.
     pub skipped: Vec<Skipped>,
 }

@@ -1,4 +1,4 @@
-//! What makes two failures the same failure.
+//! Failure signatures, which decide whether two failures are the same.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::Verdict;
 
-/// The oracle or expectation that spoke, or the source file and message of a panic, numbers left out. It stays the
-/// same when lines move and when values differ, which is what a shrinker and an old repro file need.
+/// The name of the failed checker or expectation, or the message and source file of a panic with its numbers removed. A
+/// signature does not change when source lines move or values differ, which shrinking and old repro files rely on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Signature(String);
 
 impl Signature {
-    /// The signature of how a run ended; none when it passed, or when its process crashed and nothing is known.
+    /// Returns the signature of a verdict, or `None` if the run passed or its process crashed.
     pub fn of(verdict: &Verdict) -> Option<Signature> {
         match verdict {
             Verdict::Pass | Verdict::Error { .. } => None,
@@ -23,7 +23,7 @@ impl Signature {
         }
     }
 
-    /// As text.
+    /// Returns the signature as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -35,10 +35,10 @@ impl fmt::Display for Signature {
     }
 }
 
-/// A word of hexadecimal digits that is this long, and not letters alone, is the id of a member or lease, or a hash.
+/// A hexadecimal word of at least this length that contains a digit is taken to be a member ID, a lease ID or a hash.
 const ID_DIGITS_MIN: usize = 8;
 
-/// Every run of digits that is no part of a word becomes `#`, and so does every id: they are drawn anew for each seed.
+/// Replaces each ID, and each number that does not continue a word, with `#`, because they differ between seeds.
 fn without_numbers(text: &str) -> String {
     let mut out = String::new();
     let mut before = ' ';
@@ -64,7 +64,7 @@ fn without_numbers(text: &str) -> String {
     out
 }
 
-/// How long the id is that the text begins with; 0 when it begins with anything else.
+/// Returns the length of the ID at the start of `text`, or 0 if there is none.
 fn id_length(text: &str) -> usize {
     let length = text.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(text.len());
     let word = &text[..length];
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(ids.as_str(), "panic: member # lost lease # at n3 (server/src/lease.rs:#)");
         assert_eq!(ids, of("member f1a5b0cc00000001 lost lease 7 at n3 (server/src/lease.rs:11)"));
         assert_eq!(of("at 0x1f, 0xffee").as_str(), "panic: at #, #");
-        // Words stay, and short ones with digits mean something: n2 is not n3, and a u64 no u32.
+        // Words are kept, including short ones with digits: n2 differs from n3, and u64 from u32.
         for word in ["deadbeef", "defaced", "n2", "u64", "raft2", "3ms", "e5", "v3rsion"] {
             assert_eq!(of(word).as_str().contains('#'), word == "3ms", "{word}");
         }

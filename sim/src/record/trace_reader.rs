@@ -1,4 +1,4 @@
-//! The trace of a run, read back: its events and asides, in order.
+//! Reads a trace file: the events and asides of a run, in order.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// One line of a trace.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Line {
-    /// The event's number, counting from 0; of an aside, the number of the event before it.
+    /// The sequence number of the event, starting at 0. An aside has the number of the preceding event.
     pub n: u64,
     /// Nanoseconds of simulated time.
     pub at_ns: u64,
@@ -18,7 +18,7 @@ pub struct Line {
     pub event: Option<String>,
     /// What kind of aside it is; absent in an event.
     pub aside: Option<String>,
-    /// What only traces tell.
+    /// Additional information that is written to the trace but not hashed.
     #[serde(default)]
     pub detail: Map<String, Value>,
     /// The event's values.
@@ -32,29 +32,29 @@ impl Line {
         self.event.as_deref().or(self.aside.as_deref()).unwrap_or_default()
     }
 
-    /// A value or a detail by name.
+    /// Returns the value or detail with this name, or null.
     pub fn get(&self, name: &str) -> &Value {
         self.values.get(name).or_else(|| self.detail.get(name)).unwrap_or(&Value::Null)
     }
 
-    /// A number by name; 0 when there is none.
+    /// Returns the number with this name, or 0 if there is none.
     pub fn number(&self, name: &str) -> u64 {
         self.get(name).as_u64().unwrap_or(0)
     }
 
-    /// A text by name; empty when there is none.
+    /// Returns the string with this name, or an empty string if there is none.
     pub fn text(&self, name: &str) -> &str {
         self.get(name).as_str().unwrap_or_default()
     }
 
-    /// A list of numbers by name.
+    /// Returns the list of numbers with this name.
     pub fn numbers(&self, name: &str) -> Vec<u64> {
         self.get(name).as_array().map_or_else(Vec::new, |list| list.iter().filter_map(Value::as_u64).collect())
     }
 }
 
-/// Reads a trace file. A last line cut short, as a crash leaves it, is left out.
-#[expect(clippy::disallowed_methods, reason = "the parent's side: real files, outside every run")]
+/// Reads a trace file. A truncated last line, which a crash can leave, is ignored.
+#[expect(clippy::disallowed_methods, reason = "reads real files in the parent, outside every run")]
 pub fn read(path: &Path) -> io::Result<Vec<Line>> {
     let mut lines = Vec::new();
     for line in BufReader::new(File::open(path)?).lines() {

@@ -1,4 +1,4 @@
-//! Outcomes and values of the scenario language as they cross from the run's process to the runner's.
+//! Serializable forms of the scenario language's outcomes and values, which a run's process sends to the runner.
 
 use evenkeel_scenario as scenario;
 use evenkeel_scenario::Nanos;
@@ -8,17 +8,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Value {
-    /// Nothing, for example the time to an event that never came.
+    /// No value, such as the time to an event that never occurred.
     Missing,
-    /// Yes or no.
+    /// A Boolean.
     Bool(bool),
     /// A number.
     Number(f64),
-    /// Nanoseconds.
+    /// A duration in nanoseconds.
     Duration(i64),
-    /// A word.
+    /// A string.
     Text(String),
-    /// Several.
+    /// A list.
     List(Vec<Value>),
 }
 
@@ -27,7 +27,7 @@ impl From<scenario::Value> for Value {
         match value {
             scenario::Value::Missing => Value::Missing,
             scenario::Value::Bool(value) => Value::Bool(value),
-            // JSON has no infinities, and no such number can hold in a comparison.
+            // JSON cannot represent infinity or NaN, so they become missing values.
             scenario::Value::Number(value) if !value.is_finite() => Value::Missing,
             scenario::Value::Number(value) => Value::Number(value),
             scenario::Value::Duration(Nanos(value)) => Value::Duration(value),
@@ -54,20 +54,20 @@ impl From<Value> for scenario::Value {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It held.
+    /// The expectation held.
     Held,
-    /// Nothing was asked.
+    /// The expectation held vacuously, because it never applied.
     Vacuous,
-    /// It held without having been put to the test, for this reason.
+    /// The expectation was not exercised, for the given reason.
     Untested(String),
-    /// It did not hold.
+    /// The expectation failed.
     Violated {
         /// Simulated time.
         at_ns: i64,
-        /// What was seen.
+        /// What was observed.
         message: String,
     },
-    /// The run ended too soon.
+    /// The run ended too early to decide.
     Undecided(String),
     /// Which conditions of a `sometimes` were seen.
     Seen(Vec<bool>),
@@ -92,7 +92,7 @@ impl From<scenario::Outcome> for Outcome {
 }
 
 impl Outcome {
-    /// The same for the scenario language; `expect` is whose outcome it is.
+    /// Converts back to the scenario language's type. `expect` is the ID of the expectation.
     pub fn of(self, expect: &str) -> scenario::Outcome {
         match self {
             Outcome::Held => scenario::Outcome::Held,

@@ -7,7 +7,7 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A hash as reports carry it: 32 hexadecimal digits.
+/// A 128-bit hash, which reports show as 32 hexadecimal digits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hash128(pub u128);
 
@@ -42,7 +42,7 @@ impl JsonSchema for Hash128 {
     }
 }
 
-/// Two lanes of folded multiplication. Not a cryptographic hash: nobody here forges events.
+/// A rolling hash with two lanes of folded multiplication. It is not cryptographic, because its input is trusted.
 #[derive(Clone, Copy, Debug)]
 pub struct Chain {
     left: u64,
@@ -56,13 +56,13 @@ impl Default for Chain {
 }
 
 impl Chain {
-    /// Folds one word in.
+    /// Adds one word to the hash.
     pub fn word(&mut self, word: u64) {
         self.left = fold(self.left ^ word, 0xa076_1d64_78bd_642f).wrapping_add(self.right);
         self.right = fold(self.right.rotate_left(29) ^ word, 0xe703_7ed1_a0b4_28db) ^ self.left.rotate_left(17);
     }
 
-    /// Folds bytes and their number in.
+    /// Adds a byte string and its length to the hash.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let (words, rest) = bytes.as_chunks::<8>();
@@ -74,7 +74,7 @@ impl Chain {
         }
     }
 
-    /// The hash of everything folded in so far.
+    /// Returns the hash of all input so far.
     pub fn hash(&self) -> Hash128 {
         Hash128(u128::from(self.left) << 64 | u128::from(self.right))
     }

@@ -1,18 +1,18 @@
-//! Short hashes along a run, close enough to each other to say where two runs parted, and never many.
+//! A bounded list of short hashes taken at regular intervals during a run, used to find where two runs diverge.
 
 use serde::{Deserialize, Serialize};
 
 use super::hash::Hash128;
 
-/// Events between two marks, at first.
+/// The initial number of events between two marks.
 const EVERY: u64 = 16;
-/// So many marks at most: one more, and every second one goes.
+/// The maximum number of marks. When it is exceeded, every second mark is dropped.
 const MARKS_MAX: usize = 1024;
 
-/// The chain's hash after every so many events, shortened to 32 bits.
+/// The chain's hash after every `every` events, truncated to 32 bits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Marks {
-    /// Events between two marks: 16, doubled as often as it took.
+    /// The number of events between two marks. It starts at 16 and doubles whenever there are too many marks.
     pub every: u64,
     /// The hashes.
     pub hashes: Vec<u32>,
@@ -25,7 +25,7 @@ impl Default for Marks {
 }
 
 impl Marks {
-    /// Takes the hash after so many events.
+    /// Records the hash if `events`, the number of events so far, is a multiple of the interval.
     pub fn take(&mut self, events: u64, hash: impl FnOnce() -> Hash128) {
         if !events.is_multiple_of(self.every) {
             return;
@@ -36,8 +36,8 @@ impl Marks {
         }
     }
 
-    /// In how many events from the first on two runs are the same, as far as marks know, and after how many they are
-    /// not any more; none when every mark that both have is equal.
+    /// Locates the divergence of two runs. Returns the number of leading events that are known to be identical, and the
+    /// number by which the runs differ. Returns `None` if all marks that both runs have are equal.
     pub fn parting(&self, other: &Marks) -> Option<(u64, u64)> {
         let every = self.every.max(other.every);
         let (a, b) = (self.coarser(every), other.coarser(every));
@@ -46,7 +46,7 @@ impl Marks {
         is_parted.then_some((same * every, (same + 1) * every))
     }
 
-    /// How many events equal marks speak for, when those of the shorter run are all equal.
+    /// Returns the number of events covered by the marks that both runs have.
     pub fn reach(&self, other: &Marks) -> u64 {
         let every = self.every.max(other.every);
         every * self.coarser(every).hashes.len().min(other.coarser(every).hashes.len()) as u64

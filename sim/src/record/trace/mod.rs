@@ -1,16 +1,17 @@
-//! The event log of a run, folded into a 128-bit hash chain.
+//! The event log of a run, and the 128-bit hash chain over it.
 //!
-//! Everything that happens in a run is an event: a moment, a kind, a few named values. Two runs are the same run if
-//! and only if their chains are equal; a checkpoint every 1,024 events says where they parted, and [`Marks`], which a repro file carries, say it to some events. The last events are
-//! kept for failure reports, a chosen window of events is kept as text, and all of them can go to a trace file, one
-//! JSON object per line. With all of that off an event costs its encoding and a few multiplications.
+//! Everything that happens in a run is recorded as an event with a time, a kind and a few named values. Two runs are
+//! considered identical if and only if their chains are equal. If they differ, a checkpoint every 1,024 events locates
+//! the divergence, and the [`Marks`] stored in a repro file narrow it down further. The recorder keeps the most recent
+//! events for failure reports and a requested window of events as text. It can also write all events to a trace file,
+//! one JSON object per line. Without those options, an event costs only its encoding and a few multiplications.
 //!
-//! A line of the trace: `{"n":17,"at_ns":1500000,"event":"send","from":1,…}`, `n` counting from 0, then the values of
-//! that kind of event by name. A traced event may carry `"detail":{…}`, what a reader wants to know and the hash does
-//! not need; and between events stand asides, `{"n":17,"at_ns":1500000,"aside":"committed","detail":{…}}`, which are no
-//! events: whether there is a trace or not, the chain is the same.
+//! A trace line looks like `{"n":17,"at_ns":1500000,"event":"send","from":1,…}`. `n` counts from 0, and the event's
+//! values follow by name. An event may also have `"detail":{…}`, which helps a reader but is not hashed. The lines
+//! between events are *asides*, such as `{"n":17,"at_ns":1500000,"aside":"committed","detail":{…}}`. They are neither
+//! counted nor hashed, so the chain is the same with and without a trace.
 //!
-//! The hash depends on values only, never on names of fields, addresses or the machine's byte order.
+//! The hash never depends on field names, memory addresses or the machine's byte order.
 
 mod hash;
 mod marks;

@@ -1,4 +1,4 @@
-//! Takes the events of a run.
+//! Records the events of a run.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -15,10 +15,10 @@ use super::value::{Decoder, Field};
 /// Events between two checkpoints.
 pub const CHECKPOINT_EVENTS: u64 = 1024;
 
-/// A window of at most this many events is kept as text.
+/// The maximum number of events in the window that is kept as text.
 const WINDOW_EVENTS_MAX: u64 = 64 * CHECKPOINT_EVENTS;
 
-/// So many of the last events are kept, unless somebody says otherwise.
+/// The default number of recent events to keep.
 const LAST_EVENTS: usize = 512;
 
 /// A range of event numbers, counted from 0.
@@ -26,11 +26,11 @@ pub type Window = Range<u64>;
 
 /// What a recorder keeps besides the hash.
 pub struct RecorderOptions {
-    /// So many of the last events can be shown.
+    /// The number of recent events to keep.
     pub last: usize,
-    /// These events are kept as lines of text.
+    /// The range of events to keep as lines of text.
     pub window: Option<Window>,
-    /// Every event goes here as a line of JSON.
+    /// The destination of the trace, which has one line of JSON per event.
     pub trace: Option<Box<dyn Write + Send>>,
 }
 
@@ -45,11 +45,11 @@ impl Default for RecorderOptions {
 pub struct ChainSummary {
     /// The hash over all events.
     pub hash: Hash128,
-    /// Their number.
+    /// The number of events.
     pub events: u64,
     /// The hash after every [`CHECKPOINT_EVENTS`]th event.
     pub checkpoints: Vec<Hash128>,
-    /// Shorter ones, closer to each other.
+    /// Shorter hashes at smaller intervals.
     pub marks: Marks,
 }
 
@@ -87,7 +87,7 @@ impl Slot {
     }
 }
 
-/// A moment of simulated time as lines show it: seconds with microseconds.
+/// Formats a simulated time in seconds, with microsecond precision.
 pub fn moment(at: Duration) -> String {
     format!("{:>4}.{:06}s", at.as_secs(), at.subsec_micros())
 }
@@ -98,7 +98,7 @@ pub struct Recorder {
     events: u64,
     checkpoints: Vec<Hash128>,
     marks: Marks,
-    /// The last events, oldest first; the slots are used again and again.
+    /// The most recent events, oldest first. The slots are reused to avoid allocations.
     ring: VecDeque<Slot>,
     last: usize,
     window: Window,
@@ -125,13 +125,13 @@ impl Recorder {
         }
     }
 
-    /// Takes one event. Names of fields are shown; only their values are hashed.
+    /// Records an event. Field values are hashed, but field names are only displayed.
     pub fn event(&mut self, at: Duration, kind: &'static str, fields: &[Field<'_>]) {
         self.event_with(at, kind, fields, || serde_json::Value::Null);
     }
 
-    /// Takes one event of which the trace tells more than is hashed. `detail` is asked for only when there is a trace,
-    /// and must follow from what happened: it may neither draw nor change anything.
+    /// Records an event with additional unhashed detail. `detail` is called only if a trace is being written, so it
+    /// must not make random choices or have side effects.
     pub fn event_with(
         &mut self,
         at: Duration,
@@ -168,7 +168,7 @@ impl Recorder {
         self.marks.take(self.events, || self.chain.hash());
     }
 
-    /// Notes something in the trace only: no event, not hashed, not counted. It stands after the event `n`.
+    /// Writes an aside: a trace line that is neither hashed nor counted. Its `n` is that of the preceding event.
     pub fn aside(&mut self, at: Duration, kind: &'static str, detail: impl FnOnce() -> serde_json::Value) {
         if self.trace.is_some() {
             let (number, at) = (self.events.saturating_sub(1), at.as_nanos());
@@ -186,12 +186,12 @@ impl Recorder {
         }
     }
 
-    /// When the last event was.
+    /// Returns the time of the last event.
     pub fn last_at(&self) -> Duration {
         self.ring.back().map_or(Duration::ZERO, |slot| slot.at)
     }
 
-    /// The last lines up to the moment `until` that `wanted` accepts, oldest first.
+    /// Returns the last `count` events up to the time `until` that `wanted` accepts, as text, oldest first.
     pub fn last_lines(&self, count: usize, until: Duration, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let before = self.ring.iter().rev().filter(|slot| slot.at <= until);
         let mut lines: Vec<String> = before.map(Slot::line).filter(|line| wanted(line)).take(count).collect();
@@ -199,12 +199,12 @@ impl Recorder {
         lines
     }
 
-    /// The lines of the window, so far.
+    /// Removes and returns the lines that the window has collected so far.
     pub fn take_window(&mut self) -> Vec<String> {
         std::mem::take(&mut self.window_lines)
     }
 
-    /// Ends the trace file and says who this run was.
+    /// Flushes the trace file and returns the hashes that identify the run.
     pub fn finish(&mut self) -> io::Result<ChainSummary> {
         if let Some(mut trace) = self.trace.take() {
             trace.flush()?;
@@ -215,7 +215,7 @@ impl Recorder {
         }
     }
 
-    /// Who this run was, up to now.
+    /// Returns the hashes of the run so far.
     pub fn summary(&self) -> ChainSummary {
         let (checkpoints, marks) = (self.checkpoints.clone(), self.marks.clone());
         ChainSummary { hash: self.chain.hash(), events: self.events, checkpoints, marks }

@@ -1,8 +1,9 @@
-//! The values of an event: encoded once, for the hash, for the ring of last events and for the trace.
+//! The values of an event. They are encoded once, and the encoding serves the hash, the buffer of recent events and the
+//! trace.
 
 use std::fmt::Write;
 
-/// Longer texts and bytes are kept as their length, their beginning and a hash.
+/// A longer string or byte string is stored as its length, a prefix of this size and a hash.
 const KEPT_BYTES_MAX: usize = 240;
 
 /// A value of an event.
@@ -12,11 +13,11 @@ pub enum Value<'a> {
     U64(u64),
     /// A number that may be negative.
     I64(i64),
-    /// Yes or no.
+    /// A Boolean.
     Bool(bool),
     /// A hash.
     U128(u128),
-    /// A text.
+    /// A string.
     Text(&'a str),
     /// Raw bytes.
     Bytes(&'a [u8]),
@@ -50,7 +51,7 @@ impl Value<'_> {
     }
 }
 
-/// In one piece: a push and a copy would ask for room twice.
+/// Appends the tag and the bytes in one call, which needs only one capacity check.
 #[inline]
 fn tagged<const N: usize>(out: &mut Vec<u8>, tag: u8, bytes: [u8; N]) {
     let mut whole = [tag; 17];
@@ -70,12 +71,12 @@ fn blob(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     }
 }
 
-/// Reads encoded values back, to be shown. The encoding is ours and never leaves the process.
+/// Decodes values for display. The encoding never leaves the process, so it is trusted.
 pub(super) struct Decoder<'a>(pub &'a [u8]);
 
 impl<'a> Decoder<'a> {
     fn take<const N: usize>(&mut self) -> [u8; N] {
-        let (head, tail) = self.0.split_first_chunk().expect("an encoded value is whole");
+        let (head, tail) = self.0.split_first_chunk().expect("an encoded value is complete");
         self.0 = tail;
         *head
     }
