@@ -269,7 +269,7 @@ that = "progress(w)"
     for (options, expected) in [(&["--seeds", "0..2"][..], 0), (&["--seeds", "0..2", "--strict"], 1)] {
         let (code, text) = played(scenario, options);
         assert_eq!(code, expected, "{text}");
-        assert!(text.contains("NEVER TESTED step cable: in 2 of 2 runs it hit nobody"), "{text}");
+        assert!(text.contains("NEVER TESTED step cable: in 2 of 2 runs it affected no member"), "{text}");
         assert!(text.contains("NEVER TESTED nobody notices"), "{text}");
         assert!(text.contains("ok, 2 expectations never tested"), "{text}");
     }

@@ -308,7 +308,7 @@ node = "n1"
     for (rest, told) in [
         (
             "[[step]]\nwhen = \"term(n1) >= 90\"\ndo = \"quiesce\"\n".to_owned(),
-            "the run is over, and step quiesce1 has not begun",
+            "the run ended before step quiesce1 started",
         ),
         (within("1m"), "late: the run ended too soon after restart (at 5.000s) for: term(n1) >= 90"),
         // Within what follows the load: nobody asks for anything any more.

@@ -149,7 +149,7 @@ fn what_an_earlier_campaign_left_is_kept() {
     assert_eq!(code, 0, "{said}");
     let mut salted = folder.command("fuzz --seeds 2 --out @/f");
     salted.env("EVENKEEL_SIM_SALT", "salty");
-    assert_eq!(folder.said(salted), (2, "EVENKEEL_SIM_SALT=salty is no number from 0 to 65535\n".to_owned()));
+    assert_eq!(folder.said(salted), (2, "EVENKEEL_SIM_SALT=salty is not a number from 0 to 65535\n".to_owned()));
     assert!(said.contains("@/f contained earlier results; moved them to @/f/earlier-1\n"), "{said}");
     assert!(!folder.has("f/failures/toy-default-guided-1.toml"), "the new one has failures of its own");
     assert!(folder.has("f/corpus/places.json") && folder.has("f/earlier-1/corpus/places.json"));
@@ -295,11 +295,11 @@ fn which_run_is_meant_is_never_guessed() {
     folder.scenario("m", "[matrix]\npre_vote = [true, false]\ncheck_quorum = [true, false]\n");
     for line in ["explain @/m.toml --seed 1", "shrink @/m.toml --seed 1", "export @/m.toml --format ndjson"] {
         let (code, said) = folder.sim(line);
-        assert!(code == 2 && said.contains("these are 4 cells of a matrix; give one of:\n"), "{said}");
+        assert!(code == 2 && said.contains("but 4 matrix cells match; select one with:\n"), "{said}");
         assert!(said.contains("\n  --cell pre_vote=false,check_quorum=true\n"), "{said}");
     }
     let (code, said) = folder.sim("explain @/m.toml --seed 1 --cell pre_vote=true");
-    assert!(code == 2 && said.contains("these are 2 cells"), "{said}");
+    assert!(code == 2 && said.contains("but 2 matrix cells match"), "{said}");
     assert_eq!(folder.sim("explain @/m.toml --seed 1 --cell pre_vote=true,check_quorum=false").0, 0);
     assert_eq!(folder.sim("explain @/m.toml --seed 1 --cell pre_vote=maybe").0, 2);
 }
