@@ -6,8 +6,11 @@
 //!
 //! A task that holds a reservation may wait only for a later pool, in the order of [`Pool`]. This rules out deadlocks. Waiting
 //! reservations are served by self-clocked fair queuing, so a connection that asks for little overtakes one that asks for much.
+//!
+//! Slow clients can keep a pool full for a long time, and the first waiter blocks all others. Each pool therefore has spare
+//! memory for two classes of smaller reservations, so that those wait only for reservations of their own class.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -39,6 +42,10 @@ pub enum Pool {
 
 /// Each pool is the budget divided by this.
 const POOL_DIVISORS: [usize; 4] = [8, 4, 16, 4];
+/// The largest reservation of each size class that has a spare part in every pool.
+const CLASS_BYTES: [usize; 2] = [512 << 10, 2 << 20];
+/// Each spare part is the size of its pool divided by this, in addition to the pool.
+const SPARE_DIVISOR: usize = 16;
 
 impl Pool {
     /// The pool for a response of this length.
@@ -59,27 +66,73 @@ pub struct Budget {
 /// A position in a queue: the virtual finish time, then the order of arrival.
 type Ticket = (u64, u64);
 
+/// One pool. A *size class* is an index into [`CLASS_BYTES`].
 #[derive(Default)]
 struct Queue {
-    size: usize,
-    used: usize,
-    /// The virtual finish time of the reservation that was served last.
+    /// The memory that all size classes share.
+    shared: Part,
+    /// For each size class, the memory that only it may use while the shared part is not available.
+    spare: [Part; CLASS_BYTES.len()],
+    /// The virtual finish time of the last reservation that was granted from the shared part.
     clock: u64,
     arrivals: u64,
-    waiting: BTreeMap<Ticket, (usize, oneshot::Sender<()>)>,
+    /// The waiting reservations of each size class, followed by those that are larger than any class.
+    waiting: [BTreeMap<Ticket, (usize, oneshot::Sender<()>)>; CLASS_BYTES.len() + 1],
+    /// Reservations that have waited and were granted from a spare part, until their owner has noticed that.
+    diverted: BTreeSet<Ticket>,
+}
+
+#[derive(Default)]
+struct Part {
+    size: usize,
+    used: usize,
+}
+
+impl Part {
+    /// A reservation that is larger than the part runs alone.
+    fn fits(&self, bytes: usize) -> bool {
+        self.used == 0 || self.used + bytes <= self.size
+    }
+}
+
+fn class_of(bytes: usize) -> usize {
+    CLASS_BYTES.iter().filter(|most| **most < bytes).count()
 }
 
 impl Queue {
-    /// A reservation that is larger than the pool runs alone.
-    fn fits(&self, bytes: usize) -> bool {
-        self.used == 0 || self.used + bytes <= self.size
+    fn new(size: usize) -> Queue {
+        let spare = CLASS_BYTES.map(|_| Part { size: size / SPARE_DIVISOR, used: 0 });
+        Queue { shared: Part { size, used: 0 }, spare, ..Queue::default() }
+    }
+
+    fn has_waiters(&self) -> bool {
+        self.waiting.iter().any(|waiting| !waiting.is_empty())
+    }
+
+    /// The spare part of a size class, or the shared part for `None`.
+    fn part(&mut self, spare: Option<usize>) -> &mut Part {
+        spare.map_or(&mut self.shared, |class| &mut self.spare[class])
+    }
+
+    /// The size class whose first waiter can be granted now, and the [part](Self::part) to grant it from.
+    fn next_to_serve(&self) -> Option<(usize, Option<usize>)> {
+        let firsts = self.waiting.iter().enumerate().filter_map(|(class, waiting)| {
+            waiting.first_key_value().map(|(ticket, (bytes, _))| (*ticket, class, *bytes))
+        });
+        match firsts.clone().min()? {
+            (_, class, bytes) if self.shared.fits(bytes) => Some((class, None)),
+            _ => firsts
+                .filter(|(_, class, bytes)| self.spare.get(*class).is_some_and(|spare| spare.fits(*bytes)))
+                .map(|(_, class, _)| (class, Some(class)))
+                .next(),
+        }
     }
 }
 
 impl Budget {
     /// A budget of `limit` bytes, whose use is shown in `metrics`.
     pub fn new(limit: usize, metrics: Option<LimitMetrics>) -> Arc<Budget> {
-        let pools = POOL_DIVISORS.map(|divisor| Mutex::new(Queue { size: limit / divisor, ..Queue::default() }));
+        let pools = POOL_DIVISORS.map(|divisor| Mutex::new(Queue::new(limit / divisor)));
         Arc::new(Budget { limit, used: AtomicUsize::new(0), accounts: AtomicUsize::new(0), pools, metrics })
     }
 
@@ -120,7 +173,7 @@ impl Budget {
 
     /// Whether reservations wait for this pool.
     pub fn has_waiters(&self, pool: Pool) -> bool {
-        !self.queue(pool).waiting.is_empty()
+        self.queue(pool).has_waiters()
     }
 
     /// Records that something which took `before` bytes now takes `after`.
@@ -139,17 +192,20 @@ impl Budget {
         self.pools[pool as usize].lock().expect("not poisoned")
     }
 
-    fn adjust_pool(&self, queue: &mut Queue, before: usize, after: usize) {
-        queue.used = queue.used - before + after;
+    fn adjust_part(&self, part: &mut Part, before: usize, after: usize) {
+        part.used = part.used - before + after;
         self.adjust(before, after);
     }
 
-    /// Grants the first reservations, as far as they fit.
+    /// Grants waiting reservations in their order, as far as they fit.
     fn serve(&self, queue: &mut Queue) {
-        while queue.waiting.first_key_value().is_some_and(|(_, (bytes, _))| queue.fits(*bytes)) {
-            let ((finish, _), (bytes, granted)) = queue.waiting.pop_first().expect("there is one");
-            queue.clock = queue.clock.max(finish);
-            self.adjust_pool(queue, 0, bytes);
+        while let Some((class, spare)) = queue.next_to_serve() {
+            let (ticket, (bytes, granted)) = queue.waiting[class].pop_first().expect("the class has a waiter");
+            match spare {
+                Some(_) => _ = queue.diverted.insert(ticket),
+                None => queue.clock = queue.clock.max(ticket.0),
+            }
+            self.adjust_part(queue.part(spare), 0, bytes);
             // A waiter that is being dropped releases the bytes itself.
             let _ = granted.send(());
         }
@@ -186,10 +242,16 @@ impl Account {
     pub fn try_reserve(self: &Arc<Account>, pool: Pool, bytes: usize) -> Option<Reservation> {
         let (mut queue, claimed) = (self.budget.queue(pool), self.claimed[pool as usize].load(Relaxed));
         let is_modest = pool == Pool::Small && (claimed == 0 || claimed + bytes <= self.budget.fair_share());
-        (is_modest || queue.waiting.is_empty() && queue.fits(bytes)).then(|| {
-            self.budget.adjust_pool(&mut queue, 0, bytes);
-            self.reservation(Some(pool), bytes, None)
-        })
+        let class = class_of(bytes);
+        let spare = if is_modest || !queue.has_waiters() && queue.shared.fits(bytes) {
+            None
+        } else if queue.waiting[class].is_empty() && queue.spare.get(class)?.fits(bytes) {
+            Some(class)
+        } else {
+            return None;
+        };
+        self.budget.adjust_part(queue.part(spare), 0, bytes);
+        Some(self.reservation(Some(pool), bytes, spare, None))
     }
 
     /// Waits until the bytes are reserved. Dropping the future gives up its position in the queue.
@@ -203,9 +265,9 @@ impl Account {
             let mut queue = self.budget.queue(pool);
             queue.arrivals += 1;
             let ticket = (queue.clock + (self.claimed[pool as usize].load(Relaxed) + bytes) as u64, queue.arrivals);
-            queue.waiting.insert(ticket, (bytes, granted));
+            queue.waiting[class_of(bytes)].insert(ticket, (bytes, granted));
             self.budget.serve(&mut queue);
-            self.reservation(Some(pool), bytes, Some(ticket))
+            self.reservation(Some(pool), bytes, None, Some(ticket))
         };
         is_granted.await.expect("a waiter stays in its queue until it is served");
         reservation
@@ -214,7 +276,7 @@ impl Account {
     /// Counts bytes that are limited elsewhere.
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Reservation {
         self.budget.adjust(0, bytes);
-        self.reservation(None, bytes, None)
+        self.reservation(None, bytes, None, None)
     }
 
     /// Counts bytes, unless they would take the connection's charges over its share.
@@ -230,9 +292,15 @@ impl Account {
         pool.map_or(&self.charged, |pool| &self.claimed[pool as usize])
     }
 
-    fn reservation(self: &Arc<Account>, pool: Option<Pool>, bytes: usize, ticket: Option<Ticket>) -> Reservation {
+    fn reservation(
+        self: &Arc<Account>,
+        pool: Option<Pool>,
+        bytes: usize,
+        spare: Option<usize>,
+        ticket: Option<Ticket>,
+    ) -> Reservation {
         self.counter(pool).fetch_add(bytes, Relaxed);
-        Reservation(Some(Box::new(Claim { account: self.clone(), pool, bytes, ticket, permit: None })))
+        Reservation(Some(Box::new(Claim { account: self.clone(), pool, bytes, spare, ticket, permit: None })))
     }
 }
 
@@ -245,6 +313,8 @@ struct Claim {
     /// None for a charge.
     pool: Option<Pool>,
     bytes: usize,
+    /// The size class whose spare part holds the bytes, if they are not in the shared part.
+    spare: Option<usize>,
     /// Set if it had to wait. While the ticket is in the queue, the bytes are not granted.
     ticket: Option<Ticket>,
     permit: Option<OwnedSemaphorePermit>,
@@ -280,8 +350,15 @@ impl Claim {
         self.account.counter(self.pool).fetch_add(bytes.wrapping_sub(before), Relaxed);
         let Some(pool) = self.pool else { return budget.adjust(before, bytes) };
         let mut queue = budget.queue(pool);
-        let was_waiting = self.ticket.take().is_some_and(|ticket| queue.waiting.remove(&ticket).is_some());
-        budget.adjust_pool(&mut queue, if was_waiting { 0 } else { before }, bytes);
+        let mut held = before;
+        if let Some(ticket) = self.ticket.take() {
+            if queue.waiting[class_of(before)].remove(&ticket).is_some() {
+                held = 0;
+            } else if queue.diverted.remove(&ticket) {
+                self.spare = Some(class_of(before));
+            }
+        }
+        budget.adjust_part(queue.part(self.spare), held, bytes);
         budget.serve(&mut queue);
     }
 }
@@ -300,6 +377,8 @@ mod tests {
     use super::*;
 
     const MIB: usize = 1 << 20;
+    /// Too large for the spare parts.
+    const UNIT: usize = 4 * MIB;
 
     fn queued(account: &Arc<Account>, bytes: usize) -> BoxFuture<'static, Reservation> {
         let mut waiting = account.clone().reserve(Pool::Large, bytes).boxed();
@@ -309,32 +388,53 @@ mod tests {
 
     #[test]
     fn a_modest_connection_overtakes_a_greedy_one_and_all_bytes_come_back() {
-        let budget = Budget::new(16 * MIB, None);
+        let budget = Budget::new(16 * UNIT, None);
         let (greedy, modest) = (budget.account(), budget.account());
-        let all = greedy.try_reserve(Pool::Large, 4 * MIB).unwrap();
+        let all = greedy.try_reserve(Pool::Large, 4 * UNIT).unwrap();
         let (mut first, abandoned, mut last) =
-            (queued(&greedy, 3 * MIB), queued(&greedy, MIB), queued(&modest, 2 * MIB));
+            (queued(&greedy, 3 * UNIT), queued(&greedy, UNIT), queued(&modest, 2 * UNIT));
         assert!(greedy.contends_for(Pool::Large) && !greedy.contends_for(Pool::Rows));
         drop((abandoned, all));
         assert!((&mut first).now_or_never().is_none());
         let mut served = (&mut last).now_or_never().unwrap();
-        served.resize(MIB);
-        assert_eq!(budget.used.load(Relaxed), 4 * MIB, "the greedy one is granted what was freed");
+        served.resize(UNIT);
+        assert_eq!(budget.used.load(Relaxed), 4 * UNIT, "the greedy one is granted what was freed");
         drop((first, served));
-        assert_eq!((budget.used.load(Relaxed), budget.queue(Pool::Large).used), (0, 0));
+        assert_eq!((budget.used.load(Relaxed), budget.queue(Pool::Large).shared.used), (0, 0));
     }
 
     #[test]
     fn a_reservation_larger_than_its_pool_is_not_starved_by_smaller_ones() {
-        let budget = Budget::new(16 * MIB, None);
+        let budget = Budget::new(16 * UNIT, None);
         let (large, steady) = (budget.account(), budget.account());
-        let mut held = steady.try_reserve(Pool::Large, MIB).unwrap();
-        let mut waiting = queued(&large, 6 * MIB);
+        let mut held = steady.try_reserve(Pool::Large, UNIT).unwrap();
+        let mut waiting = queued(&large, 6 * UNIT);
         let overtook =
-            (0..100).map_while(|_| steady.clone().reserve(Pool::Large, MIB).now_or_never().map(|next| held = next));
+            (0..100).map_while(|_| steady.clone().reserve(Pool::Large, UNIT).now_or_never().map(|next| held = next));
         assert!((1..6).contains(&overtook.count()));
         drop(held);
-        assert_eq!((&mut waiting).now_or_never().unwrap().bytes(), 6 * MIB);
+        assert_eq!((&mut waiting).now_or_never().unwrap().bytes(), 6 * UNIT);
+    }
+
+    #[test]
+    fn small_reservations_never_wait_for_large_ones_and_do_not_delay_them() {
+        let budget = Budget::new(16 * UNIT, None);
+        let (slow, modest) = (budget.account(), budget.account());
+        let all = slow.try_reserve(Pool::Large, 4 * UNIT).unwrap();
+        let mut large = queued(&slow, 4 * UNIT);
+        assert!((0..1_000).all(|_| modest.try_reserve(Pool::Large, 200_000).is_some()));
+        let medium = modest.try_reserve(Pool::Large, 2 * MIB).unwrap();
+        let small = Vec::from_iter(std::iter::from_fn(|| modest.try_reserve(Pool::Large, MIB / 4)));
+        assert_eq!(small.len(), 4, "a sixteenth of the pool");
+        let (mut next, abandoned) = (queued(&modest, MIB / 4), queued(&modest, MIB / 4));
+        drop((small, abandoned));
+        let next = (&mut next).now_or_never().unwrap();
+        drop(all);
+        assert_eq!((&mut large).now_or_never().unwrap().bytes(), 4 * UNIT);
+        drop((next, medium));
+        let queue = budget.queue(Pool::Large);
+        assert!(queue.diverted.is_empty() && queue.spare.iter().all(|spare| spare.used == 0));
+        assert_eq!((budget.used.load(Relaxed), queue.shared.used), (0, 0));
     }
 
     #[test]
@@ -345,7 +445,7 @@ mod tests {
         let charges = Vec::from_iter(std::iter::from_fn(|| greedy.try_charge(MIB)));
         assert_eq!(charges.len(), 3, "half of what was free");
         let _rest = greedy.charge(3 * MIB);
-        assert!(budget.is_crowded() && greedy.try_reserve(Pool::Small, 1).is_none());
+        assert!(budget.is_crowded() && greedy.try_reserve(Pool::Small, UNIT).is_none());
         assert!(modest.try_reserve(Pool::Small, SMALL_BYTES).is_some() && modest.try_charge(MIB).is_some());
     }
 }

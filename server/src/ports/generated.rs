@@ -60,7 +60,7 @@ fn in_turn(outlet: Arc<Outlet>, work: Work, is_snapshot: bool) -> Work {
                 snapshot.get_or_insert_with(|| outlet.account.charge(SNAPSHOT_BYTES));
                 Piece::Message(message)
             }
-            Piece::Message(message) => charged(message, &outlet.account),
+            Piece::Message(message) if message.memory.bytes() == 0 => charged(message, &outlet.account),
             other => other,
         });
         apart(work.boxed())
@@ -72,7 +72,7 @@ fn in_turn(outlet: Arc<Outlet>, work: Work, is_snapshot: bool) -> Work {
     Box::pin(begun.flatten_stream())
 }
 
-/// The size of such a response is known only once it is built. A large one is dropped if its connection has no room for it.
+/// Counts a response for which its handler has reserved nothing. A large one is dropped if its connection's share is used up.
 fn charged(message: Encoded, account: &Arc<Account>) -> Piece {
     let memory = match message.shared.len() {
         ..=UNRESERVED_BYTES => Some(Reservation::default()),
@@ -113,16 +113,19 @@ fn call(server: &mut dyn FnMut(Request<Body>) -> Responding, mut head: Request<(
             stream::iter([malformed_request(status.message())]).boxed()
         }
         Some(status) => stream::iter([Piece::Failed(status)]).boxed(),
-        None => stream::iter([Piece::Opened { is_bulk: false }]).chain(answers(response.into_body())).boxed(),
+        None => stream::iter([Piece::Opened { is_bulk: false }]).chain(answers(response)).boxed(),
     });
     Box::pin(pieces.flatten_stream())
 }
 
-fn answers(body: Body) -> impl stream::Stream<Item = Piece> {
-    stream::unfold((body, Deframer::new(u32::MAX as usize, false)), |(mut body, mut frames)| async move {
+/// The messages of a response. The first one gets the memory that its handler has reserved, if any.
+fn answers(mut response: Response<Body>) -> impl stream::Stream<Item = Piece> {
+    let memory = response.extensions_mut().remove::<Arc<Reservation>>().and_then(Arc::into_inner).unwrap_or_default();
+    let state = (response.into_body(), Deframer::new(u32::MAX as usize, false), memory);
+    stream::unfold(state, |(mut body, mut frames, memory)| async move {
         let piece = loop {
             if let Some(shared) = frames.next_message().expect("our own messages") {
-                break Piece::Message(Encoded::reserved(shared, Reservation::default()));
+                break Piece::Message(Encoded::reserved(shared, memory));
             }
             match body.frame().await?.map(Frame::into_data) {
                 Ok(Ok(data)) => frames.push(data),
@@ -130,7 +133,7 @@ fn answers(body: Body) -> impl stream::Stream<Item = Piece> {
                 Err(status) => break Piece::Failed(status),
             }
         };
-        Some((piece, (body, frames)))
+        Some((piece, (body, frames, Reservation::default())))
     })
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use evenkeel_auth::{Caller, Keys, NoLeases, Operation};
+use evenkeel_mvcc::LeaseId;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_proto::etcdserverpb::lease_server::Lease;
 use evenkeel_raft::NodeId;
@@ -38,6 +39,8 @@ pub(super) const REVOKE: Method = Method::unary(SERVICE, "LeaseRevoke");
 
 /// Leases for which one stream may wait. What is asked of it for more stays in the transport.
 const STREAM_LEASES_MAX: usize = 65_536;
+/// The encoded length of one lease in the response to `LeaseLeases`.
+const LISTED_LEASE_BYTES: usize = 12;
 /// The longest time to live: what etcd allows.
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
@@ -166,6 +169,13 @@ impl LeaseService {
         })
     }
 
+    /// The number and the total length of the keys that the response will list, according to this member's store.
+    fn size_of_keys(&self, request: &pb::LeaseTimeToLiveRequest) -> (usize, usize) {
+        let Some(store) = request.keys.then(|| self.shared.view()) else { return (0, 0) };
+        let Some(lease) = store.lease(LeaseId(request.id)) else { return (0, 0) };
+        (lease.key_count(), lease.keys().map(|key| 1 + prost::length_delimiter_len(key.len()) + key.len()).sum())
+    }
+
     /// As in etcd, the leader names first what ends first. The others know no deadlines.
     async fn list(&self) -> Result<pb::LeaseLeasesResponse, Status> {
         let store = self.shared.view();
@@ -263,7 +273,8 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
         let method = Method::unary(SERVICE, "LeaseTimeToLive");
-        rpc::unary_for(&self.gate, method, request, |request, caller| self.time_to_live(request, caller)).await
+        let size = |request: &_| self.size_of_keys(request);
+        rpc::unary_sized(&self.gate, method, request, size, |request, caller| self.time_to_live(request, caller)).await
     }
 
     async fn lease_leases(
@@ -271,7 +282,9 @@ impl Lease for LeaseService {
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
         let method = Method::unary(SERVICE, "LeaseLeases").judged(Judged::Locally);
-        rpc::unary(&self.gate, method, request, |_| self.list()).await
+        let leases = self.shared.published().leases() as usize;
+        rpc::unary_sized(&self.gate, method, request, |_| (leases, leases * LISTED_LEASE_BYTES), |_, _| self.list())
+            .await
     }
 }
 

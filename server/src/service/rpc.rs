@@ -28,6 +28,11 @@ use crate::release::Release;
 use crate::state::auth::needs::Needs;
 use crate::state::shared::Shared;
 
+/// While a generated service responds, its message exists as fields, encoded, and framed.
+const MESSAGE_COPIES: usize = 3;
+/// The memory of one item of a repeated field, apart from its contents.
+const ITEM_BYTES: usize = 64;
+
 /// What decides whether a call is taken, and when a stream must end.
 pub(super) struct Gate {
     context: Arc<Context>,
@@ -242,6 +247,30 @@ where
 {
     let asker = Asker::of(&request);
     Call::begin(gate, method, &asker).unary(gate, &asker, request.into_inner(), answer).await.map(Response::new)
+}
+
+/// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size` estimates its
+/// number of items and its encoded length.
+pub(super) async fn unary_sized<Q: Needs, R, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    size: impl FnOnce(&Q) -> (usize, usize),
+    answer: impl FnOnce(Q, Caller) -> F,
+) -> Result<Response<R>, Status>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    let outlet = Asker::of(&request).outlet;
+    let reserved = unary_for(gate, method, request, |request, caller| async move {
+        let (items, len) = size(&request);
+        let memory = outlet.response(&gate.context, len, MESSAGE_COPIES * len + ITEM_BYTES * items).await?;
+        Ok((answer(request, caller).await?, memory))
+    });
+    let (message, memory) = reserved.await?.into_inner();
+    let mut response = Response::new(message);
+    response.extensions_mut().insert(Arc::new(memory));
+    Ok(response)
 }
 
 /// Makes the answers of one stream.

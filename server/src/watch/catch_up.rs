@@ -1,10 +1,13 @@
-//! A slow watcher's way through history: looked for on a pinned store, a bounded number of keys at a time, and without
-//! the hub, so that neither the apply task nor other streams wait for it.
+//! Finds the events of a slow watcher in the revision history. The search runs on a pinned store, a bounded number of keys at a
+//! time and without the hub's lock, so that neither the apply task nor other streams wait for it.
 //!
-//! The index is in the order of keys, and watchers want revisions: looking through it costs the same for one batch as for
-//! many. So a stream keeps what it found for the batches to come: one slice at a time, of one of its watchers. That is the
-//! only place where events wait for a client, so slices are few: while too many streams have a large one, others look for
-//! one batch at a time. An index by revision would make each look cheap, but takes memory for every stored version.
+//! The key index is ordered by key, but watchers need events by revision, so a scan costs the same for one batch as for many.
+//! A stream therefore keeps a *slice* of events for its next batches, for one of its watchers at a time. Large slices are
+//! limited in number and need free memory; without one, a stream scans once for each batch. An index by revision would make
+//! each scan cheap, but would take memory for every stored version.
+//!
+//! Memory is reserved before a scan begins. A revision is never split, so a scan may find more events than were reserved for.
+//! It is then abandoned, and repeated once a larger reservation has been granted.
 
 use std::sync::Arc;
 
@@ -12,39 +15,69 @@ use evenkeel_mvcc::{Batch, Missed, PullLimit, Slice, Store, WatchSpec, WatcherId
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::hub::Hub;
+use crate::env::budget::{Account, Pool, Reservation};
 
-/// What a stream has found in the history and not yet sent.
+/// The memory of an event, apart from its key and value, while it is found and encoded.
+pub(super) const EVENT_BYTES: usize = 256;
+/// A large slice may take the connection's share of the budget divided by this.
+const LARGE_SHARE_DIVISOR: usize = 4;
+/// A repeated scan reserves this many times the memory that the abandoned one had reached.
+const GROWTH_FACTOR: usize = 4;
+
+/// The search of one stream.
 pub struct CatchUp {
+    account: Arc<Account>,
     large: Arc<Semaphore>,
-    found: Option<Found>,
+    /// The watcher that is being served. The other watchers of the stream wait for it.
+    search: Option<(WatcherId, Search)>,
 }
 
-struct Found {
-    watcher: WatcherId,
+enum Search {
+    /// The scan needs this many bytes of [`Pool::Rows`].
+    Wanting(usize),
+    Granted(Reservation),
+    Scanning(Box<Scan>),
+}
+
+struct Scan {
     slice: Slice,
+    memory: Reservation,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// What came of a turn.
+/// The result of a turn.
 pub enum Turn {
-    /// Events to send, or none: the watcher's turn comes again.
-    Done(Option<Batch>),
-    /// There are more keys to look at: let others run first.
+    /// Events to send, and the memory to keep until they are encoded.
+    Found(Batch, Reservation),
+    /// There is nothing to send now. The watcher gets another turn.
+    Nothing,
+    /// There are more keys to scan, but other tasks should run first.
     Pause,
+    /// The scan cannot begin before [`CatchUp::reserve`] has finished.
+    NeedsMemory,
 }
 
 impl CatchUp {
-    /// Nothing found yet; `large` are the large slices that the member has left.
-    pub fn new(large: Arc<Semaphore>) -> CatchUp {
-        CatchUp { large, found: None }
+    /// `large` counts the large slices that the member has left.
+    pub fn new(large: Arc<Semaphore>, account: Arc<Account>) -> CatchUp {
+        CatchUp { account, large, search: None }
     }
 
-    /// A watcher is gone, and what was found for it.
+    /// Ends the search for a watcher that is gone.
     pub fn forget(&mut self, watcher: WatcherId) {
-        self.found.take_if(|found| found.watcher == watcher);
+        self.search.take_if(|(served, _)| *served == watcher);
     }
 
-    /// A turn of a watcher behind the hub's log. While another one of the stream is being served it waits.
+    /// Waits for the memory that the last turn needed.
+    pub async fn reserve(&mut self) {
+        if let Some((_, search)) = &mut self.search
+            && let Search::Wanting(bytes) = *search
+        {
+            *search = Search::Granted(self.account.clone().reserve(Pool::Rows, bytes).await);
+        }
+    }
+
+    /// Continues the search for a watcher whose next events are no longer in the hub's log.
     pub fn turn(
         &mut self,
         hub: &Hub,
@@ -52,36 +85,74 @@ impl CatchUp {
         (spec, missed): (WatchSpec, Missed),
         view: impl Fn() -> Store,
     ) -> Turn {
-        let limits = hub.limits();
-        self.found.take_if(|found| found.watcher == watcher && found.slice.cursor() != missed.from);
-        let found = match &mut self.found {
-            Some(found) if found.watcher != watcher => return Turn::Done(None),
-            Some(found) => found,
-            empty => {
-                let permit = Arc::clone(&self.large).try_acquire_owned().ok();
+        if self.search.as_ref().is_some_and(|(served, _)| *served != watcher) {
+            return Turn::Nothing;
+        }
+        let (limits, largest) = (hub.limits(), self.account.budget().largest());
+        let mut scan = match self.search.take().map(|(_, search)| search) {
+            Some(Search::Scanning(scan)) if scan.slice.cursor() == missed.from => scan,
+            search => {
+                let (memory, permit) = match self.try_reserve(hub, search) {
+                    Ok(reserved) => reserved,
+                    Err(bytes) => {
+                        self.search = Some((watcher, Search::Wanting(bytes)));
+                        return Turn::NeedsMemory;
+                    }
+                };
                 let large = PullLimit { events: limits.slice_events, bytes: usize::MAX };
-                let limit = if permit.is_some() { large } else { limits.batch };
-                let store = view();
+                let (limit, store) = (if permit.is_some() { large } else { limits.batch }, view());
                 if missed.from < store.compacted() {
-                    return Turn::Done(None); // compacted just now; the hub will say so
+                    return Turn::Nothing; // A compaction has just passed the watcher, and the hub will report that.
                 }
-                empty.insert(Found {
-                    watcher,
-                    slice: Slice::new(store, spec, missed.from, missed.to, limit),
-                    _permit: permit,
-                })
+                let slice = Slice::new(store, spec, missed.from, missed.to, limit);
+                Box::new(Scan { slice, memory, _permit: permit })
             }
         };
-        if !found.slice.look(limits.keys_per_turn) {
+        let is_complete = scan.slice.look(limits.keys_per_turn);
+        let bytes = scan.slice.events() * EVENT_BYTES;
+        // The largest reservation is larger than its pool, so it runs alone and may hold any revision.
+        if scan.memory.bytes() < bytes.min(largest) {
+            self.search = Some((watcher, Search::Wanting(largest.min(GROWTH_FACTOR * bytes))));
             return Turn::Pause;
         }
-        let from = found.slice.cursor();
-        let (revisions, next) = found.slice.take(limits.batch, view().compacted());
-        if found.slice.is_taken() {
-            self.found = None;
+        if !is_complete {
+            self.search = Some((watcher, Search::Scanning(scan)));
+            return Turn::Pause;
         }
-        let head = hub.advance(watcher, from, next);
-        let batch = head.filter(|_| !revisions.is_empty()).map(|head| Batch { revisions, next, head });
-        Turn::Done(batch)
+        scan.memory.resize(bytes);
+        let from = scan.slice.cursor();
+        let (revisions, next) = scan.slice.take(limits.batch, view().compacted());
+        let memory = if scan.slice.is_taken() {
+            scan.memory
+        } else {
+            self.search = Some((watcher, Search::Scanning(scan)));
+            Reservation::default()
+        };
+        match hub.advance(watcher, from, next) {
+            Some(head) if !revisions.is_empty() => Turn::Found(Batch { revisions, next, head }, memory),
+            _ => Turn::Nothing,
+        }
+    }
+
+    /// The memory for a new scan, with a permit if its slice may be large. The error is the number of bytes to wait for.
+    fn try_reserve(
+        &self,
+        hub: &Hub,
+        search: Option<Search>,
+    ) -> Result<(Reservation, Option<OwnedSemaphorePermit>), usize> {
+        let bytes = match search {
+            Some(Search::Granted(memory)) => return Ok((memory, None)),
+            Some(Search::Wanting(bytes)) => bytes,
+            Some(Search::Scanning(_)) | None => {
+                let large_bytes = hub.limits().slice_events.saturating_mul(EVENT_BYTES);
+                if large_bytes <= self.account.budget().share() / LARGE_SHARE_DIVISOR
+                    && let Ok(permit) = self.large.clone().try_acquire_owned()
+                {
+                    return Ok((self.account.charge(large_bytes), Some(permit)));
+                }
+                hub.limits().batch.events.saturating_mul(EVENT_BYTES).min(self.account.budget().largest())
+            }
+        };
+        self.account.try_reserve(Pool::Rows, bytes).map(|memory| (memory, None)).ok_or(bytes)
     }
 }

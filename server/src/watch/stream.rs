@@ -20,7 +20,7 @@ use futures_core::future::BoxFuture;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
-use super::catch_up::{CatchUp, Turn};
+use super::catch_up::{CatchUp, EVENT_BYTES, Turn};
 use super::fragment::fragments;
 use super::hub::feed::Feed;
 use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
@@ -43,8 +43,8 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const REASON_EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const REASON_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const REASON_TOO_MANY: &str = "evenkeel: too many watchers";
-/// What an event takes beside its key and value: while it is found and encoded, and in a response.
-const EVENT_BYTES: usize = 256;
+const REASON_LONG_KEYS: &str = "evenkeel: too many watchers with long keys; raise --max-bytes-in-flight";
+/// What an event takes in a response, apart from its key and value.
 const ENCODED_EVENT_BYTES: usize = 32;
 /// While a response is built, its values exist as read, as single events, and joined.
 const RESPONSE_COPIES: usize = 3;
@@ -100,8 +100,6 @@ pub struct WatchStream {
     requests_turn: bool,
     /// Of its watchers that are far behind.
     catch_up: CatchUp,
-    /// Covers the events that a search of the history finds, until they are encoded.
-    searching: Option<Reservation>,
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
@@ -137,8 +135,7 @@ impl WatchStream {
             next_auto_id: 0,
             outbox: VecDeque::new(),
             requests_turn: false,
-            catch_up: CatchUp::new(hub.large_slices()),
-            searching: None,
+            catch_up: CatchUp::new(hub.large_slices(), account.clone()),
             account: account.clone(),
             progress_asked: false,
             progress_interval,
@@ -249,7 +246,7 @@ impl WatchStream {
             ..=USUAL_KEY_BYTES => Some(Reservation::default()),
             bytes => self.account.try_charge(KEY_COPIES * bytes),
         };
-        let Some(_keys) = keys else { return self.refuse(REASON_TOO_MANY) };
+        let Some(_keys) = keys else { return self.refuse(REASON_LONG_KEYS) };
         let id = if wanted_id == CHOOSE_ID { self.auto_id() } else { wanted_id };
         let (watcher, revision) = match self.hub.create(self.hub_stream, id, spec) {
             Ok(created) => created,
@@ -309,7 +306,6 @@ impl WatchStream {
 
     /// Puts out what comes next without waiting for anything but its values.
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
-        let mut searching = self.searching.take();
         if self.signal.is_ready() {
             let mut last = None;
             self.rest.iter_mut().for_each(Rest::pulled);
@@ -318,29 +314,19 @@ impl WatchStream {
                 || Revision(self.shared.published().compacted()),
                 self.context.config.mutants,
             ) {
-                let batch = match delivery {
-                    Delivery::Batch(batch) => batch,
+                let (batch, _found) = match delivery {
+                    Delivery::Batch(batch) => (batch, Reservation::default()),
                     // The last of its pull.
                     Delivery::Missed(spec, missed) => {
-                        if searching.is_none() {
-                            // Responses in the outbox hold memory of later pools, so they leave first.
-                            let bytes = self.hub.limits().batch.events.saturating_mul(EVENT_BYTES);
-                            searching = match self.account.try_reserve(Pool::Rows, bytes) {
-                                None if !self.outbox.is_empty() => continue,
-                                None => Some(Box::pin(self.account.clone().reserve(Pool::Rows, bytes)).await),
-                                reserved => reserved,
-                            };
-                        }
                         match self.catch_up.turn(&self.hub, watcher, (spec, missed), || self.shared.view()) {
-                            Turn::Done(Some(batch)) => {
-                                searching.iter_mut().for_each(|memory| memory.resize(events_of(&batch) * EVENT_BYTES));
-                                batch
+                            Turn::Found(batch, memory) => (batch, memory),
+                            Turn::Pause => return Ok(Delivered::Pause),
+                            // Responses in the outbox hold memory of later pools, so they must leave first.
+                            Turn::NeedsMemory if self.outbox.is_empty() => {
+                                Box::pin(self.catch_up.reserve()).await;
+                                continue;
                             }
-                            Turn::Done(None) => continue,
-                            Turn::Pause => {
-                                self.searching = searching;
-                                return Ok(Delivered::Pause);
-                            }
+                            Turn::NeedsMemory | Turn::Nothing => continue,
                         }
                     }
                     Delivery::Compacted { compact_revision } => {
@@ -384,6 +370,13 @@ impl WatchStream {
                 let len: usize = all.map(|event| ENCODED_EVENT_BYTES + event.size_bytes(prev_kv)).sum();
                 if self.account.budget().largest() < len {
                     let id = watching.id;
+                    // Go's client drops the reason, so the log is the only place where an operator can find it.
+                    tracing::warn!(
+                        revision = batch.next.0 - 1,
+                        bytes = len,
+                        "canceled a watch because the events of one revision do not fit into --max-bytes-in-flight"
+                    );
+                    self.context.metrics.limits.bytes_in_flight.reached.inc();
                     self.cancel(id, RequestError::ExceedsMemoryBudget.text().to_owned());
                     return Ok(());
                 }

@@ -208,6 +208,82 @@ fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() 
     assert!(String::from_utf8_lossy(&trailers).contains("no memory for the response"));
 }
 
+#[test]
+fn a_smaller_call_does_not_wait_for_large_ones_that_fill_its_pool() {
+    let cluster = filled(10);
+    let _hogs = [Hog::Pages, Hog::Uploads].map(|hog| connections(&cluster, hog, 40));
+    until("calls wait for both pools", || 80 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    // Each stalled call is ended after a second or more, so waiting behind all of them would take minutes.
+    let mut client = Client::to(&cluster);
+    for _ in 0..100 {
+        assert_eq!(client.call("KV/Put", &[("grpc-timeout", "10S")], &put(100_000)).status(), "200 0");
+        let get = request("KV/Range", "key: 'big/00000'");
+        assert_eq!(client.call("KV/Range", &[("grpc-timeout", "10S")], &get).status(), "200 0");
+    }
+}
+
+/// A member with a small budget, in which lease 7 has 40,000 keys that begin with `many/`.
+fn with_many_keys(key_bytes: usize) -> Cluster {
+    let cluster = filled(0);
+    let mut client = Client::to(&cluster);
+    client.ok("Lease/LeaseGrant", "ID: 7 TTL: 999");
+    for batch in 0..400 {
+        let key = |number: usize| format!("many/{:0key_bytes$}", 100 * batch + number).into();
+        let puts =
+            (0..100).map(|it| Request::RequestPut(pb::PutRequest { key: key(it), lease: 7, ..Default::default() }));
+        assert_eq!(client.call("KV/Txn", &[], &message(&txn(puts))).status(), "200 0");
+    }
+    cluster
+}
+
+/// Connections that each make the same calls, and read no more than the first window of each response.
+fn unread(cluster: &Cluster, connections: usize, calls: &[u8]) -> Vec<Socket> {
+    let open = |_| {
+        let mut socket = Socket::to(cluster, 1_000);
+        socket.send(calls);
+        socket
+    };
+    (0..connections).map(open).collect()
+}
+
+#[test]
+fn watchers_of_one_huge_revision_stay_within_the_budget() {
+    let cluster = with_many_keys(5);
+    let mut client = Client::to(&cluster);
+    client.ok("Lease/LeaseRevoke", "ID: 7");
+    let watch = request("Watch/Watch", "create_request { key: 'many/' range_end: 'many0' start_revision: 403 }");
+    let before = peak_mebibytes(&cluster);
+    let sockets = unread(&cluster, 30, &hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    until("watchers wait for memory", || 20 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    comes_to_rest(&cluster);
+    let growth = peak_mebibytes(&cluster) - before;
+    assert!(growth < 100, "{growth} MiB; each watcher that holds the revision takes 10 MiB");
+    drop(sockets);
+
+    let mut reader = Socket::to(&cluster, frames::WIDE);
+    reader.send(&hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    assert!(reader.find(|frame| frame.payload.windows(10).any(|key| key == b"many/39999")).is_some());
+}
+
+#[test]
+fn unread_lists_of_a_lease_s_keys_and_of_permissions_stay_within_the_budget() {
+    let cluster = with_many_keys(50);
+    let mut client = Client::to(&cluster);
+    client.ok("Auth/RoleAdd", "name: 'r'");
+    for letter in ["a", "b", "c", "d"] {
+        client.ok("Auth/RoleGrantPermission", &format!("name: 'r' perm {{ key: '{}' }}", letter.repeat(1_000_000)));
+    }
+    let before = peak_mebibytes(&cluster);
+    for (name, text) in [("Lease/LeaseTimeToLive", "ID: 7 keys: true"), ("Auth/RoleGet", "role: 'r'")] {
+        let sockets = unread(&cluster, 4, &hogs::calls(name, None, 40, &request(name, text), END_STREAM, 0));
+        comes_to_rest(&cluster);
+        let growth = peak_mebibytes(&cluster) - before;
+        assert!(growth < 100, "{name}: {growth} MiB");
+        drop(sockets);
+        assert!(2_000_000 < client.ok(name, text).body.len());
+    }
+}
+
 /// Passes on all that a client sends, and what the member sends slowly.
 fn slow_link(cluster: &Cluster) -> String {
     let (listener, endpoint) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), cluster.nodes[0].endpoint.clone());

@@ -102,6 +102,11 @@ impl Slice {
         (whole.collect(), Revision(self.cursor))
     }
 
+    /// Returns the number of events that are collected and not yet taken.
+    pub fn events(&self) -> usize {
+        self.kept.events.len()
+    }
+
     /// True when nothing is left to take.
     pub fn is_taken(&self) -> bool {
         self.scan.is_none() && self.kept.events.is_empty()

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use evenkeel_auth::{Auth as Users, Caller, ROOT};
 use evenkeel_proto::etcdserverpb::auth_server::Auth;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
+use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::access::Origin;
@@ -71,13 +72,18 @@ impl AuthService {
         Ok(self.shared.published().auth().unwrap_or_default())
     }
 
-    async fn show<Q: Needs, R>(
+    async fn show<Q: Needs + Clone, R: Message>(
         &self,
         name: &'static str,
         request: Request<Q>,
         answer: fn(Header, &Users, Q) -> Result<R, RequestError>,
     ) -> Result<Response<R>, Status> {
-        rpc::unary_for(&self.gate, Method::unary(SERVICE, name), request, async |request, caller| {
+        // The response is built twice, because it must not be kept while the call waits for memory.
+        let size = |request: &Q| {
+            let users = self.shared.published().auth().unwrap_or_default();
+            (0, answer(None, &users, request.clone()).map_or(0, |response| response.encoded_len()))
+        };
+        rpc::unary_sized(&self.gate, Method::unary(SERVICE, name), request, size, async |request, caller| {
             let users = self.current().await?;
             users.authorise(&caller, &request.needs(), &*self.shared).map_err(RequestError::from)?;
             Ok(answer(self.header(), &users, request)?)

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use evenkeel_mvcc::{Command, Interval, Key, LeaseId, Put, ValueRef, Values};
 
 use super::*;
+use crate::env::budget::Budget;
 use crate::watch::catch_up::{CatchUp, Turn};
 
 struct NoValues;
@@ -63,7 +64,7 @@ impl Rig {
 
     /// The next delivery of a stream, as its watcher and the revisions in it.
     fn pull(&self, stream: StreamId) -> Option<(WatcherId, Vec<i64>)> {
-        let mut catch_up = CatchUp::new(self.hub.large_slices());
+        let mut catch_up = CatchUp::new(self.hub.large_slices(), Budget::unlimited().account());
         let (watcher, delivery) = loop {
             let mut pulled = self.pulled.borrow_mut();
             if pulled.is_empty() {
@@ -71,7 +72,7 @@ impl Rig {
             }
             let (watcher, delivery) = pulled.pop_front()?;
             let Delivery::Missed(spec, missed) = delivery else { break (watcher, delivery) };
-            if let Turn::Done(Some(batch)) = catch_up.turn(&self.hub, watcher, (spec, missed), || self.store.clone()) {
+            if let Turn::Found(batch, _) = catch_up.turn(&self.hub, watcher, (spec, missed), || self.store.clone()) {
                 break (watcher, Delivery::Batch(batch));
             }
         };
@@ -204,13 +205,13 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
     let (stream, _) = rig.hub.open();
     let all = |start_revision| WatchSpec { start_revision, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
     let watchers = [1, 1_000].map(|start| rig.hub.create(stream, 0, all(start)).expect("there is room").0);
-    let mut catch_up = CatchUp::new(rig.hub.large_slices());
+    let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
     let (mut seen, mut batches) = (BTreeMap::from([(watchers[0], 2), (watchers[1], 1_000)]), 0);
     while let Some((watcher, Delivery::Missed(spec, missed))) =
         rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
     {
         let turn = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone());
-        let Turn::Done(Some(batch)) = turn else { continue };
+        let Turn::Found(batch, _) = turn else { continue };
         let next = seen.get_mut(&watcher).expect("one of the two");
         let revisions: Vec<i64> = batch.revisions.iter().map(|revision| revision.revision().0).collect();
         assert_eq!(revisions, (*next..batch.next.0).collect::<Vec<_>>(), "whole and in order");
@@ -236,13 +237,13 @@ fn only_some_streams_keep_a_large_part_of_history() {
     for number in 0..WatchLimits::USUAL.large_slices + 2 {
         let (stream, _) = rig.hub.open();
         rig.hub.create(stream, 0, spec.clone()).expect("there is room");
-        let mut catch_up = CatchUp::new(rig.hub.large_slices());
+        let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
         let Some((watcher, Delivery::Missed(spec, missed))) =
             rig.hub.pull(stream, || rig.store.compacted(), Mutants::NONE).pop()
         else {
             panic!("it is behind")
         };
-        let Turn::Done(Some(batch)) = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone()) else {
+        let Turn::Found(batch, _) = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone()) else {
             panic!("few keys are looked at in one turn")
         };
         assert_eq!(batch.revisions.len(), WatchLimits::USUAL.batch.events, "stream {number} is served all the same");
