@@ -45,6 +45,14 @@ impl Raft {
         self.missing.filter(|missing| missing.is_certain).map_or(self.last_position(), |missing| missing.last)
     }
 
+    /// Like [`Raft::reported_position`], but without the entries that a follower has not made durable. It has not
+    /// acknowledged those, so they are not committed on its account. A leader can still commit any entry in its log.
+    pub fn counted_position(&self) -> Position {
+        let index = self.persisted();
+        let is_exact = !matches!(self.stand, Stand::Leader(_)) && !self.missing.is_some_and(|it| it.is_certain);
+        self.log.term_at(index).filter(|_| is_exact).map_or(self.reported_position(), |term| Position { term, index })
+    }
+
     /// Returns the followers in which this leader has detected lost entries since the last call, each with the index
     /// that it had acknowledged. The leader is already sending the entries again.
     pub fn take_followers_with_loss(&mut self) -> Vec<(NodeId, Index)> {

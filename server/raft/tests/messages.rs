@@ -258,8 +258,17 @@ fn only_a_certain_loss_is_reported_as_part_of_the_log() {
     for (is_certain, reported) in [(false, position(0, 0)), (true, position(3, 3))] {
         let mut raft = follower(config());
         raft.set_missing_entries(MissingEntries { last: position(3, 3), is_certain });
-        assert_eq!(raft.reported_position(), reported);
+        assert_eq!((raft.reported_position(), raft.counted_position()), (reported, reported));
     }
+}
+
+#[test]
+fn entries_of_a_follower_count_only_once_they_are_durable() {
+    let mut raft = follower(config());
+    append(&mut raft, 3, (0, 0), &[3, 3], 0);
+    assert_eq!((raft.reported_position(), raft.counted_position()), (position(3, 2), position(0, 0)));
+    settle(&mut raft);
+    assert_eq!(raft.counted_position(), position(3, 2));
 }
 
 #[test]

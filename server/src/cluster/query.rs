@@ -11,7 +11,7 @@ use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, Replace};
 use evenkeel_proto::{membershippb, store as pb};
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, Mutant, Payload, Raft, Term};
+use evenkeel_raft::{Index, Mutant, Payload, Position, Raft};
 use prost::Message;
 use tokio::sync::oneshot;
 
@@ -47,7 +47,9 @@ pub async fn ask_within(env: &Env, url: &str, query: &Query, timeout: Duration) 
 /// applied while there is no leader, for example after a restart.
 struct Log {
     /// Term and index of the newest entry.
-    end: (Term, Index),
+    end: Position,
+    /// The newest entry that may count towards a commit.
+    counted: Position,
     /// The cluster metadata after all entries in the log.
     cluster: Cluster,
     /// The member names that unapplied entries publish.
@@ -66,7 +68,8 @@ impl Log {
         let last = raft.last_index();
         let entries = || (applied.next().0..=last.0).filter_map(|index| raft.entry(Index(index)));
         Log {
-            end: (raft.reported_position().term, raft.reported_position().index),
+            end: raft.reported_position(),
+            counted: raft.counted_position(),
             cluster: apply::logged((known_upto, &*known), entries())
                 .last()
                 .expect("the applied cluster is always yielded"),
@@ -144,7 +147,7 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
     names
         .extend(known.members.iter().filter(|(_, info)| info.has_started()).map(|(id, info)| (*id, info.name.clone())));
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
-    let (last_term, last_index) = if log.has_gap { Default::default() } else { log.end };
+    let (end, counted) = if log.has_gap { Default::default() } else { (log.end, log.counted) };
     // Every entry that can still be committed is in the log of a confirmed leader.
     let still_leads = confirmed && log.leads_in.is_some() && log.leads_in == membership.consensus.reign();
     let was_added = is_listed || known.members.contains_key(&query.from) || known.removed.contains(&query.from);
@@ -165,9 +168,11 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         started: started.into_iter().collect(),
         from: if log.has_gap || knows_nothing && !is_running { 0 } else { own },
         confirmed,
-        log_is_empty: log.end.1 == Index(0),
-        last_term: last_term.0,
-        last_index: last_index.0,
+        log_is_empty: log.end.index == Index(0),
+        last_term: end.term.0,
+        last_index: end.index.0,
+        counted_term: Some(counted.term.0),
+        counted_index: Some(counted.index.0),
     })
 }
 

@@ -4,7 +4,8 @@
 //! sends it the entries again. However, a power failure can tear the last write of every member, so that no member has
 //! the entries and no leader can be elected. A member without a leader therefore asks *all* other voters for their last
 //! log position, and gives up the entries that none of them has. If such an entry had been committed, another voter
-//! would have it, unless two disks have failed.
+//! would have it on its disk, unless two disks have failed. Entries that a follower holds only in memory do not count,
+//! because a follower with a full disk could neither store them nor be elected.
 //!
 //! The member asks twice. The leader that counted its acknowledgment may still have been running during the first
 //! round, and may have committed the entry with a voter that had already responded. That leader's own response shows
@@ -203,7 +204,8 @@ async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeI
             if response.from != voter.0 && is_learner {
                 return Some(Position::default());
             }
-            return Some(Position { term: Term(response.last_term), index: Index(response.last_index) });
+            let term = Term(response.counted_term.unwrap_or(response.last_term));
+            return Some(Position { term, index: Index(response.counted_index.unwrap_or(response.last_index)) });
         }
     }
     None
