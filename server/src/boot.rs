@@ -66,19 +66,19 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
     }
     let (ids, cluster) = identify(config, env).await?;
     let identity = Identity { cluster_id: ids.cluster, member_id: ids.member };
-    let (booted, peer_urls) = match checkpoint::newest(&*env.disk, identity, config.mutants).await {
+    let (booted, known) = match checkpoint::newest(&*env.disk, identity, config.mutants).await {
         Ok(None) => return initialise(config, env, ids, cluster).await,
         Ok(Some(found)) => {
-            let urls = found.state.cluster().members.values().flat_map(|info| info.peer_urls.clone()).collect();
-            (come_back(config, env, ids, found).await, urls)
+            let known = (found.start, found.state.cluster().clone());
+            (come_back(config, env, ids, found).await, Some(known))
         }
         Err(error) if config.checks.rejoin && checkpoint::all_damaged(&*env.disk, identity).await => {
-            (Err(damaged(config, error)), Vec::new())
+            (Err(damaged(config, error)), None)
         }
         Err(error) => return Err(bad_data(config, error)),
     };
     let Err(ServeError::Damaged(reason)) = booted else { return booted };
-    let Some(plan) = Plan::make(config, env, ids, peer_urls).await else { return Err(ServeError::Damaged(reason)) };
+    let Some(plan) = Plan::make(config, env, ids, known).await else { return Err(ServeError::Damaged(reason)) };
     let id = format!("{:x}", ids.member);
     tracing::error!(
         local_member_id = id,
@@ -116,6 +116,7 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
         }
         None if config.initial_cluster_state == ClusterState::Existing => {
             // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
+            let config = &join::without_repeated_urls(config);
             founding::own_urls(config)?;
             join::existing(config, env).await?
         }

@@ -126,7 +126,7 @@ pub(super) fn lists(answer: &QueryAnswer, id: u64) -> bool {
 }
 
 /// The listed members without those that are being replaced: one for each machine.
-pub fn current(answer: &QueryAnswer) -> impl Iterator<Item = &pb::Member> {
+fn current(answer: &QueryAnswer) -> impl Iterator<Item = &pb::Member> {
     answer.members.iter().filter(|member| answer.members.iter().all(|other| other.replaces != member.id))
 }
 
@@ -191,9 +191,15 @@ fn who_is_there() -> Question {
 /// until its first snapshot. Until then it does not campaign, but it does vote, because a sole voter that added it may
 /// need that vote.
 pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
-    let (mut wants_replacement, mut round) = (config.replace, 0);
+    let (mut wants_replacement, mut round, mut adopted) = (config.replace, 0, None);
     loop {
+        let config = adopted.as_ref().unwrap_or(config);
         let survey = survey(config, env, SURVEY_TIMEOUT * (round + 1)).await;
+        if let Some(members) = survey.newer_members.filter(|_| config.replace && round < REPLACE_ROUNDS) {
+            tracing::warn!(?members, "--initial-cluster is outdated; using the members that the cluster has now");
+            (adopted, round) = (Some(Config { initial_cluster: members, ..config.clone() }), round + 1);
+            continue;
+        }
         let has_leader = !survey.confirmed_by.is_empty();
         let error = match survey.found {
             Err(error) => error,
@@ -233,6 +239,25 @@ pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), Serv
     }
 }
 
+/// Lists each URL of `--initial-cluster` once. While a member is being replaced, `etcdctl member add` prints its URLs twice.
+pub fn without_repeated_urls(config: &Config) -> Config {
+    let (mut config, mut seen) = (config.clone(), BTreeSet::new());
+    let mut entries = Vec::from_iter(&mut config.initial_cluster);
+    entries.sort_by_key(|(name, _)| *name != config.name);
+    entries.into_iter().for_each(|(_, urls)| urls.retain(|url| seen.insert(url.clone())));
+    config.initial_cluster.retain(|(_, urls)| !urls.is_empty());
+    config
+}
+
+/// The members of a response in the form of `--initial-cluster`. The one at `own_urls` gets this member's name.
+pub fn initial_cluster(config: &Config, own_urls: &[String], answer: &QueryAnswer) -> Vec<(String, Vec<String>)> {
+    let entry = |member: &pb::Member| {
+        let is_own = address::same(own_urls, &member.peer_urls);
+        (if is_own { config.name.clone() } else { format!("{:x}", member.id) }, member.peer_urls.clone())
+    };
+    current(answer).map(entry).collect()
+}
+
 /// The member that the cluster has at this machine's URLs.
 #[derive(Debug)]
 struct Found {
@@ -262,6 +287,8 @@ struct Survey {
     found: Result<Found, ServeError>,
     /// The URLs of the members whose responses a leader has confirmed.
     confirmed_by: Vec<String>,
+    /// The members that a leader has confirmed, if they include this machine and do not match `--initial-cluster`.
+    newer_members: Option<Vec<(String, Vec<String>)>>,
 }
 
 /// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members and
@@ -300,7 +327,15 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
              ({reason}); check that the members in --initial-cluster run and can be reached"
         )))
     });
-    Survey { found, confirmed_by }
+    let own_urls = founding::own_urls(config).unwrap_or_default();
+    let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
+    let mut lists = answers.iter().filter(|it| it.confirmed).map(|answer| initial_cluster(config, own_urls, answer));
+    let newer_members = lists.find(|members| {
+        let differs =
+            members.len() != config.initial_cluster.len() || !members.iter().all(|(_, urls)| is_flagged(urls));
+        found.is_err() && differs && members.iter().any(|(name, _)| *name == config.name)
+    });
+    Survey { found, confirmed_by, newer_members }
 }
 
 /// Asks the members at `urls`, one after the other, to add a successor for `old`. The request includes the old ID, so

@@ -10,7 +10,7 @@
 //! - [`query`]: RPCs from a process that may not be a member yet, over [`crate::env::Network::query`].
 //! - [`founding`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
 //! - [`join`]: joining a cluster with an empty data directory.
-//! - [`force_new`]: `--force-new-cluster`.
+//! - [`force_new`]: the recovery with `--force-new-cluster`.
 //! - [`introduction`]: a new member reports its start and checks its ID.
 //! - [`started`]: the other members record that start.
 //! - [`removal`]: how a member learns that it was removed.

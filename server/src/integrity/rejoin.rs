@@ -18,12 +18,13 @@ use std::time::Duration;
 use evenkeel_proto::peer::query::Question;
 use evenkeel_proto::peer::{Query, QueryAnswer, WhoIsThere};
 use evenkeel_proto::store as pb;
+use evenkeel_raft::{Entry, Index, Payload};
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
-use evenkeel_storage::wal::WAL_DIR;
-use evenkeel_storage::{Disk, OpenMode, ReadFor};
+use evenkeel_storage::wal::{Dump, Dumped, WAL_DIR};
+use evenkeel_storage::{Disk, LogStart, OpenMode, ReadFor};
 use prost::Message;
 
-use crate::cluster::{join, query};
+use crate::cluster::{apply, join, query};
 use crate::config::Config;
 use crate::env::{Env, Ids, address};
 use crate::error::ServeError;
@@ -40,9 +41,9 @@ const ROUNDS: u32 = 3;
 pub struct Plan(QueryAnswer);
 
 impl Plan {
-    /// Queries the members at `urls` and those in `--initial-cluster`. Returns `None` if this member must not rejoin
-    /// automatically.
-    pub async fn make(config: &Config, env: &Env, ids: Ids, mut urls: Vec<String>) -> Option<Plan> {
+    /// Queries the members that the `checkpoint`, the WAL and `--initial-cluster` name. Returns `None` if this member must
+    /// not rejoin automatically.
+    pub async fn make(config: &Config, env: &Env, ids: Ids, checkpoint: Option<(LogStart, Cluster)>) -> Option<Plan> {
         let allowed = config.checks.repair && config.checks.rejoin && !config.force_new_cluster;
         if !allowed {
             return None;
@@ -54,13 +55,17 @@ impl Plan {
             return None;
         }
         let own = &config.initial_advertise_peer_urls;
+        let mut urls = stored_peer_urls(env, checkpoint).await;
         urls.extend(config.initial_cluster.iter().flat_map(|(_, urls)| urls.clone()));
         urls.retain(|url| !own.contains(url));
         urls.sort_unstable();
         urls.dedup();
         let Some(answer) = confirmed_members(config, env, ids, &urls).await else {
-            if !urls.is_empty() {
-                tracing::error!(asked = ?urls, "{STAYS}: none of the other members has a leader");
+            match urls.is_empty() {
+                true => {
+                    tracing::warn!("{STAYS}: it knows no other member; if there is one, add it to --initial-cluster")
+                }
+                false => tracing::error!(asked = ?urls, "{STAYS}: none of the other members has a leader"),
             }
             return None;
         };
@@ -94,16 +99,7 @@ impl Plan {
 
     /// Asks the cluster to add the replacement member. Returns the new IDs and the membership.
     pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
-        let is_own = |member: &pb::Member| address::same(&config.initial_advertise_peer_urls, &member.peer_urls);
-        let is_here = |member: &pb::Member| member.id == self.predecessor() || is_own(member);
-        // The membership may have changed since the marker file was written.
-        let others = self.0.members.iter().filter(|member| !is_here(member));
-        let urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
-        let ids = Ids { cluster: self.0.cluster_id, member: self.predecessor() };
-        let newest = confirmed_members(config, env, ids, &urls).await;
-        let name = |member: &pb::Member| if is_here(member) { config.name.clone() } else { format!("{:x}", member.id) };
-        let members = join::current(newest.as_ref().unwrap_or(&self.0));
-        let initial_cluster = members.map(|member| (name(member), member.peer_urls.clone())).collect();
+        let initial_cluster = join::initial_cluster(config, &config.initial_advertise_peer_urls, &self.0);
         join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env).await
     }
 
@@ -129,6 +125,21 @@ impl Plan {
         disk.remove(NOTE).await?;
         disk.sync_dir("").await
     }
+}
+
+/// The peer URLs of the members in the checkpoint, and of those that the readable entries of the WAL have added since.
+async fn stored_peer_urls(env: &Env, checkpoint: Option<(LogStart, Cluster)>) -> Vec<String> {
+    let (segment, index) = checkpoint.as_ref().map_or((0, Index(0)), |(start, _)| (start.segment, start.index));
+    let (known, mut changes) = (checkpoint.map(|(_, cluster)| cluster).unwrap_or_default(), Vec::new());
+    if let Ok(mut dump) = Dump::open(env.disk.clone(), segment).await {
+        while let Ok(Some((_, item))) = dump.next_item().await {
+            if let Dumped::Entry(entry @ Entry { payload: Payload::Config(_), .. }) = item {
+                changes.push(entry);
+            }
+        }
+    }
+    let newest = apply::logged((index, &known), changes.iter()).last().unwrap_or_default();
+    known.members.values().chain(newest.members.values()).flat_map(|info| info.peer_urls.clone()).collect()
 }
 
 /// The first response from one of `urls` that a leader has confirmed.

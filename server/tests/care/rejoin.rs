@@ -116,3 +116,40 @@ async fn a_learner_with_a_corrupt_checkpoint_comes_back_as_a_learner() {
     assert!(after != before && after.matches("isLearner").count() == 1, "{after}");
     assert_eq!(has(learner, "e").await, Ok(true));
 }
+
+/// Three voters that were added one by one, so that each has only the earlier ones in its `--initial-cluster`.
+async fn grown() -> Cluster {
+    let mut cluster = filled(1, "--strict-reconfig-check=false").await;
+    for _ in 0..2 {
+        let new = cluster.join();
+        rpc(&cluster.nodes[0]).ok("Cluster/MemberAdd", &format!("peer_urls: '{}'", cluster.nodes[new].peer)).await;
+        cluster.nodes[new].add("--strict-reconfig-check=false");
+        start(&mut cluster.nodes[new]);
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn the_first_member_of_a_grown_cluster_finds_its_peers_in_its_corrupt_wal() {
+    let mut cluster = grown().await;
+    cluster.nodes[0].kill();
+    spoil(&cluster.nodes[0], "b");
+    start(&mut cluster.nodes[0]);
+    is_whole_and_votes(&cluster, 0).await;
+}
+
+#[tokio::test]
+async fn a_replacement_tolerates_an_outdated_member_list_with_a_repeated_url() {
+    let mut cluster = grown().await;
+    let [first, second, _] = &mut cluster.nodes[..] else { unreachable!() };
+    second.kill();
+    second.wipe();
+    second.add(&format!("--initial-cluster=n1={0},={0},n2={1}", first.peer, second.peer));
+    second.add("--replace");
+    start(second);
+    until("the replacement is a voter with the data", async || {
+        let members = rpc(second).call("Cluster/MemberList", "").await;
+        members.is_ok_and(|members| !members.contains("isLearner")) && has(second, "a").await == Ok(true)
+    })
+    .await;
+}

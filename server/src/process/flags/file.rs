@@ -122,7 +122,9 @@ fn transport(values: &mut Values, prefix: &str, value: &Node) -> Result<(), Stri
         match Flag::find(&name) {
             Some(flag) => put(values, flag, value)?,
             None => {
-                return Err(format!("unknown key {key} in a transport-security section; remove it or correct its name"));
+                return Err(format!(
+                    "unknown key {key} in a transport-security section; remove it or correct its name"
+                ));
             }
         }
     }
