@@ -5,24 +5,29 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
 use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
-use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, without_advice};
+use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, is_out_of_space, without_advice};
 
 use crate::cluster::join::{self, Others};
 use crate::cluster::{self, force_new, founding};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
-use crate::env::{Env, Event, Ids, point};
+use crate::env::{Env, Event, Ids, point, space};
 use crate::error::ServeError;
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
+
+/// A new member whose disk is full tries so many more times to create its files, with a pause before each attempt.
+const FULL_DISK_RETRIES: u32 = 60;
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
 
 /// A member that has been recovered or initialized, and is ready to run.
 pub struct Booted {
@@ -236,13 +241,20 @@ fn note_if_only_member(raft: &Raft, ids: Ids, wal: &mut Wal) {
 
 /// Creates the WAL and writes the first checkpoint.
 async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> Result<Booted, ServeError> {
-    let disk = &env.disk;
-    // A WAL without a checkpoint is left over from a crash during initialization. Nothing in it was ever acknowledged.
-    Wal::discard(&**disk).await.map_err(|e| bad_data(config, e))?;
-    let mut wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|e| bad_data(config, e))?;
     let state = State::new(Store::new(), cluster);
     let storage = state.cluster().level();
-    checkpoint::found(disk, ids, &state, LogStart::BEGINNING).await.map_err(|e| bad_data(config, e))?;
+    let mut retries = 0;
+    let mut wal = loop {
+        match create_files(config, env, ids, &state).await {
+            Ok(wal) => break wal,
+            Err((error, true)) if retries < FULL_DISK_RETRIES => {
+                tracing::error!(%error, "the disk is full, so this member cannot create its files yet; free some space");
+                retries += 1;
+                env.clock.sleep(FULL_DISK_PAUSE).await;
+            }
+            Err((error, _)) => return Err(error),
+        }
+    };
     let restored = Restored {
         hard_state: HardState::default(),
         snapshot: meta(&state),
@@ -253,6 +265,21 @@ async fn initialise(config: &Config, env: &Env, ids: Ids, cluster: Cluster) -> R
     let raft = Raft::new(core_config(config, ids, env.seed), restored);
     note_if_only_member(&raft, ids, &mut wal);
     Ok(Booted { ids, raft, wal, state, storage, places: Vec::new(), has_rejoined: false })
+}
+
+/// Creates the WAL and the first checkpoint. The error says whether the disk was full.
+async fn create_files(config: &Config, env: &Env, ids: Ids, state: &State) -> Result<Wal, (ServeError, bool)> {
+    let disk = &env.disk;
+    // A WAL without a checkpoint is left over from an interrupted initialization. Nothing in it was ever acknowledged.
+    Wal::discard(&**disk).await.map_err(|e| (bad_data(config, e), false))?;
+    let wal = Wal::create(Arc::clone(disk), options(config, ids)).await.map_err(|error| {
+        let is_full = matches!(&error, WalError::NoRoom { .. })
+            || matches!(&error, WalError::Io { source, .. } if is_out_of_space(source));
+        (bad_data(config, error), is_full)
+    })?;
+    let written = checkpoint::found(disk, ids, state, LogStart::BEGINNING).await;
+    written.map_err(|error| (bad_data(config, &error), space::lacks_room(&error)))?;
+    Ok(wal)
 }
 
 /// Wraps an error with the path of the data directory.

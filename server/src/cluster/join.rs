@@ -315,8 +315,7 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
             }
         }
         if !confirmed_by.is_empty()
-            && let Some(Ok(found)) = identify(config, &answers)
-            && found.start != Start::InDoubt
+            && !matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. })))
         {
             break;
         }

@@ -32,7 +32,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
 use super::contacts::Contacts;
-use super::observer::{MemberObserver, is_out_of_space};
+use super::observer::MemberObserver;
 use crate::catalog::{limits, mutant_config};
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
@@ -317,7 +317,7 @@ impl Cluster {
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
         let config = machine.config();
-        let (look, was_bootstrapped) = (machine.look.clone(), machine.has_checkpoint());
+        let look = machine.look.clone();
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
         let net = self.net.clone();
@@ -347,9 +347,6 @@ impl Cluster {
                 Err(ServeError::Refused(reason)) if reason == REMOVED => look.says_farewell(),
                 Err(error) => {
                     match &error {
-                        // A full disk is a valid reason for a failed bootstrap.
-                        ServeError::Data(reason) | ServeError::Damaged(reason)
-                            if !was_bootstrapped && is_out_of_space(reason) => {}
                         ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
@@ -581,12 +578,6 @@ impl Machine {
     /// Whether it has a WAL, which means that its member has begun to bootstrap or join the cluster.
     pub fn has_data(&self) -> bool {
         self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
-    }
-
-    /// Whether it has finished its bootstrap. A WAL without a checkpoint is left by an interrupted one, which starts
-    /// over.
-    fn has_checkpoint(&self) -> bool {
-        self.disk.files().iter().any(|(path, _)| path.ends_with(".ckpt"))
     }
 
     /// The number of syncs on its disk.

@@ -197,7 +197,7 @@ impl MemberObserver {
 }
 
 /// Returns whether an error message reports a full disk.
-pub fn is_out_of_space(reason: &str) -> bool {
+fn is_out_of_space(reason: &str) -> bool {
     reason.contains(&std::io::Error::from_raw_os_error(libc::ENOSPC).to_string())
 }
 
