@@ -1,8 +1,9 @@
-//! Who calls, and whether it may: what a member can say before a call has cost anything.
+//! Authentication and authorization of a call before any work is done for it.
 //!
-//! A member may lag. So it refuses nobody before it has caught up, or a token or grant would fail that was acknowledged a moment
-//! ago. And what it allows here is asked again where it counts: a write when it is applied, a read of the state that answers it,
-//! and a forwarded request by the leader. A member that knows its users to be outdated allows nothing (`auth/freshness.rs`).
+//! A member may lag, so it catches up before it rejects a caller. Otherwise a token or permission that was just
+//! acknowledged could fail. A call that is allowed here is authorized again later: a write when it is applied, a read
+//! against the state that serves it, and a forwarded request by the leader. A member that knows that its users are
+//! outdated allows nothing that needs authorization (see `auth/freshness.rs`).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,36 +22,37 @@ use crate::state::auth::needs::Needs;
 use crate::state::auth::sessions::{Session, fingerprint};
 use crate::state::shared::Shared;
 
-/// What a port knows of the other end of a connection. Goes with each request.
+/// What the listener knows about the remote end of a connection. It is attached to each request.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// None through a socket in the file system.
+    /// The remote IP address, or `None` for a Unix socket.
     pub address: Option<IpAddr>,
-    /// The common name of its certificate, which was verified.
+    /// The common name in the verified client certificate.
     pub name: Option<Arc<str>>,
 }
 
-/// By how recent a state a call is judged.
+/// How recent the state must be against which a call is authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judged {
-    /// Is answered without a leader, and then refused without one too.
+    /// The call is served without a leader, so it may also be rejected without one.
     Locally,
-    /// Is refused only by a state that has all that was acknowledged.
+    /// The call is rejected only by a state that includes every acknowledged change.
     Usually,
-    /// Is also allowed only by such a state: it changes the cluster, and a leader of an older build does not check again.
+    /// The call is both allowed and rejected only by an up-to-date state. It changes the cluster, and a leader that
+    /// runs an older build does not authorize it again.
     Finally,
 }
 
 /// The client of one call.
 #[derive(Clone, Default)]
 pub(super) struct Client {
-    /// Settled when a stream opens: its token need not outlive it.
+    /// The identity is fixed when a stream opens, so the stream may outlive its token.
     pub(super) caller: Caller,
     token: Option<Bytes>,
     certified: Option<Arc<str>>,
 }
 
-/// Asks the users and roles.
+/// Checks calls against the users and roles.
 pub(super) struct Access {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -68,7 +70,7 @@ impl Access {
         }
     }
 
-    /// Who has sent this.
+    /// Identifies the client of a call.
     pub(super) fn client(&self, asker: &Asker) -> Client {
         let certified = asker.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
         let mut client = Client { caller: Caller::Nobody, token: asker.token().cloned(), certified };
@@ -98,12 +100,13 @@ impl Access {
         Some(caller)
     }
 
-    /// Whether anything has to be asked at all. A token may be the first sign of users at a member that lags.
+    /// Whether the call needs an authorization check. On a lagging member, a token may be the first sign that users
+    /// exist.
     pub(super) fn concerns(&self, client: &Client) -> bool {
         self.shared.published().may_have_users() || client.token.is_some()
     }
 
-    /// Whether `client` may ask for `request`.
+    /// Checks that `client` may send `request`.
     pub(super) async fn admit(
         &self,
         client: &mut Client,
@@ -117,7 +120,7 @@ impl Access {
         }
     }
 
-    /// Whether `client` may do `operation`.
+    /// Checks that `client` may perform `operation`.
     pub(super) async fn allow(
         &self,
         client: &mut Client,
@@ -145,12 +148,12 @@ impl Access {
             Judged::Finally => true,
         };
         if catches_up {
-            // On the heap: every call would carry room for it.
+            // Boxed, so that the barrier does not enlarge the future of every call.
             Box::pin(self.consensus.read_barrier()).await?;
             verdict = ask(client);
         }
         verdict?;
-        // It was recent enough when it came. From here on only a change that concerns it ends it.
+        // The token was recent enough on arrival. From now on, only a change that affects its user invalidates it.
         if let Caller::User(_, proof) = &mut client.caller
             && let Proof::Signed(at) = *proof
         {

@@ -1,4 +1,4 @@
-//! Who makes a call: what it says of itself in its metadata, and what the port knows of its connection.
+//! Information about a caller: the metadata of its call, and what the listener knows about its connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,28 +12,30 @@ use super::{Origin, Outlet};
 /// The values of [`Asker::METADATA`].
 type Said<'a> = [Option<&'a [u8]>; 5];
 
-/// Of one call.
+/// The caller of one RPC.
 #[derive(Clone, Default)]
 pub struct Asker {
-    /// Shared by the calls of a connection, as long as they say the same.
+    /// The metadata values. Consecutive calls on a connection share them as long as they are equal.
     said: Arc<[Option<Bytes>; 5]>,
     certified: Option<Arc<str>>,
     pub(super) remote: Option<SocketAddr>,
-    /// When its connection will end the call.
+    /// The time at which the connection ends the call.
     pub(super) deadline: Option<Duration>,
-    /// What its connection calls it, if bytes go to its client as they are: then events may come by the feed.
+    /// The call's ID on its connection, set if encoded bytes reach the client unchanged. Watch events may then take the
+    /// fast path.
     pub call: Option<u32>,
-    /// Its response goes to its connection as bytes, so it may be sent in parts. A generated service needs a whole message.
+    /// Whether the response is passed to the connection as bytes, and so may be sent in parts. A generated service
+    /// needs a complete message.
     pub takes_parts: bool,
-    /// Of its connection.
+    /// The connection's memory allowances.
     pub outlet: Arc<Outlet>,
 }
 
 impl Asker {
-    /// All metadata that mean something here.
+    /// The metadata keys that the services use.
     pub const METADATA: [&str; 5] = ["token", "authorization", "hasleader", "client-api-version", "grpcgateway-accept"];
 
-    /// Has said nothing yet, on a connection of which this is `known`.
+    /// Creates a caller without metadata. `known` holds the properties of its connection.
     pub fn new(known: &Extensions) -> Asker {
         Asker {
             said: Arc::default(),
@@ -46,7 +48,7 @@ impl Asker {
         }
     }
 
-    /// Takes what the next call says.
+    /// Sets the metadata and the deadline of the next call.
     pub fn hear(&mut self, said: Said<'_>, deadline: Option<Duration>) {
         self.deadline = deadline;
         if !self.said.iter().map(Option::as_deref).eq(said) {
@@ -54,7 +56,7 @@ impl Asker {
         }
     }
 
-    /// Of a call to a generated service, which may have come without a connection.
+    /// Returns the caller of a request to a generated service. The request need not have come from a connection.
     pub(super) fn of<Q>(request: &Request<Q>) -> Asker {
         request
             .extensions()
@@ -73,7 +75,7 @@ impl Asker {
         token.as_ref().or(authorization.as_ref())
     }
 
-    /// It wants no answers from a member without a leader.
+    /// Whether the client requires the member to have a leader.
     pub(super) fn wants_leader(&self) -> bool {
         let [_, _, has_leader, ..] = &*self.said;
         has_leader.as_deref() == Some(b"true")
@@ -84,7 +86,8 @@ impl Asker {
         version.as_deref()
     }
 
-    /// The name in its certificate, unless that is a JSON gateway's, which calls for somebody else.
+    /// The common name in the client certificate. It is ignored for the JSON gateway, which calls on behalf of other
+    /// clients.
     pub(super) fn certified(&self) -> Option<&Arc<str>> {
         let [.., gateway] = &*self.said;
         self.certified.as_ref().filter(|_| gateway.is_none())

@@ -1,7 +1,7 @@
-//! The stream of `etcdctl snapshot save`.
+//! The `Snapshot` stream, which `etcdctl snapshot save` uses.
 //!
-//! Unlike other streams it is pushed, by a task. While a backup lasts no segment of the log is freed, and only a task can give up
-//! on a client that has stopped reading.
+//! Unlike other streams, this one is pushed by a task. No WAL segment is freed during a backup, and only a separate
+//! task can time out a client that has stopped reading.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use crate::env::Context;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
-/// Under way at one member.
+/// The maximum number of concurrent backups on one member.
 const BACKUPS_MAX: usize = 4;
-/// A client that takes no piece for so long loses its backup.
+/// A backup is aborted if its client reads no chunk for this long.
 const STALL_MAX: Duration = Duration::from_secs(120);
-/// Made before the client asks for them.
+/// The number of chunks that are prepared before the client reads them.
 const PIECES_AHEAD: usize = 4;
 
 /// Makes backups.
@@ -36,7 +36,7 @@ pub(super) struct Backups {
     room: Arc<Semaphore>,
 }
 
-/// One on its way.
+/// The chunks of one backup in progress.
 pub(super) struct Pieces {
     pieces: mpsc::Receiver<pb::SnapshotResponse>,
     outcome: oneshot::Receiver<Result<(), RequestError>>,
@@ -72,7 +72,7 @@ impl Backups {
     }
 
     async fn send(&self, caller: &Caller, to: &mpsc::Sender<pb::SnapshotResponse>) -> Result<(), RequestError> {
-        // The last member of a lost cluster must give what it has.
+        // Continue without a leader, so that the last surviving member can still be backed up after quorum loss.
         if self.consensus.standing().leader.is_none() || self.consensus.read_barrier().await.is_err() {
             tracing::warn!("no leader confirms this member's state: the snapshot may lack the latest writes");
         }

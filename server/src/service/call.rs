@@ -1,4 +1,4 @@
-//! A call as its connection sees it: encoded messages in, encoded messages out.
+//! The interface between a connection and an RPC: encoded requests go in, and encoded responses come out.
 
 use bytes::Bytes;
 use futures_core::stream::BoxStream;
@@ -9,76 +9,78 @@ use tonic::codegen::http::Response;
 
 use crate::env::budget::Reservation;
 
-/// How a call begins.
+/// How a call is started.
 pub enum Route {
-    /// With its one request.
+    /// The call starts when its single request has arrived.
     Unary(Box<dyn FnOnce(Bytes) -> Work + Send>),
-    /// At once.
+    /// The call starts immediately and reads a stream of requests.
     Stream(Box<dyn FnOnce(Requests) -> Work + Send>),
-    /// Not at all.
+    /// The call is rejected.
     Refused(Status),
 }
 
-/// What the client of a stream asks. Only the call's [`Work`] may wait for it, in the connection's task.
+/// The requests of a streaming call. Only the call's [`Work`] may poll them, in the connection's task.
 pub type Requests = BoxStream<'static, Result<Bytes, Status>>;
 
-/// A call under way. It has ended well when it has no more to give, and is dropped when its client gives up.
+/// A call in progress. The end of the stream means success. The stream is dropped if the client cancels the call.
 pub type Work = BoxStream<'static, Piece>;
 
-/// What a call gives.
+/// One item of a call's output.
 pub enum Piece {
-    /// It is taken, and answers will follow. Some clients ask nothing until they hear so.
+    /// The call is accepted, and responses will follow. Some clients send no request until they are told this.
     Opened {
-        /// It may be one of very many that have much to give: they take turns with the room of their connection.
+        /// The call may be one of many with a lot to send. Such calls share their connection's capacity in turns.
         is_bulk: bool,
     },
-    /// An answer.
+    /// A response.
     Message(Encoded),
-    /// An answer, and the end.
+    /// The final response, which ends the call.
     Last(Encoded),
-    /// A response of this length follows in parts. From here on the work itself must complete the message, also at its deadline.
+    /// A response of this length follows in parts. From here on the call itself must complete the message, even if its
+    /// deadline expires.
     Begins {
-        /// Bytes of all parts.
+        /// The total length of all parts, in bytes.
         len: usize,
     },
     /// The next bytes of that response, and the memory that was reserved for them.
     Part(Bytes, Reservation),
-    /// The call goes on as this work.
+    /// The call continues with this stream.
     Then(Work),
-    /// The end.
+    /// The call ends with an error.
     Failed(Status),
-    /// The whole answer to what is no gRPC call.
+    /// The complete response to an HTTP request that is not a gRPC call.
     Page(Box<Response<String>>),
 }
 
-/// One message, in two parts that follow each other.
+/// An encoded message, which consists of `own` followed by `shared`.
 pub struct Encoded {
     /// Fields that were encoded for this client.
     pub own: Vec<u8>,
-    /// Fields that others may get too.
+    /// Fields that may also be sent to other clients.
     pub shared: Bytes,
     /// The memory that was reserved for it. The connection keeps it until the message is sent.
     pub memory: Reservation,
 }
 
 impl Encoded {
-    /// All of it for this client.
+    /// Encodes the whole message for one client.
     pub fn of(message: &impl prost::Message) -> Encoded {
         Encoded { own: message.encode_to_vec(), shared: Bytes::new(), memory: Reservation::default() }
     }
 
-    /// A message that is encoded already.
+    /// Wraps a message that is already encoded.
     pub fn reserved(shared: Bytes, memory: Reservation) -> Encoded {
         Encoded { own: Vec::new(), shared, memory }
     }
 }
 
-/// The end of a call whose request cannot be decoded, as gRPC for Go says it.
+/// Fails a call whose request cannot be decoded, with the error that grpc-go uses.
 pub fn malformed_request(why: impl std::fmt::Display) -> Piece {
     Piece::Failed(Status::internal(format!("grpc: error unmarshalling request: {why}")))
 }
 
-/// The same work in a task of its own, so that the other calls of its connection do not wait for it. One piece is made ahead.
+/// Runs `work` in its own task, so that it does not delay the other calls of its connection. The task produces at most
+/// one item in advance.
 pub fn apart(mut work: Work) -> Work {
     let (give, mut take) = mpsc::channel(1);
     tokio::spawn(async move {

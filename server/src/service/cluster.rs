@@ -1,4 +1,4 @@
-//! The Cluster service: a change goes to whoever leads (see [`crate::cluster`]).
+//! The Cluster service. Membership changes are sent to the leader (see [`crate::cluster`]).
 
 use std::sync::Arc;
 
@@ -54,7 +54,8 @@ impl ClusterService {
             return Err(RequestError::MemberBadUrls.into());
         }
         let peer_urls = sorted(&request.peer_urls);
-        // The time is this member's and travels in the entry. The token is not part of a later member's id.
+        // The ID depends on this member's clock and is replicated in the entry. The cluster token is not part of the ID
+        // of a member that is added after bootstrap.
         let id = member_id(&peer_urls, "", Some(self.context.env.clock.wall()));
         let new = Record { id, peer_urls, is_learner: request.is_learner, ..Record::default() };
         let member = MemberInfo::added(&new).to_client(id);

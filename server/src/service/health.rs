@@ -1,4 +1,5 @@
-//! gRPC's health service. The server as a whole (the empty name) is the only service it knows, and it serves.
+//! The gRPC health service. It knows only the server as a whole (the empty service name), and always reports `SERVING`
+//! for it.
 
 use std::sync::Arc;
 
@@ -64,7 +65,7 @@ impl Health for HealthService {
     }
 }
 
-/// Tells the status once; it does not change before the end.
+/// Sends the status once, because it does not change while the stream is open.
 struct HealthWatch {
     news: Option<ServingStatus>,
     ending: Ending,

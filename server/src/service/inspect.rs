@@ -1,4 +1,4 @@
-//! The member as its HTTP side sees it.
+//! The view of a member that the HTTP endpoints use.
 
 use std::sync::Arc;
 
@@ -15,19 +15,20 @@ use crate::env::metrics::facts::Facts;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
-/// What the HTTP side shows of a member.
+/// The information about a member that the HTTP endpoints expose.
 pub trait Inspect: Send + Sync + 'static {
     /// The member's counters.
     fn metrics(&self) -> &Metrics;
-    /// Figures and states as of now.
+    /// Returns the current statistics and status.
     fn facts(&self) -> Facts;
-    /// Reads a key as a client would. The error is the text that a client would get.
+    /// Checks that a client could read now: waits for a read barrier unless `serializable` is set. The error is the
+    /// text that a client would get.
     fn read(&self, serializable: bool) -> BoxFuture<'_, Result<(), String>>;
-    /// Resolves when clients are to go elsewhere: the member drains, or stops at once.
+    /// Resolves when clients should move to another member, because this one is draining or stopping.
     fn draining(&self) -> BoxFuture<'_, ()>;
 }
 
-/// Shows a running member to probes, scrapes and the process's watchdog.
+/// Exposes a running member to health probes, metric scrapes and the process's watchdog.
 pub struct Inspector {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
@@ -47,12 +48,12 @@ impl Inspector {
         }
     }
 
-    /// Term, role and leader. Waits for nothing.
+    /// Returns the term, role and leader without blocking.
     pub fn standing(&self) -> Standing {
         self.consensus.standing()
     }
 
-    /// Whether a checkpoint is being written. Waits for nothing.
+    /// Whether a checkpoint is being written. Does not block.
     pub fn writes_checkpoint(&self) -> bool {
         self.stored.is_writing()
     }

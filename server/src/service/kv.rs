@@ -1,5 +1,5 @@
-//! The KV service. Reads are answered from a pinned copy of the store, after a barrier unless the client allows
-//! stale answers; writes go through the log.
+//! The KV service. Reads are served from a pinned copy of the store, after a read barrier unless they are serializable.
+//! Writes go through the Raft log.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub(super) fn range_method(request: &pb::RangeRequest) -> Method {
     })
 }
 
-/// Whether a transaction may look at more keys than it names.
+/// Whether a transaction may read a range of keys, as opposed to single keys only.
 pub(super) fn has_intervals(txn: &pb::TxnRequest) -> bool {
     use pb::request_op::Request as Op;
     let mut ops = txn.success.iter().chain(&txn.failure).flat_map(|op| &op.request);
@@ -76,7 +76,7 @@ pub struct KvService {
     gate: Arc<Gate>,
     relay: Arc<Relay>,
     long_reads: Arc<LongReads>,
-    /// Of those that failed, and of the others.
+    /// The duration histograms of failed and of successful range requests, in that order.
     range_duration: [prometheus::Histogram; 2],
 }
 
@@ -95,12 +95,12 @@ impl KvService {
         }
     }
 
-    /// Waits until a read of the asked kind may be answered here.
+    /// Waits for a read barrier, unless the read is serializable.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
         if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
     }
 
-    /// A pinned copy of the store. If it `is_held`, its values stay readable for as long as the hold lives.
+    /// Returns a pinned copy of the store. With `is_held`, its values stay readable until the hold is dropped.
     fn view(
         &self,
         caller: &Caller,
@@ -117,8 +117,9 @@ impl KvService {
         Demand::new(&self.context, &self.shared, asker.outlet.account.budget().largest())
     }
 
-    /// Reserves memory for a call that may be forwarded to the leader, as far as this member's own store tells its size. That store
-    /// may be outdated and the caller is not authorized yet, so no call is rejected here: one that is too large runs alone.
+    /// Reserves memory for a call that may be forwarded to the leader, using a size estimate from the local store. That
+    /// store may be outdated and the caller is not authorized yet, so no call is rejected for its size here: an
+    /// oversized call runs alone.
     async fn for_relay<Q>(
         &self,
         request: &Request<Q>,
@@ -136,7 +137,7 @@ impl KvService {
         asker.outlet.rows(&self.context, bytes.min(asker.outlet.account.budget().largest())).await
     }
 
-    /// Counts the time of a read. Writes are timed on their way through the log.
+    /// Records the duration of a read. Writes are timed as they pass through the Raft log.
     async fn timed<A>(
         &self,
         kind: RequestKind,
@@ -167,14 +168,14 @@ impl KvService {
         opened.await
     }
 
-    /// Proposes a write, and returns what came of it. `memory` was reserved for the rows that it will show.
+    /// Proposes a write and returns its result. `memory` is the reservation for the rows of the response.
     async fn write(&self, request: &Prepared, memory: Reservation) -> Result<Found, RequestError> {
         self.space_alarm.admit(request.cost).await?;
         let Reply { result, revision, pin } = patience::propose(&self.context, &self.consensus, request).await?;
         Ok(Found { response: result?, header: self.consensus.header(revision), values: Values::Pinned(pin), memory })
     }
 
-    /// The request is encoded before the future is made, which has no room for it then.
+    /// Handles a put. The request is encoded before the future is created, so that the future need not store it.
     pub(super) fn answer_put(
         &self,
         request: pb::PutRequest,
@@ -191,7 +192,7 @@ impl KvService {
                 }
                 found => found,
             };
-            // On the heap: every put would carry room for it.
+            // Boxed, so that this case does not enlarge the future of every put.
             Ok(Box::pin(self.built_for_write(found, asker)).await?)
         }
     }
@@ -224,7 +225,7 @@ impl KvService {
         asker: &Asker,
     ) -> Result<Responded<pb::TxnResponse>, Status> {
         let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
-        // On the heap, both: every update would carry room for them.
+        // The read-only path and the warm-up are boxed, so that they do not enlarge the future of every update.
         if txn.is_read_only() {
             return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, asker))).await;
         }
@@ -240,7 +241,8 @@ impl KvService {
         Ok(if found.is_small() { self.small_txn(&found).await? } else { self.built_for_write(found, asker).await? })
     }
 
-    /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values pinned.
+    /// Serves a read-only transaction. If a value is freed or moved during the read, the read is retried once on the
+    /// current state with all values pinned.
     async fn read_txn(
         &self,
         request: &pb::TxnRequest,
@@ -265,8 +267,8 @@ impl KvService {
         attempt(true).await
     }
 
-    /// Reads what a transaction will be compared with. So its client waits for the disk, rather than everybody whose
-    /// entries are applied after it.
+    /// Prefetches the values that a transaction compares. Only its own client then waits for the disk, instead of every
+    /// client whose entry is applied after it.
     async fn warm_up(&self, txn: &Txn) {
         let values = lookup::looks_at(&self.shared.view(), txn);
         self.shared.values().read(&values, Purpose::Serve).await;
@@ -279,7 +281,8 @@ impl KvService {
         to_wire::txn(*succeeded, responses, Some(found.header), &self.shared).await.map(Responded::Message)
     }
 
-    /// The quota sees a compaction once it is applied. `physical` waits until this member has swept up after it, too.
+    /// Handles a compaction. It counts toward the quota as soon as it is applied. With `physical`, the call also waits
+    /// until this member has removed the compacted revisions.
     pub(super) async fn answer_compact(
         &self,
         request: pb::CompactionRequest,

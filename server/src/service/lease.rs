@@ -1,4 +1,5 @@
-//! The Lease service. Grants and revocations go through the log; renewals go to the leader's clock.
+//! The Lease service. Grants and revocations go through the Raft log. Keep-alives (renewals) go to the leader, which
+//! tracks expiry.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -37,14 +38,14 @@ const SERVICE: &str = "etcdserverpb.Lease";
 pub(super) const GRANT: Method = Method::unary(SERVICE, "LeaseGrant");
 pub(super) const REVOKE: Method = Method::unary(SERVICE, "LeaseRevoke");
 
-/// Leases for which one stream may wait. What is asked of it for more stays in the transport.
+/// The maximum number of leases with a queued renewal on one stream. Further requests stay in the transport.
 const STREAM_LEASES_MAX: usize = 65_536;
 /// The encoded length of one lease in the response to `LeaseLeases`.
 const LISTED_LEASE_BYTES: usize = 12;
-/// The longest time to live: what etcd allows.
+/// The maximum TTL, which is the same as etcd's.
 pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
 
-/// The shortest time to live: a lease must outlive an election.
+/// Returns the minimum TTL, which is long enough for a lease to survive an election.
 pub fn lease_ttl_min_seconds(election_timeout: Duration) -> i64 {
     let nanos = election_timeout.as_nanos() * 3 / 2;
     i64::try_from(nanos.div_ceil(1_000_000_000)).unwrap_or(LEASE_TTL_MAX_SECONDS)
@@ -88,7 +89,7 @@ impl LeaseService {
         request: pb::LeaseGrantRequest,
         caller: Caller,
     ) -> Result<pb::LeaseGrantResponse, Status> {
-        // The store refuses it too, and names an alarm first.
+        // The store rejects this TTL too, but an active alarm takes precedence there.
         if request.ttl > LEASE_TTL_MAX_SECONDS && self.shared.alarms().is_empty() {
             return Err(RequestError::LeaseTtlTooLarge.into());
         }
@@ -176,7 +177,7 @@ impl LeaseService {
         (lease.key_count(), lease.keys().map(|key| 1 + prost::length_delimiter_len(key.len()) + key.len()).sum())
     }
 
-    /// As in etcd, the leader names first what ends first. The others know no deadlines.
+    /// Lists the leases. As in etcd, the leader sorts them by expiry. Other members do not know the expiry times.
     async fn list(&self) -> Result<pb::LeaseLeasesResponse, Status> {
         let store = self.shared.view();
         let leases = to_wire::block_in_place(&self.shared, store.lease_count(), || {
@@ -187,13 +188,13 @@ impl LeaseService {
         Ok(pb::LeaseLeasesResponse { header: Some(self.consensus.header(store.revision().0)), leases })
     }
 
-    /// An id for a lease whose client left the choice to us: positive, 63 bits.
+    /// Generates a positive 63-bit ID for a lease whose client did not choose one.
     fn next_lease_id(&self) -> i64 {
         let drawn: u64 = self.ids.lock().expect("not poisoned").random();
         ((drawn >> 1) as i64).max(1)
     }
 
-    /// Renews a lease, here or on the leader. Gives its time to live, or 0 when there is no such lease.
+    /// Renews a lease on the leader, which may be this member. Returns the TTL, or 0 if the lease does not exist.
     async fn renew_at_leader(&self, caller: &Caller, lease: i64) -> Result<i64, RequestError> {
         self.of_the_leader(|leader| async move {
             match leader {
@@ -204,7 +205,7 @@ impl LeaseService {
         .await
     }
 
-    /// Time left of a lease, from the leader. A `ttl` of -1 means that there is no such lease.
+    /// Gets the remaining TTL of a lease from the leader. A `ttl` of -1 means that the lease does not exist.
     async fn time_to_live_at_leader(&self, caller: &Caller, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
         self.of_the_leader(|leader| async move {
             match leader {
@@ -215,8 +216,9 @@ impl LeaseService {
         .await
     }
 
-    /// Asks the leader, or answers as the leader (`None`), until an answer comes or time is up. While leadership
-    /// changes hands nobody can answer; a client gets an error that tells it to try again.
+    /// Calls `ask` with the leader's ID, or with `None` if this member is the leader, and retries until there is a
+    /// result or the request times out. No member can respond during a leader change; if that lasts too long, the
+    /// client gets a retryable error.
     async fn of_the_leader<T, F>(&self, ask: impl Fn(Option<NodeId>) -> F) -> Result<T, RequestError>
     where
         F: Future<Output = Result<T, RequestError>>,
@@ -288,10 +290,11 @@ impl Lease for LeaseService {
     }
 }
 
-/// Renewals that a client has asked for and that have not begun: each lease once, with the number of requests.
+/// Renewals that a client has requested and that have not started. Each lease appears once, with its number of
+/// requests.
 ///
-/// Clients repeat themselves every half second until they are answered. Without a leader that soon comes to more than could
-/// be kept one by one; and one renewal that begins after all of them serves them all.
+/// Clients repeat a keep-alive every half second until they get a response. Without a leader, there would soon be too
+/// many requests to store individually. One renewal that starts after all of them satisfies them all.
 #[derive(Default)]
 struct Asked {
     order: VecDeque<i64>,
@@ -309,7 +312,7 @@ impl Asked {
 
     fn take(&mut self) -> Option<(i64, usize)> {
         let id = self.order.pop_front()?;
-        Some((id, self.times.remove(&id).expect("each in order is counted")))
+        Some((id, self.times.remove(&id).expect("every queued lease has a count")))
     }
 
     fn is_full(&self) -> bool {
@@ -319,16 +322,16 @@ impl Asked {
 
 type Requests = BoxStream<'static, Result<pb::LeaseKeepAliveRequest, Status>>;
 
-/// Renews leases as the client asks, and answers every request. Renewals of one stream wait together: the confirmation of
-/// leadership that one needs serves all.
+/// Renews the leases of one keep-alive stream, and responds to every request. The renewals run concurrently, so they
+/// can share one confirmation of leadership.
 struct KeepAlive {
     service: Arc<LeaseService>,
     client: Client,
-    /// `None` once the client asks nothing more.
+    /// `None` once the client has closed its side of the stream.
     requests: Option<Requests>,
     asked: Asked,
     renewals: FuturesOrdered<BoxFuture<'static, Result<(pb::LeaseKeepAliveResponse, usize), Status>>>,
-    /// An answer that is to be given so many times more.
+    /// A response, and the number of times that it must still be sent.
     owed: Option<(pb::LeaseKeepAliveResponse, usize)>,
     ending: Ending,
 }
@@ -371,7 +374,8 @@ impl Source for KeepAlive {
                 Some(renewed) = renewals.next() => match renewed {
                     Ok(answer) => *owed = Some(answer),
                     Err(status) => {
-                        // The others have come in time, and may still be done: their leases must not end with the stream.
+                        // The other renewals arrived in time and may still succeed. Their leases must not expire
+                        // because the stream ends.
                         tokio::spawn(std::mem::take(renewals).for_each(|_| std::future::ready(())));
                         return Err(status);
                     }

@@ -1,8 +1,8 @@
-//! Reads of many keys or bytes, for which nobody else waits.
+//! Keeps reads of many keys or bytes from delaying other work.
 //!
-//! A list of a million keys keeps a thread for most of a second, and heartbeats and renewals of leases need one. So such a read
-//! takes one of a few turns, and hands the other tasks of its thread on while it works.
-//! Short reads take no turn, nor does that of one key.
+//! A range of a million keys occupies a thread for most of a second, while heartbeats and lease renewals also need a
+//! thread. Such a read therefore takes one of a few permits, and moves the other tasks of its thread to another thread
+//! while it runs. Short reads and single-key reads need no permit.
 
 use std::sync::Arc;
 
@@ -13,21 +13,22 @@ use crate::env::{Context, block_in_place};
 use crate::state::lookup::NoValues;
 use crate::state::shared::Shared;
 
-/// A read that may look at more keys is long: some milliseconds.
+/// A read that may visit more keys than this takes several milliseconds and counts as long.
 const KEYS_MAX: i64 = 4_096;
-/// A list only walks its keys at once: a millisecond.
+/// The threshold for a range that is sent in parts. It only scans its keys up front, which takes a millisecond for this
+/// many.
 const LISTED_KEYS_MAX: i64 = 16_384;
-/// More bytes take as long to fetch, and to encode.
+/// A read of more bytes than this counts as long, because of the time to fetch and encode them.
 const BYTES_MAX: usize = 4 << 20;
 
-/// The turns of one member.
+/// The long-read permits of one member.
 pub(super) struct LongReads {
     context: Arc<Context>,
     shared: Arc<Shared>,
     turns: Semaphore,
 }
 
-/// The right to go on with a read.
+/// Permission to run a read. It holds a permit if the read is long.
 pub(super) struct Turn<'a> {
     context: &'a Context,
     long: Option<SemaphorePermit<'a>>,
@@ -39,7 +40,8 @@ impl LongReads {
         LongReads { context: context.clone(), shared: shared.clone(), turns }
     }
 
-    /// For a client that `takes_parts`, a list's bytes are made a few at a time.
+    /// Whether a range is a long read. With `takes_parts`, the size of a range in key order is ignored, because it is
+    /// encoded incrementally.
     pub(super) fn is_long(&self, query: &RangeQuery, takes_parts: bool) -> bool {
         match query.interval.end {
             End::Single => false,
@@ -69,12 +71,13 @@ impl LongReads {
 }
 
 impl Turn<'_> {
-    /// Others may be waiting for it, so it waits for no client.
+    /// Whether this holds a permit. Other reads may be waiting for the permit, so its holder must not wait for a
+    /// client.
     pub(super) fn is_long(&self) -> bool {
         self.long.is_some()
     }
 
-    /// Does work that seldom pauses.
+    /// Runs a future that rarely yields. For a long read, the thread's other tasks are moved elsewhere.
     pub(super) async fn work<A>(&self, work: impl Future<Output = A>) -> A {
         let (mut work, clock) = (std::pin::pin!(work), &*self.context.env.clock);
         std::future::poll_fn(|cx| block_in_place(clock, self.long.is_some(), || work.as_mut().poll(cx))).await
@@ -89,7 +92,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// What the ranges of a read add up to. Bytes are looked at only while the keys are few.
+/// The total cost of the ranges of a read. Bytes are counted only while the number of keys is small.
 #[derive(Default)]
 struct Work {
     keys: i64,
@@ -118,7 +121,8 @@ impl Work {
     }
 }
 
-/// About how many keys a range looks at. To count those that live takes no time; what lived earlier is known only by looking.
+/// Estimates how many keys a range visits. Counting current keys is cheap, but counting them at an earlier revision
+/// needs a scan.
 fn keys_of_range(store: &Store, query: &RangeQuery) -> i64 {
     let revisions_since = if 0 < query.revision { (store.revision().0 - query.revision).max(0) } else { 0 };
     let rows = if query.interval.end == End::Single {

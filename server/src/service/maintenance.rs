@@ -1,4 +1,4 @@
-//! The Maintenance service. What `Snapshot` sends is made in `backup`.
+//! The Maintenance service. The `Snapshot` stream is implemented in `backup`.
 
 use std::sync::Arc;
 
@@ -29,9 +29,9 @@ use crate::state::{State, hash_kv};
 
 const SERVICE: &str = "etcdserverpb.Maintenance";
 
-/// How a quota that is switched off is told.
+/// The value that `Status` reports when the quota is disabled.
 const NO_QUOTA: i64 = -1;
-/// Every other number is a kind of alarm, as in etcd, though only two have a name and an effect.
+/// As in etcd, every other number is an alarm type, although only two types have a name and an effect.
 const NO_ALARM: i32 = pb::AlarmType::None as i32;
 
 /// `etcdserverpb.Maintenance`.
@@ -65,7 +65,7 @@ impl MaintenanceService {
         Some(self.consensus.header(self.shared.view().revision().0))
     }
 
-    /// Answered without a leader, and by learners.
+    /// Handles `Status`, which also works without a leader and on learners.
     async fn answer_status(&self) -> Result<pb::StatusResponse, Status> {
         let raft = self.consensus.raft_status();
         let no_leader = (raft.leader == 0).then(|| RequestError::NoLeader.text().to_owned());
@@ -98,7 +98,7 @@ impl MaintenanceService {
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
             AlarmAction::Get => {
                 patience::read_barrier(&self.context, &self.consensus).await?;
-                // Of any member: etcd does not look at the member's id here.
+                // Return the alarms of all members, because etcd ignores the member ID here.
                 let of_kind = |alarm: &pb::AlarmMember| [NO_ALARM, alarm.alarm].contains(&request.alarm);
                 self.shared.alarms().into_iter().filter(of_kind).collect()
             }
@@ -112,7 +112,7 @@ impl MaintenanceService {
         Ok(pb::AlarmResponse { header: self.header(), alarms })
     }
 
-    /// Proposes a change of one alarm. The answer names it when the change means something.
+    /// Proposes a change to one alarm. The response lists the alarm if `means_something` is set.
     async fn change_alarm(
         &self,
         request: pb::AlarmRequest,
@@ -133,13 +133,13 @@ impl MaintenanceService {
     async fn answer_hash(&self) -> Result<pb::HashResponse, Status> {
         let state = self.shared.state();
         let hash = state.hash();
-        // Folded: the answer has room for 32 bits.
+        // Fold the hash into the 32 bits of the response field.
         let hash = (0..4).fold(0, |folded, word| folded ^ (hash >> (32 * word)) as u32);
         Ok(pb::HashResponse { header: Some(self.consensus.header(state.store.revision().0)), hash })
     }
 
     async fn answer_hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
-        // It takes turns: meanwhile a compaction must not free what it has still to read.
+        // Hashing yields to other tasks, so the hold keeps a compaction from freeing values that are still to be read.
         let (store, _hold) = self.shared.held_view();
         let store = self.shared.for_long(store);
         let found = match self.shared.hashes.at(Revision(request.revision)).await {
@@ -171,8 +171,8 @@ impl MaintenanceService {
     }
 }
 
-/// What clients and monitoring are told as the database's size, used and in all: what the quota counts, and what every
-/// checkpoint holds of the cluster itself. Never 0, for they divide by it.
+/// The database size that clients and metrics see, both as total size and as size in use. It is the size that counts
+/// toward the quota, plus the cluster metadata in every checkpoint. It is never 0, because consumers divide by it.
 pub(crate) fn database_bytes(state: &State) -> u64 {
     let mut head = Vec::new();
     for record in records::of(state, Release::NEWEST).take(records::HEAD) {
@@ -181,7 +181,8 @@ pub(crate) fn database_bytes(state: &State) -> u64 {
     used_bytes(&state.store) + head.len() as u64
 }
 
-/// Major and minor version, of a text that etcd takes: a semantic version, or one that lacks only a last `.0`.
+/// Extracts the major and minor version from a string that etcd accepts: a semantic version, or one that lacks only the
+/// final `.0`.
 fn downgrade_target(text: &str) -> Option<String> {
     let is_word = |word: &str| !word.is_empty() && word.chars().all(|it| it == '-' || it.is_ascii_alphanumeric());
     let read = |mut text: &str| {
@@ -196,7 +197,7 @@ fn downgrade_target(text: &str) -> Option<String> {
     read(text).or_else(|| read(&format!("{text}.0")))
 }
 
-/// An alarm as protobuf's text format has it, which is what etcd puts into a status.
+/// Formats an alarm in the protobuf text format, as etcd does in a status response.
 fn alarm_text(alarm: &pb::AlarmMember) -> String {
     let kind = pb::AlarmType::try_from(alarm.alarm).map_or(alarm.alarm.to_string(), |kind| kind.as_str_name().into());
     // A field that is 0 is left out.
@@ -218,7 +219,7 @@ impl Maintenance for MaintenanceService {
         rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 
-    /// There is nothing to defragment: done at once.
+    /// Succeeds immediately, because there is nothing to defragment.
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,

@@ -1,13 +1,13 @@
-//! The client's services: thin adapters between gRPC and the member.
+//! The client-facing gRPC services: thin adapters between gRPC and the member.
 //!
-//! They translate and never decide: what a request means is the store's business, whether it may happen Raft's. Each
-//! service is one file with one handler per call; what calls have in common is in `rpc`, what messages mean in
-//! [`crate::state::from_wire`] and [`crate::state::to_wire`]. Begin with `kv`.
+//! The services only translate. The store defines what a request means, and Raft decides whether it takes effect. Each
+//! service is a module with one handler per RPC. Code that all RPCs share is in `rpc`, and messages are converted in
+//! [`crate::state::from_wire`] and [`crate::state::to_wire`]. Start reading at `kv`.
 //!
-//! KV, Watch and Lease are reached by `short_way`, the rest through tonic's generated services. Either way a connection sees
-//! a `call`.
+//! The frequent KV, Watch and Lease RPCs take the fast path in `short_way`; the others go through tonic's generated
+//! services. In both cases a connection uses the interface in `call`.
 //!
-//! Imports `leader` and everything below it, but not `pipeline`.
+//! This module imports `leader` and every layer below it, but not `pipeline`.
 
 mod access;
 mod asker;
@@ -70,61 +70,61 @@ pub use outlet::Outlet;
 pub use peers::PeerService;
 pub use watch::WatchService;
 
-/// What the services ask. Each keeps the handles that it needs.
+/// The components that the services depend on. Each service keeps the handles that it needs.
 pub struct Parts<'a> {
-    /// Who the member is, and its world.
+    /// The member's identity, configuration and environment.
     pub context: &'a Arc<Context>,
-    /// The state.
+    /// The applied state.
     pub shared: &'a Arc<Shared>,
-    /// The way into the log.
+    /// Submits proposals and read barriers to Raft.
     pub consensus: &'a Arc<Consensus>,
     /// The checkpoints.
     pub stored: &'a Arc<Stored>,
     /// The watchers.
     pub hub: &'a Arc<Hub>,
-    /// Questions to other members.
+    /// Sends RPCs to peers.
     pub asks: &'a Arc<Asks>,
-    /// Changes of members.
+    /// Performs membership changes.
     pub membership: &'a Arc<Membership>,
-    /// Releases and downgrades.
+    /// Manages the cluster version and downgrades.
     pub versions: &'a Arc<Versions>,
-    /// The quota.
+    /// Enforces the storage quota.
     pub space_alarm: &'a Arc<SpaceAlarm>,
-    /// The clock of leases.
+    /// Tracks lease expiry.
     pub leases: &'a Arc<Leases>,
-    /// Gives leadership away.
+    /// Transfers leadership.
     pub transfer: &'a Arc<LeaderTransfer>,
-    /// Checks and repairs.
+    /// Detects and repairs corruption.
     pub integrity: &'a Arc<Integrity>,
 }
 
-/// All services of one member. Election and Lock are not offered yet.
+/// All services of one member. The Election and Lock services are not implemented.
 #[derive(Clone)]
 pub struct Services {
-    /// Keys.
+    /// The KV service.
     pub kv: KvService,
-    /// Changes.
+    /// The Watch service.
     pub watch: WatchService,
-    /// Leases.
+    /// The Lease service.
     pub lease: LeaseService,
-    /// Members.
+    /// The Cluster service, which manages membership.
     pub cluster: ClusterService,
-    /// Care of this member.
+    /// The Maintenance service.
     pub maintenance: MaintenanceService,
-    /// Users and roles.
+    /// The Auth service, which manages users and roles.
     pub auth: AuthService,
-    /// Whether it serves.
+    /// The gRPC health service.
     pub health: HealthService,
-    /// Questions of other members.
+    /// Handles RPCs from peers.
     pub peers: Arc<PeerService>,
-    /// What plain HTTP shows.
+    /// Supplies the data for the plain HTTP endpoints.
     pub inspector: Arc<Inspector>,
     gate: Arc<Gate>,
     relay: Arc<Relay>,
 }
 
 impl Services {
-    /// The services of one member.
+    /// Creates the services of one member.
     pub fn new(parts: &Parts<'_>) -> Services {
         let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
         Services {
@@ -142,14 +142,15 @@ impl Services {
         }
     }
 
-    /// The task that finds out when this member's users and roles are outdated. `raft` holds the log as of startup.
+    /// Returns the task that detects when this member's users and roles are outdated. `raft` holds the Raft log as of
+    /// startup.
     pub fn watch_users(&self, raft: &Raft) -> impl Future<Output = ()> + use<> {
         let freshness = self.gate.access.freshness.clone();
         freshness.scan_log(raft);
         freshness.run()
     }
 
-    /// Of their member.
+    /// Returns the member's context.
     pub fn context(&self) -> &Arc<Context> {
         &self.inspector.context
     }

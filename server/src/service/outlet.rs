@@ -1,8 +1,9 @@
-//! How the calls of one connection get memory for their responses.
+//! Reserves memory for the responses of one connection.
 //!
-//! A short request can have a huge response, so a call reserves memory in the member's [budget](crate::env::budget) before it builds
-//! one. It first takes a part of its connection's allowance, so that one connection cannot fill a pool. Each size class has its
-//! own allowance: a response never waits for the larger ones of a connection that a proxy shares between many clients.
+//! A short request can have a huge response, so a call reserves memory in the member's [budget](crate::env::budget)
+//! before it builds one. It first takes a share of its connection's allowance, so that one connection cannot exhaust a
+//! pool. Each size class has its own allowance, so a small response never waits behind larger ones on a connection that
+//! a proxy shares between many clients.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -20,22 +21,22 @@ use crate::watch::hub::feed::Feed;
 const CLASS_BYTES: [usize; 2] = [SMALL_BYTES, 1 << 20];
 /// Each allowance is `--max-bytes-per-connection` divided by this.
 const ALLOWANCE_DIVISOR: usize = 16;
-/// Rows of this size are charged without a wait.
+/// Rows up to this size are charged to the budget without waiting.
 const FEW_ROWS_BYTES: usize = 32 << 10;
-/// Responses of one connection that are sent in parts at the same time.
+/// The maximum number of responses that one connection sends in parts at the same time.
 const STREAMED_MAX: usize = 16;
-/// Calls of one connection to generated services.
+/// The maximum number of concurrent calls to generated services on one connection.
 const RARE_CALLS_MAX: usize = 128;
-/// So many calls may wait even on a connection that is full.
+/// This many calls may wait even on a connection that is full.
 const WAITING_MIN: usize = 8;
-/// A call waits no longer for memory. The values that it will show may be pinned meanwhile.
+/// The maximum time that a call waits for memory. The values of its response may be pinned during the wait.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The allowances of one connection.
 pub struct Outlet {
-    /// Its part of the member's budget.
+    /// The connection's account in the member's budget.
     pub account: Arc<Account>,
-    /// From its first watch stream on.
+    /// The watch fast path, which is created with the connection's first watch stream.
     pub feed: OnceLock<Arc<Feed>>,
     allowance: u32,
     classes: [Arc<Semaphore>; 3],
@@ -54,7 +55,7 @@ impl Default for Outlet {
 }
 
 impl Outlet {
-    /// For a new connection.
+    /// Creates the allowances of a new connection.
     pub fn new(budget: &Arc<Budget>, capacity: &Capacity) -> Outlet {
         let allowance = (capacity.bytes_per_connection / ALLOWANCE_DIVISOR).clamp(1, 1 << 28);
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
@@ -71,7 +72,7 @@ impl Outlet {
         }
     }
 
-    /// How many calls wait here.
+    /// Returns the number of calls that are waiting for memory or a permit.
     pub fn waiting(&self) -> usize {
         self.waiting.load(Relaxed)
     }
@@ -86,7 +87,7 @@ impl Outlet {
         0 < self.waiting() || self.account.budget().has_waiters(Pool::Large)
     }
 
-    /// The right to a call whose response has an unknown size.
+    /// Acquires a permit for a call whose response size is unknown.
     pub async fn rare_turn(&self) -> Result<OwnedSemaphorePermit, RequestError> {
         if let Ok(turn) = self.rare.clone().try_acquire_owned() {
             return Ok(turn);
@@ -95,7 +96,7 @@ impl Outlet {
         Ok(acquire(&self.rare, 1).await)
     }
 
-    /// The right to send a response in parts. Each part has a reservation of its own.
+    /// Acquires a permit to send a response in parts. Each part has its own reservation.
     pub(super) async fn streaming_turn(&self, context: &Context) -> Result<OwnedSemaphorePermit, RequestError> {
         match self.streamed.clone().try_acquire_owned() {
             Ok(turn) => Ok(turn),
@@ -103,7 +104,7 @@ impl Outlet {
         }
     }
 
-    /// Reserves `bytes` for building a response of length `len`, if that takes no wait.
+    /// Reserves `bytes` for building a response of length `len`, if that is possible without waiting.
     pub(super) fn try_response(&self, len: usize, bytes: usize) -> Option<Reservation> {
         if len <= UNRESERVED_BYTES {
             return Some(Reservation::default());

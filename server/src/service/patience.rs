@@ -1,24 +1,25 @@
-//! A request that finds a queue of this member full waits for room, for one request timeout at most.
+//! Retries requests that find one of this member's queues full, for at most one request timeout.
 //!
-//! etcd says "too many requests" only to a write, and only while much is committed that is not applied. Its clients do not try
-//! that again. So they must not hear it because a burst met an election. What a queue refused is in no log.
+//! etcd returns "too many requests" only for writes, and only while many committed entries are not yet applied. Its
+//! clients do not retry that error, so they must not receive it merely because a burst coincided with an election.
+//! Retrying is safe because a request that a queue rejected is in no Raft log.
 
 use crate::consensus::waiters::Answer;
 use crate::consensus::{Consensus, Prepared};
 use crate::env::Context;
 use crate::error::RequestError;
 
-/// [`Consensus::submit`], once there is room.
+/// Calls [`Consensus::submit`], and retries while the queue is full.
 pub(super) async fn propose(context: &Context, consensus: &Consensus, request: &Prepared) -> Answer {
     match consensus.submit(request, None).await {
         Err(RequestError::TooManyRequests) if !consensus.lags() => {}
         outcome => return outcome,
     }
-    // On the heap: every call would carry room for it.
+    // Boxed, so that the retry state does not enlarge the future of every call.
     Box::pin(again(context, || consensus.submit(request, None), || consensus.lags())).await
 }
 
-/// [`Consensus::read_barrier`], once there is room.
+/// Calls [`Consensus::read_barrier`], and retries while the queue is full.
 pub(super) async fn read_barrier(context: &Context, consensus: &Consensus) -> Result<(), RequestError> {
     match consensus.read_barrier().await {
         Err(RequestError::TooManyRequests) => Box::pin(again(context, || consensus.read_barrier(), || false)).await,

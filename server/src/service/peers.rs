@@ -1,4 +1,4 @@
-//! What the questions of other members mean. How they travel is in [`crate::peers::ask`].
+//! Handlers for peer RPCs. Their transport is in [`crate::peers::ask`].
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::peers::ask::{self, LeaseTtl};
 use crate::state::auth;
 use crate::state::shared::Shared;
 
-/// Answers other members.
+/// Handles requests from other members.
 pub struct PeerService {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -48,11 +48,11 @@ impl PeerService {
         }
     }
 
-    /// Answers in the background.
+    /// Handles a request in a background task, and sends the response.
     pub fn answer(self: &Arc<Self>, from: NodeId, asked: pb::Ask) {
         let service = Arc::clone(self);
         tokio::spawn(async move {
-            // One of a later build, which this one does not know, gets no answer.
+            // A request type from a newer build is unknown here and gets no response.
             let Some(question) = asked.question else { return };
             ask::reply(&service.context, from, asked.id, service.say(from, question).await);
         });
@@ -79,7 +79,7 @@ impl PeerService {
 
     async fn say(&self, from: NodeId, question: Question) -> Result<Said, RequestError> {
         Ok(match question {
-            // It hands leadership over, and who asks tries again.
+            // A corrupt leader transfers its leadership, and the requesting member retries.
             Question::LeaseRenew(_) | Question::LeaseTimeToLive(_) if self.context.damage.differs() => {
                 return Err(RequestError::NotLeader);
             }

@@ -1,11 +1,12 @@
-//! One range at one revision, in pieces.
+//! The `RangeStream` RPC, which sends one range at one revision in chunks.
 //!
-//! The first piece settles the revision, so the pieces fit together whatever is written meanwhile. Nothing is pinned
-//! between two of them: a client that stops reading holds two pieces, and a compaction past the revision ends the stream.
+//! The first chunk fixes the revision, so the chunks are consistent despite concurrent writes. Nothing is pinned
+//! between chunks: a client that stops reading holds only two chunks, and a compaction past the revision ends the
+//! stream.
 //!
-//! The first piece has ten keys; after that a piece that was much smaller than the largest request is followed by one of
-//! twice as many keys, a much larger one by half as many. Header, count and "more" come with the last piece only.
-//! Unlike in etcd, a piece ends early when its keys turn out to be large. It is measured before memory is reserved for it.
+//! The first chunk has ten keys. The number of keys doubles after a chunk that is much smaller than the maximum request
+//! size, and halves after one that is much larger. Only the last chunk has the header, `count` and `more`. Unlike in
+//! etcd, a chunk ends early if its rows turn out to be large. Each chunk is measured before memory is reserved for it.
 
 use std::sync::Arc;
 
@@ -31,12 +32,14 @@ use crate::state::{rows, to_wire};
 /// The only field of a `RangeStreamResponse`, and the most that its tag and length take.
 const RANGE_RESPONSE: u32 = 1;
 const FIELD_HEAD_BYTES: usize = 6;
-/// A piece ends before the row that would take it over this size, or over twice the largest request if that is more.
+/// A chunk ends before the row that would make it exceed this size, or twice the maximum request size if that is
+/// larger.
 const PIECE_BYTES_MAX: usize = 4 << 20;
-/// Keys in the first piece.
+/// The number of keys in the first chunk.
 const FIRST_PIECE_KEYS: i64 = 10;
 
-/// How many keys come after a piece of `keys` keys and `bytes` bytes, aiming at `target_bytes`.
+/// Returns the number of keys for the chunk that follows one of `keys` keys and `bytes` bytes, aiming at
+/// `target_bytes`.
 fn next_piece_keys(keys: i64, bytes: usize, target_bytes: usize) -> i64 {
     if bytes < target_bytes / 2 {
         keys.saturating_mul(2)
@@ -47,18 +50,18 @@ fn next_piece_keys(keys: i64, bytes: usize, target_bytes: usize) -> i64 {
     }
 }
 
-/// What is left to send.
+/// The part of a range that remains to be sent.
 pub(super) struct RangeStream {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     outlet: Arc<Outlet>,
-    /// Taken with the first large piece.
+    /// The streaming permit, which is acquired for the first large chunk.
     turn: Option<OwnedSemaphorePermit>,
-    /// The newest revision when the first piece was made.
+    /// The current revision at the time of the first chunk.
     revision: Option<Revision>,
     query: RangeQuery,
-    /// Who wants what: asked about for each piece.
+    /// The caller and its request, which are authorized again for each chunk.
     asked: (Caller, pb::RangeRequest),
     piece_keys: i64,
     /// How many keys the client still wants; `None` is all.
@@ -69,7 +72,7 @@ pub(super) struct RangeStream {
 }
 
 impl RangeStream {
-    /// What cannot be sent in pieces.
+    /// Rejects queries that cannot be streamed.
     pub(super) fn check(query: &RangeQuery) -> Result<(), RequestError> {
         let in_key_order = match query.order {
             SortOrder::None => true,
@@ -85,7 +88,7 @@ impl RangeStream {
         Ok(())
     }
 
-    /// A stream of the answer to `query`, which [`RangeStream::check`] has accepted.
+    /// Creates the response stream for `query`, which [`RangeStream::check`] has accepted.
     pub(super) fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -95,7 +98,8 @@ impl RangeStream {
         asked: (Caller, pb::RangeRequest),
     ) -> RangeStream {
         let wanted = Some(query.limit).filter(|limit| 0 < *limit);
-        // The order "none" sorts by its target, but only what the limit leaves; in pieces there is key order only.
+        // In a unary range, sort order `NONE` sorts the rows within the limit by the sort target. A stream always uses
+        // key order.
         let query = RangeQuery { target: SortTarget::Key, ..query };
         RangeStream {
             context: context.clone(),
@@ -113,7 +117,7 @@ impl RangeStream {
         }
     }
 
-    /// How many rows the next piece has, and their bytes. The first call settles the revision.
+    /// Returns the number of rows in the next chunk and their encoded length. The first call fixes the revision.
     fn measure(&mut self) -> Result<(usize, usize), RequestError> {
         let store = self.shared.view_for(&self.asked.0, &self.asked.1)?;
         let revision = *self.revision.get_or_insert(store.revision());
@@ -155,11 +159,11 @@ impl Source for RangeStream {
         }
         let (row_count, len) = self.measure()?;
         let memory = self.reserve(len).await?;
-        let (revision, limit) = (self.revision.expect("it was settled").0, (row_count as i64).max(1));
+        let (revision, limit) = (self.revision.expect("`measure` sets the revision").0, (row_count as i64).max(1));
         let query = RangeQuery { limit, ..self.query.clone() };
         let (store, _hold) = self.shared.held_view_for(&self.asked.0, &self.asked.1)?;
         let list = store.list(&query).map_err(RequestError::from)?;
-        // What is left is counted, and that takes the longer the more of it has changed since.
+        // Counting the remaining keys takes longer the more of them have changed since the revision.
         let counted = self.count.map_or(0, |count| count as usize);
         let (left, more) = to_wire::block_in_place(&self.shared, counted, || list.count(row_count));
         let count = *self.count.get_or_insert(left);
@@ -191,7 +195,7 @@ impl Source for RangeStream {
         }
         behind.encode_raw(&mut bytes);
 
-        // etcd measures these too, though it does not send them.
+        // etcd includes these fields in the size of a chunk, although it does not send them.
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
         let unsent = pb::RangeResponse { header, more: true, count: limit + 1, kvs: Vec::new() };
         self.piece_keys = next_piece_keys(limit, len + unsent.encoded_len(), self.context.config.max_request_bytes);

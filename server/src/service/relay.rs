@@ -1,13 +1,13 @@
-//! Calls that this member would not get done, handed to the leader: its own disk is full, or its data are damaged.
+//! Forwards calls to the leader when this member cannot serve them, because its disk is full or its data is corrupt.
 //!
-//! What a member cannot store it cannot apply, so it would never learn what came of a write, and fall behind with reads. The
-//! cluster goes on, and this member's clients can, too: their calls go to the leader as a client's would, at the address that
-//! it gives to clients. This begins while the log still has room, so that what was asked here before is done when it ends, and
-//! goes on until this member has caught up.
+//! A member cannot apply entries that it cannot store, so it would never learn the result of a write, and its reads
+//! would fall behind. The rest of the cluster still works, so the member forwards calls to the leader's advertised
+//! client URL, like an ordinary client. Forwarding starts while the WAL still has free space, so that earlier local
+//! requests finish before the space runs out. It continues until this member has caught up.
 //!
-//! Where the leader cannot be reached like that (as with TLS, where a member has no certificate that makes it a client), the
-//! call is answered here, as well as may be. A call is handed on once, and
-//! takes no longer than one that is done here may.
+//! If the leader cannot be reached in this way (for example with TLS, where a member has no client certificate), the
+//! call is served locally as far as possible. A call is forwarded at most once, and has the same timeout as a local
+//! call.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,19 +26,20 @@ use crate::env::space::Room;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
-/// Marks a call that was handed on.
+/// The metadata key that marks a forwarded call.
 const HANDED_ON: &str = "evenkeel-handed-on";
-/// A connection takes no longer, or there is none.
+/// The timeout for connecting to the leader.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
-/// A silent connection is asked whether it lives, and given up when it does not answer.
+/// An idle connection is pinged at this interval, and is closed if the ping times out.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
-/// The metadata that say who calls, and for what. The rest is about the connection.
+/// The metadata keys that are forwarded, which describe the caller and its requirements. All others concern the
+/// connection.
 const KEPT: [&str; 4] = ["token", "authorization", "hasleader", "client-api-version"];
-/// A leader that could not be reached is tried again after this.
+/// The delay before reconnecting to a leader that was unreachable.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// A request that can be handed on.
+/// A request that can be forwarded.
 pub(super) trait Relayed: prost::Message {
     const PATH: &'static str;
     type Answer: prost::Message + Default;
@@ -64,13 +65,13 @@ relayed! {
     "Auth/Authenticate": AuthenticateRequest -> AuthenticateResponse,
 }
 
-/// The connection to the leader's clients' port.
+/// The connection to the leader's client port.
 pub(super) struct Relay {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
     known: tokio::sync::Mutex<Known>,
-    /// Somebody asks whether this member has caught up.
+    /// Whether a task is already checking if this member has caught up.
     asks: AtomicBool,
 }
 
@@ -93,17 +94,18 @@ impl Relay {
     }
 }
 
-/// Refused here may mean not yet taken again here.
+/// Whether this member has enough disk space and accepts writes. After rejecting writes, it may not accept them again
+/// as soon as space is free.
 fn has_room(relay: &Relay) -> bool {
     relay.context.space.room() == Room::Enough && !relay.context.space.refuses_writes()
 }
 
-/// Whether calls may have to be handed on at present.
+/// Whether calls may currently have to be forwarded.
 pub(super) fn is_needed(relay: &Relay) -> bool {
     !has_room(relay) || relay.context.space.is_behind() || relay.context.damage.withholds()
 }
 
-/// Where a call goes, if this member has no room and the leader can be reached.
+/// Returns a channel to the leader if the call should be forwarded and the leader is reachable.
 pub(super) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Option<Channel> {
     if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
         return None;
@@ -117,7 +119,7 @@ pub(super) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Op
             relay.asks.store(false, Ordering::Relaxed);
         });
     }
-    // A certificate cannot be shown by somebody else.
+    // This member cannot present the client's certificate to the leader.
     if request.extensions().get::<Origin>().is_some_and(|origin| origin.name.is_some()) {
         return None;
     }
@@ -136,14 +138,14 @@ pub(super) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Op
 
 async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
     let urls = relay.shared.members().into_iter().find(|info| info.id == leader.0)?.client_urls;
-    // The wait for an answer ends by this member's clock, with its words.
+    // The channel's timeout is longer than the request timeout, so that this member's own timer and error text apply.
     let mut options = ConnectOptions::new()
         .with_keep_alive(PING_INTERVAL, PING_TIMEOUT)
         .with_timeout(relay.context.request_timeout() * 2);
     if let Some(connector) = relay.context.env.network.connector() {
         options = options.with_connector(connector);
     }
-    // In the clear only, and never what may have come through TLS.
+    // Forward only in plaintext, and never a call that may have arrived over TLS.
     for url in urls.into_iter().filter(|url| url.starts_with("http://") && relay.context.config.client_tls.is_none()) {
         let channel = Channel::pinned(&url, options.clone());
         if channel.ready().await.is_ok() {
@@ -153,7 +155,7 @@ async fn connect(relay: &Relay, leader: NodeId) -> Option<Channel> {
     None
 }
 
-/// The leader's answer, for as long as a caller may wait.
+/// Forwards the request and waits for the leader's response, for at most the request timeout.
 pub(super) async fn answered<T: Relayed>(
     relay: &Relay,
     leader: Channel,
@@ -170,7 +172,8 @@ pub(super) async fn answered<T: Relayed>(
     }
 }
 
-/// Who was asked answers: a client that finds another member's name takes its address for a wrong one.
+/// Puts this member's ID and term into the header. A client that sees another member's ID concludes that it has the
+/// wrong address.
 pub(super) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
         header.member_id = relay.context.ids.member;
@@ -178,7 +181,8 @@ pub(super) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
     }
 }
 
-/// Has the leader answer `$request`, when this member has no room.
+/// Forwards `$request` to the leader and returns the response, if this member cannot serve it and the leader is
+/// reachable.
 macro_rules! hand_on {
     ($relay:expr, $request:ident) => {
         if let Some(channel) = $crate::service::relay::to_leader($relay, &$request).await {

@@ -1,4 +1,5 @@
-//! A cluster of one for the services' tests: the whole server on a directory of its own, called without a network.
+//! A single-member cluster for service tests. It runs the whole server in a temporary directory, and tests call the
+//! services directly.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ use crate::serve;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
-/// Longer than anything takes here, shorter than anybody's patience.
+/// The timeout for test operations, which is far longer than any of them should take.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 static RIGS: AtomicU32 = AtomicU32::new(0);
@@ -54,12 +55,12 @@ impl Rig {
         Rig::start_on(|disk| disk, change).await
     }
 
-    /// On a disk that is made of the real one.
+    /// Starts a member on a disk that wraps the real one.
     pub async fn start_on(wrap: impl FnOnce(Arc<dyn Disk>) -> Arc<dyn Disk>, change: impl FnOnce(&mut Config)) -> Rig {
         Rig::start_in(Arc::new(RealClock::new()), wrap, change).await
     }
 
-    /// And with this clock.
+    /// Like `start_on`, with the given clock.
     pub async fn start_in(
         clock: Arc<dyn Clock>,
         wrap: impl FnOnce(Arc<dyn Disk>) -> Arc<dyn Disk>,
@@ -113,7 +114,7 @@ impl Drop for Rig {
     }
 }
 
-/// Moves only when it is told to.
+/// A clock that advances only when the test calls `pass`.
 #[derive(Default)]
 pub struct StillClock(watch::Sender<Duration>);
 
@@ -157,13 +158,15 @@ impl<Q: Send + 'static> Asking<Q> {
     }
 }
 
-/// The next answer of a stream.
+/// Waits for the next response of a stream.
 pub(super) async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
     // As in the task of a connection.
-    tokio::time::timeout(PATIENCE, tokio::task::unconstrained(source.next())).await.expect("the stream says something")
+    tokio::time::timeout(PATIENCE, tokio::task::unconstrained(source.next()))
+        .await
+        .expect("the stream responds in time")
 }
 
-/// True when the stream has nothing to say for now.
+/// Whether the stream produces nothing within 50 ms.
 pub(super) async fn is_quiet<S: Source>(source: &mut S) -> bool {
     tokio::time::timeout(Duration::from_millis(50), source.next()).await.is_err()
 }
@@ -180,7 +183,7 @@ pub fn range(key: &str, range_end: &str) -> pb::RangeRequest {
     pb::RangeRequest { key: bytes(key), range_end: bytes(range_end), ..Default::default() }
 }
 
-/// One without a connection.
+/// Returns a caller without a connection.
 pub fn asker() -> super::Asker {
     super::Asker::new(&Default::default())
 }

@@ -1,8 +1,8 @@
-//! What every call has in common: what its metadata demands, whether its caller may, its place in the metrics, and how it ends.
+//! Code that all RPCs share: metadata checks, authorization, metrics and termination.
 //!
-//! There is one function per
-//! kind of call: [`unary`] and [`streaming`]. A stream is pulled: its next answer is made when the transport asks
-//! for it, so a slow client holds back its own stream and nothing is queued for it.
+//! There is one function for each kind of call: [`unary`] and [`streaming`]. Streams are pull-based: the next response
+//! is produced when the transport polls for it. A slow client therefore delays only its own stream, and nothing is
+//! queued for it.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -33,7 +33,7 @@ const MESSAGE_COPIES: usize = 3;
 /// The memory of one item of a repeated field, apart from its contents.
 const ITEM_BYTES: usize = 64;
 
-/// What decides whether a call is taken, and when a stream must end.
+/// Decides whether a call is admitted, and when a stream must end.
 pub(super) struct Gate {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -52,7 +52,7 @@ impl Gate {
     }
 }
 
-/// A call, as metrics name it.
+/// An RPC method: its metric labels and its admission rules.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Method {
     service: &'static str,
@@ -76,25 +76,25 @@ impl Method {
         Method { service, name, kind: "bidi_stream", learners: false, judged: Judged::Usually, since: None }
     }
 
-    /// A learner answers it too (or decides for itself).
+    /// Admits the call on learners too. The handler may still reject it.
     pub(super) const fn on_learners(mut self) -> Method {
         self.learners = true;
         self
     }
 
-    /// By how recent a state its caller is judged.
+    /// Sets how recent the state must be against which the caller is authorized.
     pub(super) const fn judged(mut self, judged: Judged) -> Method {
         self.judged = judged;
         self
     }
 
-    /// Members of a lower release have never heard of it, and say so.
+    /// Makes members that run at a release level below `release` reject the method with the text `unknown`.
     pub(super) const fn since(mut self, release: Release, unknown: &'static str) -> Method {
         self.since = Some((release, unknown));
         self
     }
 
-    /// Who calls, if the call is taken.
+    /// Admits or rejects the call, and returns its client.
     async fn admit(self, gate: &Gate, asker: &Asker, request: &impl Needs) -> Result<Client, RequestError> {
         let mut client = gate.access.client(asker);
         self.is_served(gate, asker).await?;
@@ -102,7 +102,8 @@ impl Method {
         Ok(client)
     }
 
-    /// What operators need to look at a damaged member, and to remove it, does not.
+    /// Whether the call may expose stored data. The calls that operators need to inspect and remove a corrupt member do
+    /// not.
     fn shows_data(self) -> bool {
         self.kind != "unary" || !matches!(self.service, "etcdserverpb.Maintenance" | "etcdserverpb.Cluster")
     }
@@ -129,20 +130,21 @@ impl Method {
     }
 }
 
-/// Whether there is a leader, or one soon.
+/// Whether a leader is known now, or becomes known within an election timeout of the last leader's loss.
 ///
-/// A killed leader is missed within milliseconds, and its clients are here before the next one is elected. A member of
-/// etcd would still count on the dead one, for an election timeout: clients end a watch that is refused for want of a leader.
+/// A killed leader is detected within milliseconds, and its clients reconnect here before the next leader is elected.
+/// An etcd member would still report the dead leader for an election timeout. The wait matters because clients give up
+/// a watch that is rejected for lack of a leader.
 async fn has_leader(gate: &Gate) -> bool {
     if gate.context.space.room() == Room::None {
-        return false; // It hears one, and cannot follow.
+        return false; // A member with a full disk cannot follow a leader.
     }
     if gate.consensus.standing().leader.is_some() {
         return true;
     }
     let patience =
         (gate.consensus.leaderless_since() + gate.context.config.election_timeout).saturating_sub(gate.context.now());
-    // On the heap: every call would carry room for it.
+    // Boxed, so that the wait does not enlarge the future of every call.
     let soon = Box::pin(async {
         tokio::select! {
             biased;
@@ -154,7 +156,7 @@ async fn has_leader(gate: &Gate) -> bool {
     soon.await
 }
 
-/// A call under way, which is counted however it ends.
+/// A call in progress. It is counted in the metrics however it ends.
 pub(super) struct Call {
     pub(super) stats: Stats,
     context: Arc<Context>,
@@ -182,7 +184,7 @@ impl Call {
         }
     }
 
-    /// Has a request answered, if its caller may.
+    /// Admits the call, and then runs the handler `answer`.
     pub(super) async fn unary<Q: Needs, R, F>(
         &mut self,
         gate: &Gate,
@@ -222,7 +224,7 @@ impl Drop for Call {
     }
 }
 
-/// One question, one answer.
+/// Serves a unary call.
 pub(super) fn unary<Q: Needs, R, F>(
     gate: &Gate,
     method: Method,
@@ -235,7 +237,7 @@ where
     unary_for(gate, method, request, |request, _| answer(request))
 }
 
-/// The same, where the answer depends on who asks.
+/// Like [`unary`], for a handler that needs the caller's identity.
 pub(super) async fn unary_for<Q: Needs, R, F>(
     gate: &Gate,
     method: Method,
@@ -273,19 +275,19 @@ where
     Ok(response)
 }
 
-/// Makes the answers of one stream.
+/// Produces the responses of one stream.
 pub(super) trait Source: Send + 'static {
-    /// One answer.
+    /// The response type.
     type Answer: Send + 'static;
 
-    /// Waits for the next answer. `None` and an error both end the stream.
+    /// Waits for the next response. Both `None` and an error end the stream.
     fn next(&mut self) -> impl Future<Output = Result<Option<Self::Answer>, Status>> + Send;
 }
 
-/// The answers of a stream, on their way to the transport.
+/// The response stream that is passed to the transport.
 pub(super) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// Any number of answers. `open` checks the request and makes the source of the answers.
+/// Serves a streaming call. `open` validates the request and creates the source of the responses.
 pub(super) async fn streaming<Q: Needs, S, F>(
     gate: &Gate,
     method: Method,
@@ -299,7 +301,7 @@ where
     streaming_for(gate, method, &Asker::of(&request), request.into_inner(), open).await.map(Response::new)
 }
 
-/// The same without a generated service.
+/// Like [`streaming`], for a call that bypasses the generated service.
 pub(super) async fn streaming_for<Q: Needs, S, F>(
     gate: &Gate,
     method: Method,
@@ -356,12 +358,12 @@ pub(super) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
     requests.inspect(move |request| received.inc_by(u64::from(request.is_ok())))
 }
 
-/// Counts the responses of a method's streams that take another way than their [`Source`].
+/// Returns the counter for stream responses of `method` that bypass their [`Source`].
 pub(super) fn responses(gate: &Gate, method: Method) -> prometheus::IntCounter {
     gate.context.metrics.sent(method.service, method.name, method.kind)
 }
 
-/// Why a long-lived stream must end although its client wants it to go on.
+/// Signals that the server must end a long-lived stream, and gives the reason.
 pub(super) struct Ending(Seldom<RequestError>);
 
 impl Ending {
@@ -374,7 +376,7 @@ impl Ending {
                 () = context.life.draining() => RequestError::Stopped,
                 () = context.damage.found_since(damages) => RequestError::MemberDamaged,
                 Ok(()) = outdated.changed() => OUTDATED,
-                // On the heap, where it is wanted: there may be a million streams.
+                // Boxed, so that only streams that require a leader pay for it. There may be a million streams.
                 () = async { Box::pin(consensus.leader_lost()).await }, if wants_leader => RequestError::NoLeader,
             }
         }))

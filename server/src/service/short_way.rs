@@ -1,6 +1,7 @@
-//! The calls that come by the thousand: from their bytes straight to their handler, in the task of their connection.
+//! The fast path for frequent RPCs: a request is decoded and passed directly to its handler, in the connection's task.
 //!
-//! The handlers are those behind the generated services, which still get these calls while they are handed to the leader.
+//! The generated services use the same handlers. They still receive the unary calls while this member forwards calls to
+//! the leader.
 
 use std::sync::Arc;
 
@@ -21,14 +22,15 @@ use super::{Asker, Services, kv, lease, relay};
 use crate::env::budget::Reservation;
 use crate::state::auth::needs::Needs;
 
-/// What one comparison or operation of a transaction takes while it is decoded, checked and answered. It may come in two bytes.
+/// The memory that one comparison or operation of a transaction needs while it is decoded, validated and served. Its
+/// encoding may be as short as two bytes.
 const OPERATION_BYTES: usize = 512;
 /// The decoder rejects messages that are nested more deeply.
 const NESTING_MAX: usize = 100;
-/// No gRPC library takes a larger one.
+/// No gRPC library accepts a larger response.
 const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 
-/// None for a call that goes to a generated service.
+/// Returns the fast-path route for `path`, or `None` if the call must go to a generated service.
 pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Route> {
     let services = services.clone();
     let begin = match path.strip_prefix(b"/etcdserverpb.")? {
@@ -67,10 +69,10 @@ pub fn route(services: &Arc<Services>, path: &[u8], asker: Asker) -> Option<Rout
     (!relay::is_needed(&services.relay)).then(|| Route::Unary(Box::new(move |bytes| begin(services, asker, bytes))))
 }
 
-/// Tells from the bytes of a request how much more memory it takes once it is decoded.
+/// Estimates from an encoded request how much additional memory it needs once it is decoded.
 pub type Weigh = fn(&[u8]) -> usize;
 
-/// How the requests of a method are weighed.
+/// Returns the memory estimator for the requests of a method.
 pub fn weigher(path: &[u8]) -> Weigh {
     match path {
         b"/etcdserverpb.KV/Txn" => |request| OPERATION_BYTES * operations(request, 0),
@@ -78,7 +80,7 @@ pub fn weigher(path: &[u8]) -> Weigh {
     }
 }
 
-/// The comparisons and operations of an encoded transaction, with those of nested ones.
+/// Counts the comparisons and operations of an encoded transaction, including those of nested transactions.
 fn operations(txn: &[u8], depth: usize) -> usize {
     const COMPARE: u32 = 1;
     const REQUEST_TXN: u32 = 4;
@@ -106,13 +108,13 @@ fn messages(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-/// The request of a unary call that goes this way.
+/// The request of a unary call that takes the fast path.
 trait Short: Message + Default + Needs + Described + 'static {
     type Answer: Sendable;
 
     fn method(&self) -> Method;
 
-    /// It would keep the other calls of its connection waiting.
+    /// Whether the call would delay the other calls of its connection.
     fn is_long(&self, _: &Services) -> bool {
         false
     }
@@ -125,7 +127,7 @@ trait Short: Message + Default + Needs + Described + 'static {
     ) -> impl Future<Output = Result<Self::Answer, Status>> + Send;
 }
 
-/// Its response.
+/// The response of a unary call that takes the fast path.
 trait Sendable: Counted {
     fn len(&self) -> usize;
 
@@ -280,7 +282,7 @@ fn streamed<A: 'static>(
     is_bulk: bool,
     encode: fn(A) -> Encoded,
 ) -> Work {
-    // Boxed, or the stream would keep room for its opening all its life.
+    // Boxed, so that the stream frees the memory of the opening future once it is open.
     let pieces = opened.boxed().map(move |opened| match opened {
         Ok(answers) => {
             let answers = answers.map(move |answer| answer.map(encode).map_or_else(Piece::Failed, Piece::Message));

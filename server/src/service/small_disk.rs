@@ -1,4 +1,4 @@
-//! A member on a disk that takes only so many bytes, and that the store itself fills.
+//! Tests of a member whose own store fills a disk of limited size.
 
 use std::collections::BTreeMap;
 use std::future::ready;

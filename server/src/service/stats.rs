@@ -1,6 +1,8 @@
-//! etcd's lines about slow calls: `request stats`, and for reads `apply request took too long`. They name keys, never values.
+//! etcd's log lines for slow calls: `request stats` and, for reads, `apply request took too long`. They contain keys
+//! but never values.
 //!
-//! A call keeps the bytes of its request, and is described only if it was slow.
+//! A call keeps its encoded request, which is decoded for the log line only if the call was slow or debug logging is
+//! enabled.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,14 +17,14 @@ use prost::Message;
 use super::kv::response::{Built, Responded};
 use crate::env::Context;
 
-/// A count or size of a call that has none.
+/// Logged when a count or size is not available.
 const NONE: i64 = -1;
-/// Of a key that is shown.
+/// Keys are truncated to this length in the logs.
 const KEY_BYTES_MAX: usize = 1 << 10;
-/// Comparisons, or operations of one branch, that are shown.
+/// The maximum number of comparisons, and of operations per branch, that are logged.
 const OPS_MAX: usize = 128;
 
-/// What is known of a call.
+/// The statistics of one call.
 #[derive(Default)]
 pub(super) struct Stats {
     pub(super) remote: Option<SocketAddr>,
@@ -35,7 +37,7 @@ pub(super) struct Stats {
 
 type Describe = fn(Bytes, bool) -> Option<Description>;
 
-/// Of a request.
+/// The description of a request in the logs.
 pub(super) struct Description {
     count: usize,
     size: usize,
@@ -49,21 +51,21 @@ impl Description {
     }
 }
 
-/// A request, as the log shows it.
+/// A request that can be described in the logs.
 pub(super) trait Described {
     fn describe(&self, _succeeded: bool) -> Option<Description> {
         None
     }
 }
 
-/// An answer, likewise.
+/// A response whose statistics can be logged.
 pub(super) trait Counted {
     /// Keys that were found or deleted.
     fn count(&self) -> i64 {
         0
     }
 
-    /// Keys that it shows.
+    /// The number of key-value pairs in the response.
     fn rows(&self) -> usize {
         0
     }
@@ -82,7 +84,7 @@ impl Stats {
         (self.count, self.rows, self.succeeded, self.size) = (answer.count(), answer.rows(), answer.succeeded(), size);
     }
 
-    /// Logs a unary call that took so long, if that is worth it.
+    /// Logs a unary call that lasted `took`, if it was slow or debug logging is enabled.
     pub(super) fn tell(&mut self, context: &Context, service: &str, name: &str, took: Duration) {
         let expected = context.config.warning_apply_duration;
         let is_slow = context.config.warning_unary_request_duration < took;
@@ -218,7 +220,7 @@ impl Counted for pb::TxnResponse {
     }
 }
 
-/// As protobuf's text format: what has its default value is left out.
+/// Formats fields like the protobuf text format, which omits default values.
 fn fields(keys: [&[u8]; 2], numbers: &[(&str, i64)], flags: &[(&str, bool)]) -> String {
     let keys = ["key", "range_end"].into_iter().zip(keys).filter(|(_, key)| !key.is_empty());
     let keys = keys.map(|(name, key)| format!("{name}:\"{}\"", key[..key.len().min(KEY_BYTES_MAX)].escape_ascii()));

@@ -1,7 +1,7 @@
-//! The Watch service: one stream, any number of watchers.
+//! The Watch service. One stream carries any number of watchers.
 //!
-//! A client that only stops asking (a half-close) keeps its events, as with etcd; a malformed request, a member
-//! that stops, and, if the client wants a leader, three election timeouts without one end the stream.
+//! As in etcd, a client that half-closes its stream continues to receive events. The server ends a stream on a
+//! malformed request, on shutdown, and, if the client requires a leader, after three election timeouts without one.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ pub struct WatchService {
     consensus: Arc<Consensus>,
     hub: Arc<Hub>,
     gate: Arc<Gate>,
-    /// One for each stream.
+    /// Limits the number of streams. Each stream holds one permit.
     seats: Arc<Semaphore>,
 }
 
@@ -78,9 +78,9 @@ impl WatchService {
     }
 }
 
-/// A stream between its client and its watchers.
+/// Connects the requests of a client to the watchers of its stream.
 struct WatchSource<R> {
-    /// `None` once the client asks nothing more.
+    /// `None` once the client has closed its side of the stream.
     requests: Option<R>,
     ending: Ending,
     stream: WatchStream,
@@ -89,7 +89,7 @@ struct WatchSource<R> {
     _seat: OwnedSemaphorePermit,
 }
 
-/// What a client asks, one after the other.
+/// The stream of a client's watch requests.
 pub(super) trait Requests: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static {}
 
 impl<R: Stream<Item = Result<pb::WatchRequest, Status>> + Send + Unpin + 'static> Requests for R {}
@@ -102,7 +102,7 @@ impl<R: Requests> Source for WatchSource<R> {
             if let Some(response) = self.stream.take_response() {
                 return Ok(Some(response));
             }
-            // Requests and events by turns, so that neither can starve the other.
+            // Alternate between requests and events, so that neither can starve the other.
             if self.stream.requests_turn()
                 && let Some(request) = next_request(&mut self.requests).now_or_never()
             {
@@ -129,7 +129,7 @@ impl<R> WatchSource<R> {
             Some(Ok(request)) => match self.admit(&request).await {
                 Ok(()) => self.stream.request(request, &self.client.caller),
                 Err(error) if error.is_about_the_caller() => self.stream.forbid(error),
-                // Nobody can say now. The client goes on elsewhere.
+                // This member cannot authorize the request now. Ending the stream makes the client try another member.
                 Err(error) => return Err(error.into()),
             },
             Some(Err(status)) => return Err(status),

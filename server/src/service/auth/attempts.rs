@@ -1,11 +1,12 @@
-//! Limits on logins: anybody may ask for one, and each takes a tenth of a second of a core.
+//! Rate limits for logins. Any client may attempt a login, and each attempt takes about 0.1 seconds of CPU time.
 //!
-//! Addresses take turns, so that one that floods delays the others by one hash. Failures are counted by user and address together:
-//! nobody can lock a user out from elsewhere, or, from behind the same proxy, all users.
+//! Client addresses take turns, so an address that floods the member delays the others by only one hash. Failures are
+//! counted per pair of user and address. An attacker therefore cannot lock a user out from another address, or lock out
+//! all users behind the same proxy.
 //!
-//! A client that retries one wrong password is not guessing. Such repeats have a budget of their own, so they never use up the
-//! attempts that a client with the correct password needs. A repeat is recognized by 32 bits of a digest whose key exists only in
-//! this process; no password is kept.
+//! A client that retries one wrong password is not guessing. Such repeats have a budget of their own, so they never use
+//! up the attempts that a client with the correct password needs. A repeat is recognized by 32 bits of a digest whose
+//! key exists only in this process; no password is kept.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -18,32 +19,34 @@ use tokio::sync::Semaphore;
 use crate::error::RequestError;
 use crate::state::auth::sessions::{Fingerprint, fingerprint};
 
-/// Logins that wait, in all and of one address.
+/// The maximum number of waiting logins, in total and per address.
 const WAITING_MAX: usize = 4_096;
 const WAITING_OF_ONE_MAX: usize = 1_024;
-/// After so many failures there is one attempt for each that is forgiven.
+/// After this many failures, one more attempt is allowed each time a failure expires.
 const FAILURES_FREE: u32 = 10;
 const FORGIVEN_EVERY: Duration = Duration::from_secs(1);
-/// Wrong passwords that are recognized, for each user and address.
+/// The number of wrong passwords that are remembered for each user and address.
 const WRONG_PASSWORDS_MAX: usize = 16;
 
 /// Identifies a password without revealing it.
 pub type PasswordTag = [u8; 4];
 
-/// The logins of one member.
+/// The login rate limiter of one member.
 pub struct Attempts {
     at_once: usize,
     tag_key: u128,
     waiting: Semaphore,
     queues: Mutex<BTreeMap<Option<IpAddr>, Weak<Semaphore>>>,
-    /// Each entry costs a hash and is removed when its failures are forgiven, so the hashing rate bounds their number.
+    /// Each entry costs a hash and is removed when its failures expire, so the hashing rate bounds the number of
+    /// entries.
     failures: Mutex<BTreeMap<(Option<IpAddr>, Fingerprint), Failures>>,
 }
 
 /// The recent failures of one user from one address.
 #[derive(Default)]
 struct Failures {
-    /// When all failures with a new password are forgiven, and all with a password that had failed before.
+    /// The times at which all failures expire: those with a new password, and those with a password that had failed
+    /// before.
     guesses_until: Duration,
     repeats_until: Duration,
     /// Oldest first.
@@ -89,7 +92,7 @@ impl Attempts {
         *keyed.chain_update(password).finalize().first_chunk().expect("a digest has 32 bytes")
     }
 
-    /// What `matches` says when its turn has come, unless this is one attempt too many.
+    /// Waits for this attempt's turn and returns the result of `matches`. Fails if the attempt exceeds a limit.
     pub async fn attempt(
         &self,
         name: &str,

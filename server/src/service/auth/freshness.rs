@@ -39,7 +39,7 @@ const AUTH_ENABLE_FIELD: u32 = 1_000;
 /// Stands for the mark after an entry that has not been applied: newer than any other, with authentication enabled.
 const UNKNOWN_MARK: u64 = u64::MAX;
 
-/// What a member knows about users and roles that are newer than its own.
+/// Tracks whether other members have newer users and roles than this member.
 pub struct Freshness {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -112,7 +112,8 @@ impl Freshness {
         UsersVersion { index, mark: self.shared.published().auth_mark() }
     }
 
-    /// Takes note of changes that the log holds at startup. After a restart on a full disk they may never be applied.
+    /// Records the auth changes that are in the Raft log at startup. After a restart on a full disk they may never be
+    /// applied.
     pub fn scan_log(&self, raft: &Raft) {
         let mut matters = self.shared.published().auth().is_some_and(|auth| auth.is_enabled());
         for index in self.shared.applied_index().next().0..=raft.last_index().0 {
@@ -129,7 +130,7 @@ impl Freshness {
     pub async fn run(self: Arc<Self>) {
         let polling = async {
             self.context.life.ready().await;
-            // With room in its log, a member has caught up before it serves.
+            // If its WAL has free space, a member has caught up before it starts serving.
             self.is_unconfirmed.store(self.is_full(), Ordering::Release);
             let (mut applied_before, mut was_closed) = (Index(0), false);
             loop {
@@ -178,7 +179,8 @@ impl Freshness {
         }
     }
 
-    /// Learns the leader's version. Fails if the leader does not provide it, or if there is no leader and none ever has.
+    /// Gets the leader's version. Fails if the leader does not provide it, or if there is no leader and the local copy
+    /// is unconfirmed.
     async fn ask_leader(&self) -> Result<(), RequestError> {
         if let Some(leader) = self.other_leader() {
             let is_confirmed =

@@ -1,6 +1,6 @@
-//! Signed tokens (RFC 7519) with etcd's claims, so that either system takes the other's.
+//! JSON Web Tokens (RFC 7519) with etcd's claims, so that Evenkeel and etcd accept each other's tokens.
 //!
-//! Nothing of a token is read before its signature is verified, by the configured method alone.
+//! The signature is verified, with the configured algorithm only, before any content of a token is parsed.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::env::secrets::Secrets;
 
-/// A token that ends at `end`, since 1970; none without a private key.
+/// Creates a token that expires at `end`, measured from the Unix epoch. Returns `None` if there is no private key.
 pub fn sign(secrets: &dyn Secrets, method: &str, name: &str, revision: u64, end: Duration) -> Option<String> {
     let parts =
         [json!({"alg": method, "typ": "JWT"}), json!({"exp": end.as_secs(), "revision": revision, "username": name})];
@@ -18,7 +18,7 @@ pub fn sign(secrets: &dyn Secrets, method: &str, name: &str, revision: u64, end:
     Some(format!("{message}.{}", BASE64.encode(secrets.sign(message.as_bytes())?)))
 }
 
-/// Whom a token stands for and until when, if it is good `now`.
+/// Returns the user and the expiry time of a token, if the token is valid at `now`.
 pub fn verify(secrets: &dyn Secrets, method: &str, token: &[u8], now: Duration) -> Option<(Caller, Duration)> {
     let (message, signature) = str::from_utf8(token).ok()?.rsplit_once('.')?;
     if !secrets.has_signed(message.as_bytes(), &BASE64.decode(signature).ok()?) {

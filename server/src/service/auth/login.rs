@@ -1,7 +1,7 @@
-//! Passwords: a new one becomes a hash before it is proposed, and the right one buys a token.
+//! Password handling. A new password is hashed before it is proposed, and a correct password is exchanged for a token.
 //!
-//! A user that does not exist, one without a password and a wrong password get the same answer after the same time. The log
-//! tells them apart.
+//! An unknown user, a user without a password and a wrong password all get the same response after the same time. Only
+//! the logs distinguish them.
 
 use std::net::IpAddr;
 
@@ -16,17 +16,17 @@ use crate::env::secrets::Password;
 use crate::error::RequestError;
 use crate::state::auth::sessions::fingerprint;
 
-/// bcrypt does not look at more.
+/// bcrypt ignores any bytes beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
-/// A shorter one is taken with a warning.
+/// A shorter password is accepted with a warning.
 const PASSWORD_CHARS_MIN: usize = 8;
-/// So often a login begins anew because the password changed under it.
+/// The maximum number of tries for a login whose password changes concurrently.
 const ROUNDS_MAX: usize = 3;
-/// Of a name that a stranger has sent.
+/// User names from unauthenticated clients are truncated to this length in the logs.
 const LOGGED_NAME_BYTES: usize = 128;
 
 impl AuthService {
-    /// Takes the password out of a request that has one, and leaves its hash.
+    /// Replaces the password in a request, if there is one, with its hash.
     pub(super) async fn hide_password(&self, request: &mut pb::InternalRaftRequest) -> Result<(), RequestError> {
         let (user, password, hashed, wanted) =
             match (&mut request.auth_user_add, &mut request.auth_user_change_password) {
@@ -71,7 +71,7 @@ impl AuthService {
         Err(RequestError::AuthOldRevision.into())
     }
 
-    /// The revision at which this was the user's password.
+    /// Verifies the password, and returns the auth revision at which it was valid.
     async fn check_password(&self, name: &str, password: &Password, from: Option<IpAddr>) -> Result<u64, RequestError> {
         let users = self.current().await?;
         if !users.is_enabled() {
@@ -96,7 +96,7 @@ impl AuthService {
         Err(RequestError::AuthFailed)
     }
 
-    /// `InvalidAuthToken` when the password has changed since it was checked.
+    /// Issues a token. Fails with `InvalidAuthToken` if the password has changed since it was verified.
     async fn token(&self, name: &str, checked_at: u64) -> Result<String, RequestError> {
         let (config, env) = (&self.context.config.auth, &self.context.env);
         let caller = Caller::User(name.into(), Proof::Login(checked_at));

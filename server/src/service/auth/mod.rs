@@ -1,6 +1,6 @@
-//! The Auth service: users and roles are read behind a barrier, and changed through the log.
+//! The Auth service. Users and roles are read after a read barrier, and changed through the Raft log.
 //!
-//! A password goes no further than this folder: `login` turns it into a hash, or into a token.
+//! Plaintext passwords never leave this module: `login` hashes them or exchanges them for a token.
 
 mod attempts;
 pub(super) mod freshness;
@@ -66,7 +66,7 @@ impl AuthService {
         Some(self.consensus.header(self.shared.published().revision()))
     }
 
-    /// With every change that was acknowledged.
+    /// Returns the users and roles, including every acknowledged change.
     async fn current(&self) -> Result<Arc<Users>, RequestError> {
         patience::read_barrier(&self.context, &self.consensus).await?;
         Ok(self.shared.published().auth().unwrap_or_default())
@@ -96,8 +96,8 @@ impl AuthService {
         if !self.shared.published().has_users() {
             let users = self.current().await?;
             if !self.shared.published().has_users() {
-                // There is no way back from the new format: not for a change that fails, or changes nothing.
-                if auth::after(&users, &request).expect("it is about users")? == *users {
+                // Raising the data format is irreversible, so skip it for a change that fails or has no effect.
+                if auth::after(&users, &request).expect("the request is an auth change")? == *users {
                     return Ok(self.header());
                 }
                 self.versions.raise_format(format::USERS).await?;
@@ -109,7 +109,7 @@ impl AuthService {
     }
 }
 
-/// Root's are all keys, whatever it was granted.
+/// Returns the permissions of a role. The root role has access to all keys, regardless of its grants.
 fn permissions(users: &Users, name: &str) -> Result<Vec<authpb::Permission>, RequestError> {
     let role = users.role(name)?;
     let perm_type = authpb::permission::Type::Readwrite as i32;

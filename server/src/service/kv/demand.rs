@@ -1,7 +1,8 @@
-//! How much memory a request needs for the rows that it looks up, and for the values that it sorts or compares.
+//! Estimates the memory that a request needs for the rows that it looks up and for the values that it sorts or
+//! compares.
 //!
-//! The estimate is made on the member that takes the request, before anything is proposed. What an entry does when it is applied
-//! never depends on it.
+//! The member that receives the request makes the estimate before it proposes anything. The effect of applying an entry
+//! never depends on the estimate.
 
 use std::cell::OnceCell;
 
@@ -15,22 +16,22 @@ use crate::state::shared::Shared;
 const ROW_BYTES: usize = 2 * size_of::<Row>();
 /// A value that is sorted or compared is read, and then copied.
 const VALUE_COPIES: usize = 2;
-/// It takes a millisecond to walk more keys.
+/// Scanning more keys than this takes a millisecond or longer.
 const QUICKLY_WALKED_KEYS: usize = 16_384;
-/// A range with a limit up to this is not counted.
+/// For a range with a limit up to this, the limit is used instead of counting the keys.
 const UNCOUNTED_ROWS: usize = 32;
 
 /// Adds up the needs of one request.
 pub(super) struct Demand<'a> {
     context: &'a Context,
     shared: &'a Shared,
-    /// Most requests are estimated without a look at it.
+    /// Obtained lazily, because most estimates do not need the store.
     store: OnceCell<Store>,
-    /// The estimate stops here: the request will be rejected.
+    /// Estimation stops above this size, because the request will be rejected anyway.
     most: usize,
     bytes: usize,
     compared_bytes: usize,
-    /// The response will be held as a whole, so its values count too.
+    /// Whether the complete response is held in memory, so that its values count too.
     is_whole: bool,
 }
 
@@ -65,7 +66,7 @@ impl<'a> Demand<'a> {
         self
     }
 
-    /// A deletion that returns the keys that it deletes.
+    /// Adds a deletion that returns the deleted keys.
     pub fn deleted(&mut self, interval: &Interval) -> &mut Self {
         self.range(&RangeQuery::all(interval.clone()))
     }
@@ -93,7 +94,8 @@ impl<'a> Demand<'a> {
         self.store.get_or_init(|| self.shared.view())
     }
 
-    /// Counting takes as long as walking the keys that have changed since the revision. A range that fails needs no memory.
+    /// Counts the keys of a range. This takes as long as scanning the keys that have changed since its revision. A
+    /// range that fails needs no memory and counts as 0.
     fn count(&self, all: &RangeQuery) -> usize {
         let is_old =
             0 < all.revision && all.revision.saturating_add(QUICKLY_WALKED_KEYS as i64) < self.store().revision().0;

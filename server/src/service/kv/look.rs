@@ -17,8 +17,8 @@ pub(super) enum Read<'a> {
 }
 
 impl KvService {
-    /// Looks the rows up in the present state. Their values are pinned if the read is long, or if the caller `must_pin` because
-    /// a value was freed during its first attempt.
+    /// Looks up the rows in the current state. Their values are pinned if the read is long, or if `must_pin` is set
+    /// because a value was freed during the first attempt.
     pub(super) async fn look(
         &self,
         read: Read<'_>,

@@ -1,12 +1,14 @@
-//! A large response, built in parts as its client takes them: a million keys cost the memory of two parts.
+//! Builds a large response in parts as the client reads it, so that a million keys need only the memory of two parts.
 //!
-//! gRPC sends the length of a message first, and the [layout](crate::state::layout) knows it. A task encodes the rows while the
-//! segments with their values are pinned. A client must not keep those for long: one that takes no part within [`PATIENCE`] gets
-//! an error, and for one that is still reading by then the rest is built at once if the budget has room for it.
+//! gRPC sends the length of a message first, and the [layout](crate::state::layout) provides it. A task encodes the
+//! rows while the WAL segments that hold their values are pinned. A client must not keep segments pinned for long. If
+//! it reads no part within [`PATIENCE`], it gets an error. If it is still reading after that time, the rest is built at
+//! once, provided that the memory budget allows it.
 //!
-//! Go's gRPC reports `Internal: unexpected EOF` when a stream ends in the middle of a message, whatever its status is. So a call
-//! that fails here first completes its message, with padding in place of the missing rows. A client discards the message of a
-//! unary call that has failed. Streaming calls never come this way: their clients would take the padded message for a real one.
+//! grpc-go reports `Internal: unexpected EOF` when a stream ends in the middle of a message, regardless of the status.
+//! A call that fails here therefore first completes its message, with padding instead of the missing rows. Clients
+//! discard the message of a failed unary call. Streaming calls never use this module, because their clients would
+//! accept the padded message as a real one.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -39,13 +41,13 @@ const PART_BYTES: usize = 512 << 10;
 const PATIENCE: Duration = Duration::from_secs(60);
 /// No response that holds rows has a field of this number.
 const PADDING_FIELD: u8 = 15;
-/// A field of padding has a tag and a length of three bytes. Every row is longer than that.
+/// A padding field starts with a one-byte tag and a three-byte length. Every row is longer than that.
 const PADDING_HEAD_BYTES: usize = 4;
 const PADDING_BYTES: usize = 64 << 10;
 
 /// Where the rows of a response come from.
 pub(super) enum Source {
-    /// A pinned copy of the index.
+    /// A pinned copy of the key index.
     List(Box<(Bulky<Store>, RangeQuery)>),
     /// Rows that were looked up, with the numbers of their fields, and the memory that they take.
     Rows { rows: Vec<(u8, Vec<Row>)>, _memory: Reservation },
@@ -54,7 +56,7 @@ pub(super) enum Source {
 type Part = Result<(Bytes, Reservation), RequestError>;
 
 impl KvService {
-    /// A list in key order, of any size. Its rows are walked twice: to measure them, and to send them.
+    /// Serves a range of any size in key order. The rows are scanned twice: once to measure them and once to send them.
     pub(super) async fn long_list(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
         let streaming = asked.asker.outlet.streaming_turn(&self.context).await?;
         let turn = self.long_reads.range(asked.query, true).await;
@@ -78,7 +80,7 @@ impl KvService {
         Ok(Built { count, rows, succeeded: true, len, body })
     }
 
-    /// Sends a message. The connection's `turn` is kept until the last part has left.
+    /// Sends a message in parts. The connection's permit `turn` is held until the last part is sent.
     pub(super) fn in_parts(
         &self,
         spans: Vec<Span>,
@@ -133,7 +135,8 @@ impl Encoder {
         }
     }
 
-    /// Returns early if the client is gone or takes nothing, or if no memory becomes free.
+    /// Encodes and sends all rows. Returns early if the client disconnects or stops reading, or if no memory becomes
+    /// available.
     async fn give_all<'a>(&self, rows: impl Iterator<Item = (u8, Row<&'a Key>)>, mut left: usize) {
         let (began, most) = (self.context.now(), PART_BYTES.min(self.context.config.limits.whole_list_bytes));
         let mut rest = rows.peekable();
@@ -214,7 +217,7 @@ impl<'a> Chunk<'a> {
     }
 }
 
-/// Gives the connection the fields of a response, and between them the rows or padding.
+/// Passes the fields of a response to the connection, with the rows or padding between them.
 struct Sender {
     context: Arc<Context>,
     deadline: Option<Duration>,

@@ -1,7 +1,8 @@
-//! The answer to a range.
+//! Serves range requests.
 //!
-//! One key is looked up under the state's lock. More are read from a pinned copy: a list in key order straight from the index,
-//! and, if it is large, [in parts](super::parts); what is sorted or filtered once all its rows are known.
+//! A single key is looked up under the state's lock. Several keys are read from a pinned copy of the store. A range in
+//! key order (called a list here) is encoded directly from the key index, [in parts](super::parts) if it is large. A
+//! sorted or filtered range is encoded after all its rows are known.
 
 use evenkeel_auth::Caller;
 use evenkeel_mvcc::{End, Key, RangeQuery, RangeResult, Row, Store};
@@ -20,20 +21,21 @@ use crate::state::from_wire;
 use crate::state::lookup::NoValues;
 use crate::state::rows::{self, Frame};
 
-/// A list with more rows gets room for as many of their size as a whole answer holds,
+/// When a list exceeds this many rows, its vector is grown to hold as many rows of that average size as fit in a
+/// single-buffer response.
 const FIRST_ROWS: usize = 1_024;
-/// or for so many. Pages that it does not fill cost nothing.
+/// The upper bound for that growth. Memory pages that stay unused cost nothing.
 const RESERVED_ROWS_MAX: usize = 16_384;
 
-/// What came of an attempt to build a list in one buffer.
+/// The result of an attempt to build a list in one buffer.
 enum Listed {
     Whole(Built),
-    /// It must wait for the memory for about so many bytes and rows.
+    /// The list must wait for memory for approximately this many bytes and rows.
     NoMemory {
         len: usize,
         rows: usize,
     },
-    /// It is better sent in parts.
+    /// The list should be sent in parts.
     Long,
 }
 
@@ -42,7 +44,7 @@ fn list_bytes(len: usize, rows: usize) -> usize {
     building_bytes(len) + rows * size_of::<Row<&Key>>()
 }
 
-/// Who asks for what.
+/// A range request and its caller.
 pub(super) struct Asked<'a> {
     pub caller: &'a Caller,
     pub request: &'a pb::RangeRequest,
@@ -51,7 +53,7 @@ pub(super) struct Asked<'a> {
 }
 
 impl KvService {
-    /// Whether a read would take long now.
+    /// Whether the request would be a long read on the current state.
     pub(in crate::service) fn is_long(&self, request: &pb::RangeRequest) -> bool {
         !request.range_end.is_empty()
             && from_wire::range_query(request).is_ok_and(|query| self.long_reads.is_long(&query, true))
@@ -93,12 +95,13 @@ impl KvService {
                 answer => return answer,
             }
         }
-        // On the heap: every get would carry room for it.
+        // Boxed, so that this case does not enlarge the future of every single-key read.
         Box::pin(self.pinned(asked)).await
     }
 
-    /// A value may be freed or moved while it is looked at. Then the present state is asked once more, with all values
-    /// held: so `Compacted` is the answer only where the request names a revision that is.
+    /// Reads from a pinned copy of the store. If a value is freed or moved during the read, the read is retried once on
+    /// the current state with all values held. `Compacted` is therefore returned only if the requested revision is
+    /// really compacted.
     async fn pinned(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
         let mut is_held = false;
         loop {
@@ -118,7 +121,8 @@ impl KvService {
         self.built(found, asked.asker).await
     }
 
-    /// While a list waits for memory it holds no turn, no rows and no copy of the store. It starts again afterwards.
+    /// Serves a list. While it waits for memory, it holds no long-read permit, no rows and no copy of the store, and it
+    /// starts over afterwards.
     async fn list(&self, asked: &Asked<'_>, is_held: bool) -> Result<Built, RequestError> {
         let (mut memory, outlet) = (None, &asked.asker.outlet);
         // The list may grow while it waits.
@@ -161,7 +165,7 @@ impl KvService {
                     return Err(Listed::Long);
                 }
                 if found.len() == FIRST_ROWS {
-                    // Step by step, all would be copied twice over.
+                    // Growing the vector incrementally would copy every row about twice.
                     found.reserve((most / (len / FIRST_ROWS)).min(RESERVED_ROWS_MAX));
                 }
                 found.push(row);

@@ -1,5 +1,5 @@
-//! How the rows that a call has found become its response: a message if they are few, one buffer if they are more, and
-//! [parts](super::parts) if they are many. Memory is reserved before a value is read.
+//! Turns the rows that a call has found into its response. A few rows become a protobuf message, more are encoded into
+//! one buffer, and very many are sent in [parts](super::parts). Memory is reserved before any value is read.
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Response as Applied, Row};
@@ -17,12 +17,12 @@ use crate::state::layout::{Layout, Span};
 use crate::state::rows;
 use crate::state::values::Pin;
 
-/// About what a row takes in a response beside its key and value.
+/// The approximate size of a row in a response, excluding its key and value.
 const ROW_OVERHEAD_BYTES: usize = 32;
-/// It takes a millisecond to measure more rows, or to decode them.
+/// Measuring or decoding more rows than this takes a millisecond or longer.
 const QUICKLY_MEASURED_ROWS: usize = 16_384;
 
-/// The memory that it takes to build a response: the buffer, and the values on their way from the log.
+/// The memory needed to build a response: the buffer, and the values that are being read from the WAL.
 pub(in crate::service) fn building_bytes(len: usize) -> usize {
     2 * len
 }
@@ -36,11 +36,11 @@ pub(super) struct Found {
     pub memory: Reservation,
 }
 
-/// Whether the values that a response shows stay readable.
+/// Whether the values in a response are guaranteed to stay readable.
 pub(super) enum Values {
-    /// They do. There is no pin if it shows none.
+    /// The values stay readable. The pin is `None` if the response contains no values.
     Pinned(Option<Pin>),
-    /// A compaction may free them, so the response must not be begun before all of them were read.
+    /// A compaction may free the values, so all of them must be read before any of the response is sent.
     Unpinned,
 }
 
@@ -59,7 +59,7 @@ pub(in crate::service) enum Responded<A> {
     Built(Built),
 }
 
-/// An encoded response, and what the log says about it.
+/// An encoded response, with the statistics that are logged for it.
 pub(in crate::service) struct Built {
     /// Keys that were found or deleted.
     pub count: i64,
@@ -71,14 +71,14 @@ pub(in crate::service) struct Built {
 
 pub(in crate::service) enum Body {
     Whole(Bytes, Reservation),
-    /// Built as its client takes it.
+    /// The response is built as the client reads it.
     Parts(Work),
 }
 
 impl Built {
-    /// The message, for an asker that takes no parts.
+    /// Decodes the response, for a caller that does not accept parts.
     pub fn decoded<A: Message + Default>(self) -> A {
-        let Body::Whole(bytes, _reservation) = self.body else { unreachable!("nobody has asked for parts") };
+        let Body::Whole(bytes, _reservation) = self.body else { unreachable!("the caller does not accept parts") };
         A::decode(bytes).expect("our own encoding")
     }
 }
@@ -94,7 +94,8 @@ impl KvService {
         }
     }
 
-    /// The response to a write that was applied. Its error must not tell the client that nothing was done.
+    /// Builds the response to a write that has been applied. An error must not suggest to the client that the write had
+    /// no effect.
     pub(super) async fn built_for_write<A>(&self, found: Found, asker: &Asker) -> Result<Responded<A>, RequestError> {
         // Boxed, so that writes with small responses stay small.
         match Box::pin(self.built(found, asker)).await {

@@ -1,4 +1,5 @@
-//! Versions as clients see them, on a lone member. The texts are those that etcd 3.7.3 gave to the same requests.
+//! Tests of the version and downgrade API on a single member. The expected texts are etcd 3.7.3's responses to the same
+//! requests.
 
 use std::time::Duration;
 
