@@ -58,7 +58,7 @@ pub enum Turn {
 }
 
 impl CatchUp {
-    /// `large` counts the large slices that the member has left.
+    /// Creates an idle search. `large` limits the number of large slices on the member.
     pub fn new(large: Arc<Semaphore>, account: Arc<Account>) -> CatchUp {
         CatchUp { account, large, search: None }
     }

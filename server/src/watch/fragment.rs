@@ -1,6 +1,7 @@
-//! Cuts a large watch response into pieces for clients that asked for it.
+//! Splits a large watch response into fragments, for clients that enabled fragmentation.
 //!
-//! Every piece but the last says that more follows. A piece stays below the limit unless it holds one event only.
+//! Every fragment except the last has the `fragment` flag set. A fragment is smaller than the limit unless it contains
+//! a single event.
 
 use evenkeel_proto::etcdserverpb as pb;
 use prost::Message;
@@ -8,7 +9,7 @@ use prost::encoding::{decode_key, decode_varint};
 
 use super::response::Response;
 
-/// `response` in pieces of fewer than `limit_bytes` each.
+/// Splits `response` into fragments smaller than `limit_bytes`. A single event is never split.
 pub(crate) fn fragments(mut response: Response, limit_bytes: usize) -> Vec<Response> {
     if response.head.len() + response.events.len() < limit_bytes {
         return vec![response];
@@ -33,7 +34,8 @@ pub(crate) fn fragments(mut response: Response, limit_bytes: usize) -> Vec<Respo
 
 fn first_field_bytes(fields: &[u8]) -> usize {
     let mut rest = fields;
-    let len = decode_key(&mut rest).and_then(|_| decode_varint(&mut rest)).expect("our own encoding");
+    let len =
+        decode_key(&mut rest).and_then(|_| decode_varint(&mut rest)).expect("the server encoded these events itself");
     fields.len() - rest.len() + len as usize
 }
 
@@ -64,7 +66,7 @@ mod tests {
         }
     }
 
-    /// The sizes of the values in each piece.
+    /// `expected` lists the sizes of the values in each fragment.
     #[track_caller]
     fn check(values: &[usize], limit_bytes: usize, expected: &[&[usize]]) {
         let whole = response(values);

@@ -1,14 +1,15 @@
-//! All watchers of one member, and which stream each belongs to.
+//! The registry of a member's watchers and of the streams that they belong to.
 //!
-//! The apply task publishes; streams pull. Between them is one queue per stream with the watchers that may have
-//! something to pull, each at most once. So what a stream can owe is bounded by its watchers, however slow its client
-//! is, and events themselves are never queued: they stay in the shared log, or in the store's history.
+//! The apply task publishes events, and streams pull them. Each stream has a queue of the watchers that may have
+//! pending events, in which a watcher appears at most once. The queue is therefore bounded by the number of watchers,
+//! however slow the client is. Events are never queued per stream: they stay in the shared ring buffer or in the
+//! store's revision history.
 //!
-//! What the log no longer holds is looked for by the stream itself, outside the hub: see [`super::catch_up`]. And most
-//! events do not wake their stream at all: see [`feed`].
+//! A stream searches for events that have left the ring buffer itself, outside the hub (see [`super::catch_up`]). Most
+//! events take a fast path that does not wake their stream (see [`feed`]).
 //!
-//! Lock order: the member's state before the hub. The apply task publishes while it changes the state, so nothing
-//! here takes a look at the state while it holds the hub.
+//! Lock order: the member's state first, then the hub. The apply task publishes while it modifies the state, so no code
+//! here may lock the state while it holds the hub's lock.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,13 +30,13 @@ use crate::env::{Clock, block_in_place, lock};
 
 pub mod feed;
 
-/// Work on more watchers than this keeps no other task from its thread.
+/// Work on more watchers than this runs in `block_in_place`, so that it does not delay other tasks.
 const MANY: usize = 16_384;
-/// One pull ends with so many watchers, or with the one whose events bring it to so many bytes.
+/// A pull ends after this many watchers, or as soon as their events reach `PULLED_BYTES_MAX`.
 const PULLED_MAX: usize = 64;
 const PULLED_BYTES_MAX: usize = 32 << 10;
 
-/// Where the apply task publishes events, and streams pull them.
+/// The registry to which the apply task publishes events, and from which streams pull them.
 pub struct Hub {
     inner: Mutex<Inner>,
     pub(super) encodings: Encodings,
@@ -51,16 +52,16 @@ struct Inner {
     feeds: Slots<feed::Queue>,
 }
 
-/// Whose a watcher is.
+/// The stream that a watcher belongs to.
 struct Owner {
     stream: StreamId,
-    /// What its client calls it.
+    /// The watch ID that the client sees.
     watch_id: i64,
-    /// A feed has sent it events since [`Hub::take_fed`].
+    /// Whether the fast path has sent events to the watcher since the last [`Hub::take_fed`].
     was_fed: bool,
 }
 
-/// Names a stream, for as long as the process runs.
+/// Identifies a stream for the lifetime of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
 
@@ -70,12 +71,12 @@ struct Stream {
     /// Exactly those of `watchers` that are not synced.
     ready: VecDeque<WatcherId>,
     signal: Arc<Signal>,
-    /// Once it has rested.
+    /// Set when the stream first delegates to the fast path.
     seat: Option<feed::Seat>,
 }
 
 impl Stream {
-    /// It pulls for itself from now on.
+    /// Takes the stream off the fast path, and wakes it if a watcher has pending events.
     fn rouse(&mut self) {
         self.seat.iter_mut().for_each(|seat| seat.rests_on = None);
         if !self.ready.is_empty() {
@@ -84,7 +85,7 @@ impl Stream {
     }
 }
 
-/// Tells a stream or a feed, without the hub's lock, that it may have something to pull.
+/// Notifies a stream or a feed that events may be pending. It can be read without the hub's lock.
 #[derive(Default)]
 pub struct Signal {
     is_ready: AtomicBool,
@@ -103,12 +104,12 @@ impl Signal {
         }
     }
 
-    /// Whether a pull is worth it.
+    /// Returns whether events may be pending.
     pub fn is_ready(&self) -> bool {
         self.is_ready.load(Ordering::Acquire)
     }
 
-    /// Ready once it is.
+    /// Returns `Ready` if events may be pending, and otherwise registers the task's waker.
     pub fn poll_ready(&self, cx: &Context<'_>) -> Poll<()> {
         if !self.is_ready() {
             self.waker.register(cx.waker());
@@ -117,58 +118,58 @@ impl Signal {
     }
 }
 
-/// What a watcher gets.
+/// The result of a pull for one watcher.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Delivery {
-    /// Events.
+    /// A batch of events.
     Batch(Batch),
-    /// What comes next has to be looked for in the history. The watcher keeps its turn; then say how far it came with
-    /// [`Hub::advance`].
+    /// The next events must be searched for in the revision history. The watcher stays queued, and the caller reports
+    /// its progress with [`Hub::advance`].
     Missed(WatchSpec, Missed),
-    /// The revision it wants next is gone, and so is the watcher.
+    /// The watcher's next revision has been compacted, and the watcher has been removed.
     Compacted {
         /// The oldest revision that can be watched from.
         compact_revision: Revision,
     },
 }
 
-/// What can be said about the progress of a whole stream.
+/// The progress of all watchers of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// All watchers have seen everything up to here.
+    /// All watchers have received every event up to this revision.
     Synced(Revision),
-    /// Some have something to pull first.
+    /// At least one watcher has pending events.
     Behind,
-    /// There are none, or some wait for a start that has not come.
+    /// The stream has no watchers, or a watcher's start revision is still in the future.
     None,
 }
 
-/// How much is watched, for metrics.
+/// Watcher and stream counts, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
-    /// Watchers.
+    /// The number of watchers.
     pub watchers: u64,
-    /// Of these, not yet at the newest revision.
+    /// The number of watchers that have not reached the latest revision.
     pub slow: u64,
-    /// Streams.
+    /// The number of watch streams.
     pub streams: u64,
-    /// Watchers with something to pull, waiting for their stream's turn.
+    /// The number of watchers that have pending events and wait for their stream to pull.
     pub pending: u64,
-    /// Watchers of the stream that has most.
+    /// The largest number of watchers on one stream.
     pub largest_stream: u64,
 }
 
-/// Which limit is reached.
+/// The limit that prevented the creation of a watcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TooManyWatchers {
-    /// The stream's.
+    /// The limit on watchers per stream.
     OnStream,
-    /// The member's.
+    /// The limit on watchers per member.
     OnMember,
 }
 
 impl Hub {
-    /// No watchers, on a member with this state.
+    /// Creates a hub without watchers, at the current revision of `store`.
     pub fn new(store: &Store, limits: WatchLimits, capacity: Capacity, clock: Arc<dyn Clock>) -> Hub {
         let inner = Inner {
             watchers: Watchers::new(store.revision(), limits.log_events),
@@ -179,12 +180,12 @@ impl Hub {
         Hub { inner: Mutex::new(inner), encodings: Encodings::default(), large_slices, limits, capacity, clock }
     }
 
-    /// How much is kept and looked at.
+    /// Returns the limits on buffering, batching and history scans.
     pub fn limits(&self) -> &WatchLimits {
         &self.limits
     }
 
-    /// How many streams may yet keep a large part of the history.
+    /// Returns the semaphore that limits how many streams may hold a large slice of the history.
     pub fn large_slices(&self) -> Arc<Semaphore> {
         Arc::clone(&self.large_slices)
     }
@@ -193,14 +194,14 @@ impl Hub {
         lock::taken(&*self.clock, || self.inner.try_lock(), || self.inner.lock())
     }
 
-    /// A revision was applied.
+    /// Publishes the events of an applied revision.
     pub fn publish(&self, events: &Arc<RevisionEvents>) {
         let mut inner = self.inner();
         let ready = inner.watchers.publish(events);
         block_in_place(&*self.clock, MANY < ready.len(), || inner.wake(ready));
     }
 
-    /// The state was replaced by a snapshot's.
+    /// Resets the hub after a Raft snapshot has replaced the store.
     pub fn reset(&self, store: &Store, mutants: Mutants) {
         let mut inner = self.inner();
         let seen = inner.watchers.head();
@@ -218,22 +219,22 @@ impl Hub {
         (StreamId(self.inner().streams.insert(stream)), signal)
     }
 
-    /// Ends a stream's [rest](feed::Feed::rest).
+    /// Takes a stream off the [fast path](feed::Feed::rest).
     pub fn rouse(&self, stream: StreamId) {
         self.inner().streams.get_mut(stream.0).expect("the stream is open").rouse();
     }
 
-    /// Whether a feed has sent a watcher events since the last call.
+    /// Returns whether the fast path has sent events to the watcher since the last call.
     pub fn take_fed(&self, watcher: WatcherId) -> bool {
         self.inner().watchers.owner(watcher).is_some_and(|owner| std::mem::take(&mut owner.was_fed))
     }
 
-    /// About how much memory the newest events take, as they are and encoded.
+    /// Returns the approximate memory use of the ring buffer and of the cache of encoded events.
     pub fn event_bytes(&self) -> usize {
         self.inner().watchers.ring_bytes() + self.encodings.bytes()
     }
 
-    /// How much is watched.
+    /// Returns the watcher and stream counts.
     pub fn figures(&self) -> Figures {
         let inner = self.inner();
         let behind = inner.watchers.behind() as u64;
@@ -260,7 +261,8 @@ impl Hub {
         });
     }
 
-    /// Adds a watcher to a stream, whose client calls it `watch_id`. Tells the revision it was created at.
+    /// Adds a watcher with the client-visible ID `watch_id` to a stream. Returns the watcher and the revision at which
+    /// it was created.
     pub fn create(
         &self,
         stream: StreamId,
@@ -289,18 +291,19 @@ impl Hub {
         self.inner().cancel(stream, watcher);
     }
 
-    /// Takes what is waiting for some of the stream's watchers, each in its turn. `compacted` waits for nothing.
+    /// Pulls the pending events of some of the stream's watchers, in round-robin order. `compacted` returns the compact
+    /// revision and must not block.
     pub fn pull(
         &self,
         stream: StreamId,
         compacted: impl Fn() -> Revision,
         mutants: Mutants,
     ) -> Vec<(WatcherId, Delivery)> {
-        // Asked under the lock: so it is as new as what was published.
+        // Read the compact revision under the lock, so that it is at least as recent as the published events.
         self.inner().pull(stream, compacted(), self.limits.batch, mutants)
     }
 
-    /// Notes what a watcher was given from the history: see [`Watchers::advance`].
+    /// Records which events a watcher received from the history. See [`Watchers::advance`].
     pub fn advance(&self, watcher: WatcherId, from: Revision, next: Revision) -> Option<Revision> {
         self.inner().watchers.advance(watcher, from, next)
     }
@@ -310,12 +313,12 @@ impl Hub {
         self.inner().watchers.head()
     }
 
-    /// Up to where a watcher has seen everything, if it has.
+    /// Returns the revision up to which a watcher has received every event, if the watcher is synced.
     pub fn progress(&self, watcher: WatcherId) -> Option<Revision> {
         self.inner().watchers.progress(watcher)
     }
 
-    /// Up to where all watchers of a stream have seen everything.
+    /// Returns the progress of all watchers of a stream.
     pub fn progress_all(&self, stream: StreamId) -> Progress {
         let inner = self.inner();
         let Some(stream) = inner.streams.get(stream.0) else { return Progress::None };
@@ -328,7 +331,7 @@ impl Hub {
 }
 
 impl Inner {
-    /// The planted bugs of watchers that a snapshot sends back, or forward too early.
+    /// Implements the mutants in which a Raft snapshot rewinds a watcher, or starts it before its start revision.
     fn misremember(&mut self, seen: Revision, store: &Store, mutants: Mutants) -> Vec<WatcherId> {
         let ids: Vec<WatcherId> = self.watchers.ids().collect();
         let mut fell_behind = Vec::new();
@@ -345,7 +348,7 @@ impl Inner {
 
     fn wake(&mut self, ready: Vec<WatcherId>) {
         for watcher in ready {
-            let id = self.watchers.owner(watcher).expect("it was just named").stream;
+            let id = self.watchers.owner(watcher).expect("a ready watcher exists").stream;
             let stream = self.streams.get_mut(id.0).expect("a watcher's stream is open");
             stream.ready.push_back(watcher);
             match stream.seat.as_mut().filter(|seat| seat.rests_on.is_some()) {
@@ -375,20 +378,20 @@ impl Inner {
     ) -> Vec<(WatcherId, Delivery)> {
         let Some(stream) = self.streams.get_mut(id.0) else { return Vec::new() };
         stream.seat.iter_mut().for_each(|seat| seat.rests_on = None);
-        // No watcher twice: what it is given may end it.
+        // Serve each watcher at most once, because handling its delivery may cancel it.
         let turns = stream.ready.len().min(PULLED_MAX);
         let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);
         for _ in 0..turns {
-            let watcher = stream.ready.pop_front().expect("counted");
+            let watcher = stream.ready.pop_front().expect("the number of turns is at most the queue's length");
             match self.watchers.pull_recent(watcher, compacted, limit) {
                 Err(missed) => {
-                    let spec = self.watchers.spec(watcher).expect("it was asked for").clone();
+                    let spec = self.watchers.spec(watcher).expect("the watcher was just pulled").clone();
                     stream.ready.push_back(watcher);
                     pulled.push((watcher, Delivery::Missed(spec, missed)));
                     break;
                 }
                 Ok(Pull::Batch(batch)) => {
-                    // Only an empty pull makes it synced.
+                    // A watcher becomes synced only through a pull that returns no events.
                     let mut rest = || self.watchers.pull_recent(watcher, compacted, limit);
                     if batch.next <= batch.head || !matches!(rest(), Ok(Pull::UpToDate { .. })) {
                         stream.ready.push_back(watcher);

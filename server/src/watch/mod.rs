@@ -1,9 +1,9 @@
-//! Watchers, and what they are sent.
+//! The watch subsystem: a member's watchers and the responses that they receive.
 //!
-//! Begin with [`hub`], where events are published. A [`stream`] pulls them, or looks for them in history ([`catch_up`]), and may
-//! cut a response into pieces ([`fragment`]).
+//! Start with [`hub`], where events are published. A [`stream`] pulls events from the hub or searches for them in the
+//! revision history ([`catch_up`]), and may split a response into fragments ([`fragment`]).
 //!
-//! Imports `consensus`, `state` and `env`.
+//! This module imports `consensus`, `state` and `env`.
 
 pub mod catch_up;
 pub mod fragment;

@@ -1,4 +1,5 @@
-//! A response to a watcher, encoded: a few bytes of its own, and events that were encoded once for all who get them.
+//! Encoded watch responses. Each has a small part of its own, and events that are encoded once and shared by all
+//! watchers that receive them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -17,18 +18,18 @@ use crate::state::to_wire;
 /// Field numbers in a watch response.
 const WATCH_ID_FIELD: u32 = 2;
 const EVENTS_FIELD: u32 = 11;
-/// Of a response with events: a header, and the id of its watcher.
+/// The maximum size of the header and the watch ID in a response with events.
 pub(super) const HEAD_BYTES_MAX: usize = 64;
-/// Encoded events that are kept, and their bytes. The oldest go first.
+/// The limits of the cache of encoded events, by count and by size. The oldest revisions are evicted first.
 const KEPT_MAX: usize = 4_096;
 const KEPT_BYTES_MAX: usize = 8 << 20;
 
-/// The two parts, one behind the other, are a `WatchResponse`.
+/// An encoded `WatchResponse`, which is the concatenation of `head` and `events`.
 #[derive(Debug)]
 pub struct Response {
     /// All fields but the events.
     pub head: Vec<u8>,
-    /// Those.
+    /// The encoded events.
     pub events: Bytes,
     /// The memory that was reserved for the events. The last fragment of a response has it.
     pub memory: Reservation,
@@ -41,7 +42,7 @@ impl From<pb::WatchResponse> for Response {
 }
 
 impl Response {
-    /// One that names no watcher yet, for this one.
+    /// Returns a copy of this response for the watcher `watch_id`. This response must not have a watch ID yet.
     pub(super) fn to(&self, watch_id: i64) -> Response {
         let mut head = Vec::with_capacity(self.head.len() + int64::encoded_len(WATCH_ID_FIELD, &watch_id));
         head.extend_from_slice(&self.head);
@@ -49,39 +50,40 @@ impl Response {
         Response { head, events: self.events.clone(), memory: Reservation::default() }
     }
 
-    /// As its client reads it.
+    /// Decodes the response as a client would.
     #[cfg(test)]
     pub fn decoded(&self) -> pb::WatchResponse {
         pb::WatchResponse::decode(&[&self.head[..], &self.events].concat()[..]).expect("well formed")
     }
 }
 
-/// Says in a response whose it is.
+/// Appends the watch ID field to an encoded response.
 pub(super) fn name_watcher(watch_id: i64, head: &mut Vec<u8>) {
     if watch_id != 0 {
         int64::encode(WATCH_ID_FIELD, &watch_id, head);
     }
 }
 
-/// Events as they stand in a response.
+/// Encodes events as the `events` field of a response.
 pub(super) fn encode(events: &[mvccpb::Event]) -> Bytes {
     let mut encoded = Vec::with_capacity(message::encoded_len_repeated(EVENTS_FIELD, events));
     message::encode_repeated(EVENTS_FIELD, events, &mut encoded);
     encoded.into()
 }
 
-/// The newest events of a member, encoded.
+/// A cache of the member's most recent events in encoded form.
 #[derive(Default)]
 pub struct Encodings(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
-    /// Each with the revision that it was made of: history or a repair may give another of the same number.
+    /// Each entry records the object that it was encoded from, because a history scan or a repair may produce a
+    /// different object with the same revision number.
     events: BTreeMap<Name, (Weak<RevisionEvents>, Bytes)>,
     bytes: usize,
 }
 
-/// The revision, the place in it, and whether the row before is shown.
+/// The cache key: the revision, the event's index in it, and whether `prev_kv` is included.
 type Name = (i64, usize, bool);
 
 impl Kept {
@@ -102,7 +104,7 @@ impl Kept {
 }
 
 impl Encodings {
-    /// The events of a batch.
+    /// Returns the encoded events of a batch.
     pub(super) async fn of(&self, batch: &Batch, with_prev: bool, shared: &Shared) -> Result<Bytes, RequestError> {
         if let [revision] = &batch.revisions[..]
             && revision.source.events.len() == 1
@@ -110,7 +112,7 @@ impl Encodings {
         {
             return Ok(encoded);
         }
-        // On the heap: every stream would carry room for it.
+        // Box the future, because it would otherwise enlarge the future of every stream.
         Box::pin(self.joined(batch, with_prev, shared)).await
     }
 
@@ -137,7 +139,8 @@ impl Encodings {
         Ok(if let [one] = &parts[..] { one.clone() } else { parts.concat().into() })
     }
 
-    /// Events by their revisions and places, if their values are in memory and they have fewer than so many bytes.
+    /// Encodes events, each given by its revision and index. Returns `None` if a value is not in memory or the events
+    /// do not fit into `bytes`.
     pub(super) fn at_hand<'a>(
         &self,
         events: impl Iterator<Item = (&'a Arc<RevisionEvents>, usize)>,

@@ -1,4 +1,5 @@
-//! Whether a stream may leave its watchers to the [feed](super::hub::feed), which asks nobody's right.
+//! Decides whether an idle stream may delegate its watchers to the [fast path](super::hub::feed), which does not check
+//! permissions.
 
 use std::sync::Arc;
 
@@ -7,23 +8,23 @@ use super::hub::feed::{Feed, Trust};
 use super::right::Right;
 use crate::state::published::Published;
 
-/// Of one stream.
+/// The fast-path state of one stream.
 pub(super) struct Rest {
     feed: Arc<Feed>,
     call: u32,
     trust: Trust,
-    /// All its watchers had their rights then.
+    /// Whether all watchers of the stream had their permissions at `trust.auth_changes`.
     has_rights: bool,
     has_pulled: bool,
 }
 
 impl Rest {
-    /// Of a stream without watchers, on a member that has found damage so many times.
+    /// Creates the state for a stream without watchers. `damages` is how often the member has detected corruption.
     pub fn new(feed: Arc<Feed>, call: u32, damages: u64) -> Rest {
         Rest { feed, call, trust: Trust { auth_changes: 0, damages }, has_rights: true, has_pulled: false }
     }
 
-    /// The stream has one more watcher.
+    /// Checks the permission of a watcher that was added to the stream.
     pub fn add(&mut self, right: &Right, published: &Published) {
         self.has_rights &= right.holds(published).is_ok();
     }
@@ -37,7 +38,8 @@ impl Rest {
         std::mem::take(&mut self.has_pulled)
     }
 
-    /// Rests, unless one of these rights is lost. They are looked at once for each change of users and roles.
+    /// Delegates the stream to the fast path, unless a watcher has lost its permission. The permissions are checked
+    /// again only after users or roles have changed.
     pub fn begin<'a>(&mut self, stream: StreamId, published: &Published, mut rights: impl Iterator<Item = &'a Right>) {
         let auth_changes = published.auth_changes();
         if std::mem::replace(&mut self.trust.auth_changes, auth_changes) != auth_changes {

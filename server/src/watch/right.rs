@@ -1,8 +1,9 @@
-//! A watcher's right to its events, which is asked about before each response.
+//! A watcher's permission to read its events, which is checked again while the watch runs.
 //!
-//! etcd asks once, so a user who has lost a role, or was deleted, reads on for as long as the stream stands. Here the watcher is
-//! cancelled. A token that expires or a password that changes does not end it: clients would not take it up again. Who began before
-//! authentication was on has had no chance to log in: its stream ends in a way that clients resume from.
+//! etcd checks only when the watch is created, so a user who has lost a role or was deleted keeps receiving events
+//! while the stream is open. Evenkeel cancels such a watcher. An expired token or a changed password does not cancel
+//! it, because clients would not resume the watch. A client that started watching before authentication was enabled had
+//! no opportunity to log in, so its stream ends with an error after which clients resume.
 
 use bytes::Bytes;
 use evenkeel_auth::{Caller, NoLeases, Proof};
@@ -12,7 +13,7 @@ use crate::error::RequestError;
 use crate::state::auth::needs::Needs;
 use crate::state::published::Published;
 
-/// Who watches what.
+/// The caller that created a watcher, and the key range that it watches.
 pub(super) struct Right {
     caller: Caller,
     key: Bytes,
@@ -20,7 +21,7 @@ pub(super) struct Right {
 }
 
 impl Right {
-    /// Of a request that was allowed.
+    /// Records the caller and the key range of an authorized request.
     pub(super) fn new(caller: &Caller, request: &pb::WatchCreateRequest) -> Right {
         let caller = match caller {
             Caller::User(name, Proof::Login(at) | Proof::Signed(at)) => {
@@ -28,7 +29,7 @@ impl Right {
             }
             other => other.clone(),
         };
-        // Copies: a slice would keep the transport's whole buffer.
+        // Copy the keys, because a slice would keep the transport's entire buffer alive.
         Right {
             caller,
             key: Bytes::copy_from_slice(&request.key),
@@ -36,7 +37,7 @@ impl Right {
         }
     }
 
-    /// Whether it still holds. What is published is as new as any event that was pulled before.
+    /// Checks that the caller still has the permission. `published` is at least as recent as any event pulled earlier.
     pub(super) fn holds(&self, published: &Published) -> Result<(), RequestError> {
         let Some(auth) = published.auth() else { return Ok(()) };
         let request =
@@ -45,7 +46,7 @@ impl Right {
     }
 }
 
-/// As Go prints a status: clients match on this text.
+/// Formats the error as grpc-go prints a status, because clients match this text.
 pub(super) fn reason(error: RequestError) -> String {
     format!("rpc error: code = {:?} desc = {error}", error.code())
 }

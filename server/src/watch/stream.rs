@@ -1,11 +1,12 @@
-//! The watchers of one stream, and the responses that its client gets.
+//! One watch stream: its watchers and the responses that its client receives.
 //!
-//! - `created` is the first thing a watcher's client hears; `canceled` the last.
-//! - Whole revisions, in order, without gap or repeat; split only for clients that asked for fragments.
-//! - Progress is told between events, by the same stream, and only when nothing is waiting: it never overtakes.
-//! - Nothing is queued for a slow client: the next response is made when the transport asks for it. Meanwhile its
-//!   watchers are cursors; when compaction passes one, its client is told so and the watcher is gone.
-//! - Memory is reserved before history is searched, and before the values of a response are read.
+//! - A watcher's first response is `created`, and its last is `canceled`.
+//! - Revisions are delivered complete and in order, without gaps or duplicates. A revision is split only if the client
+//!   enabled fragmentation.
+//! - The stream sends a progress notification only when no events are pending, so it never overtakes an event.
+//! - No backlog is queued for a slow client: responses are built when the transport polls for them. Until then a
+//!   watcher is only a cursor. If compaction passes the cursor, the watcher is canceled and the client is notified.
+//! - Memory is reserved before the history is searched, and before the values of a response are read.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -34,17 +35,17 @@ use crate::env::{Context, point};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
-/// The id in answers that concern no watcher, or all of them.
+/// The watch ID of responses that concern no watcher, or all watchers of the stream.
 const NO_WATCH: i64 = -1;
-/// The id in a request that leaves the choice to us.
+/// The watch ID with which a request lets the server choose the ID.
 const CHOOSE_ID: i64 = 0;
-/// Progress is not told more often than this.
+/// The minimum interval between periodic progress notifications.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 const REASON_EMPTY_RANGE: &str = "mvcc: watcher range is empty";
 const REASON_DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 const REASON_TOO_MANY: &str = "evenkeel: too many watchers";
 const REASON_LONG_KEYS: &str = "evenkeel: too many watchers with long keys; raise --max-bytes-in-flight";
-/// What an event takes in a response, apart from its key and value.
+/// The encoded size of an event, excluding its key and value.
 const ENCODED_EVENT_BYTES: usize = 32;
 /// While a response is built, its values exist as read, as single events, and joined.
 const RESPONSE_COPIES: usize = 3;
@@ -52,13 +53,13 @@ const RESPONSE_COPIES: usize = 3;
 const USUAL_KEY_BYTES: usize = 256;
 const KEY_COPIES: usize = 3;
 
-/// What came of a look at what is to be sent.
+/// The result of one attempt to produce responses.
 enum Delivered {
-    /// Something was put out, or may be with the next look.
+    /// A response was queued, or the next attempt may queue one.
     Something,
-    /// As before, but let others run first.
+    /// Like `Something`, but other tasks should run first.
     Pause,
-    /// There is nothing.
+    /// There is nothing to send.
     Nothing,
 }
 
@@ -77,12 +78,12 @@ struct Watching {
     right: Right,
     prev_kv: bool,
     fragment: bool,
-    /// Whether to tell progress, and if so whether it is due at the next occasion.
+    /// `Some` if the client requested progress notifications, and `Some(true)` if one is due at the next timer tick.
     progress: Option<bool>,
     _keys: Reservation,
 }
 
-/// The watchers of one stream and what is to be told about them.
+/// The watchers of one stream and their pending responses.
 pub struct WatchStream {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -94,16 +95,15 @@ pub struct WatchStream {
     by_id: BTreeMap<i64, WatcherId>,
     watching: BTreeMap<WatcherId, Box<Watching>>,
     next_auto_id: i64,
-    /// Responses that belong together, on their way out: those to one request, those of one pull, or one
-    /// round of progress.
+    /// The outgoing responses of one request, one pull, or one round of progress notifications.
     outbox: VecDeque<Response>,
     requests_turn: bool,
-    /// Of its watchers that are far behind.
+    /// The history search for watchers that are far behind.
     catch_up: CatchUp,
     /// The client asked for the progress of the whole stream.
     progress_asked: bool,
     progress_interval: Duration,
-    /// From the first watcher on that wants it.
+    /// Started when the first watcher requests progress notifications.
     progress_timer: Option<BoxFuture<'static, ()>>,
     rest: Option<Rest>,
 }
@@ -115,7 +115,8 @@ impl Drop for WatchStream {
 }
 
 impl WatchStream {
-    /// A stream without watchers. With the `feed` of its connection, and what that calls it, it rests when it can.
+    /// Creates a stream without watchers. `feed` is the connection's fast path and the HTTP/2 stream ID. If it is
+    /// given, the stream delegates delivery to it while idle.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -148,21 +149,22 @@ impl WatchStream {
         }
     }
 
-    /// True every second time: requests and events take turns.
+    /// Returns true on every second call, so that requests and events alternate.
     pub fn requests_turn(&mut self) -> bool {
         self.requests_turn = !self.requests_turn;
         self.requests_turn
     }
 
-    /// The next response that is ready to leave.
+    /// Removes and returns the next response that is ready to be sent.
     pub fn take_response(&mut self) -> Option<Response> {
         self.outbox.pop_front()
     }
 
-    /// Makes the next responses, or gets on with that. False when there is nothing to do until it is [woken](Self::woken).
+    /// Builds the next responses, or makes progress towards them. Returns false if there is nothing to do until the
+    /// stream is [woken](Self::woken).
     pub async fn advance(&mut self) -> Result<bool, RequestError> {
         point!(self.context, "watch.before_delivery");
-        // After each pull, too: under steady events it would never find nothing.
+        // Also delegate after each pull, because under a steady flow of events the stream would never become idle.
         if self.rest.as_mut().is_some_and(Rest::take_pulled) {
             self.rest();
         }
@@ -177,7 +179,8 @@ impl WatchStream {
         Ok(!matches!(delivered, Delivered::Nothing))
     }
 
-    /// Leaves its watchers to the feed. Progress is told only by a stream that pulls for itself.
+    /// Delegates the watchers to the fast path, unless a response or a progress request is pending. The fast path does
+    /// not send progress notifications.
     fn rest(&mut self) {
         if let Some(rest) = self.rest.as_mut().filter(|_| self.outbox.is_empty() && !self.progress_asked) {
             rest.begin(
@@ -188,14 +191,14 @@ impl WatchStream {
         }
     }
 
-    /// Nothing that the feed sends may overtake what is put out next.
+    /// Takes the stream off the fast path, whose events could otherwise overtake the next queued response.
     fn rouse(&mut self) {
         if self.rest.is_some() {
             self.hub.rouse(self.hub_stream);
         }
     }
 
-    /// Resolves when there may be events, or progress to tell. Safe to drop.
+    /// Resolves when events or progress notifications may be pending. The future is cancellation safe.
     pub fn woken(&mut self) -> impl Future<Output = ()> {
         std::future::poll_fn(|cx| match (self.signal.poll_ready(cx), &mut self.progress_timer) {
             (Poll::Pending, Some(timer)) => timer.as_mut().poll(cx).map(|()| self.progress_due()),
@@ -211,14 +214,14 @@ impl WatchStream {
         Some(self.consensus.header(revision.0))
     }
 
-    /// Takes what the client asks, and may.
+    /// Handles an authorized request from the client.
     pub fn request(&mut self, request: pb::WatchRequest, caller: &Caller) {
         self.rouse();
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
             Some(RequestUnion::ProgressRequest(_)) => self.progress_wanted(),
-            None => {} // As etcd: an empty request is not worth ending the stream.
+            None => {} // Like etcd, ignore an empty request and keep the stream open.
         }
     }
 
@@ -271,7 +274,7 @@ impl WatchStream {
         self.say(pb::WatchResponse { header, watch_id: id, created: true, ..Default::default() });
     }
 
-    /// The smallest id not chosen before and not used by the client.
+    /// Returns the smallest ID that the server has not assigned before and that is not in use.
     fn auto_id(&mut self) -> i64 {
         while self.by_id.contains_key(&self.next_auto_id) {
             self.next_auto_id += 1;
@@ -279,7 +282,7 @@ impl WatchStream {
         self.next_auto_id
     }
 
-    /// Refuses a watcher that the client may not have.
+    /// Rejects a create request that the client is not authorized to make.
     pub fn forbid(&mut self, error: RequestError) {
         self.refuse(&right::reason(error));
     }
@@ -304,7 +307,7 @@ impl WatchStream {
         self.say(pb::WatchResponse { header, watch_id: id, canceled: true, cancel_reason, ..Default::default() });
     }
 
-    /// Puts out what comes next without waiting for anything but its values.
+    /// Queues the next responses. It may wait for memory and for values to be read, but not for new events.
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
         if self.signal.is_ready() {
             let mut last = None;
@@ -316,7 +319,7 @@ impl WatchStream {
             ) {
                 let (batch, _found) = match delivery {
                     Delivery::Batch(batch) => (batch, Reservation::default()),
-                    // The last of its pull.
+                    // This is always the last delivery of a pull.
                     Delivery::Missed(spec, missed) => {
                         match self.catch_up.turn(&self.hub, watcher, (spec, missed), || self.shared.view()) {
                             Turn::Found(batch, memory) => (batch, memory),
@@ -343,7 +346,7 @@ impl WatchStream {
         }
         match self.hub.progress_all(self.hub_stream) {
             Progress::Synced(revision) => self.progress(NO_WATCH, revision),
-            Progress::Behind => return Ok(Delivered::Something), // Published just now: pull it first.
+            Progress::Behind => return Ok(Delivered::Something), // Pull the newly published events first.
             Progress::None => {}
         }
         self.progress_asked = false;
@@ -390,7 +393,7 @@ impl WatchStream {
                     _ => Box::pin(self.account.clone().reserve(pool, bytes)).await,
                 };
                 let events = match self.hub.encodings.of(&batch, prev_kv, &self.shared).await {
-                    // Compaction passed while the events were on their way here.
+                    // A compaction removed these events after they were pulled.
                     Err(RequestError::Compacted) => {
                         self.hub.cancel(self.hub_stream, watcher);
                         self.compacted(watcher, self.shared.view().compacted());
@@ -398,7 +401,7 @@ impl WatchStream {
                     }
                     encoded => encoded?,
                 };
-                // Who resumes behind the header's revision must not miss what did not fit into this batch.
+                // A client that resumes after the header's revision must not miss events that did not fit this batch.
                 let header = Some(self.consensus.header(batch.head.0.min(batch.next.0 - 1)));
                 let response = Response { events, ..pb::WatchResponse { header, ..Default::default() }.into() };
                 let events = events_of(&batch) as u64;
@@ -434,7 +437,7 @@ impl WatchStream {
         self.say(pb::WatchResponse { header, watch_id, ..Default::default() });
     }
 
-    /// Tells the progress of watchers that heard nothing since the last time.
+    /// Sends a progress notification to each watcher that has received no events since the last timer tick.
     fn progress_due(&mut self) {
         self.progress_timer = Some(self.context.timer(self.progress_interval));
         self.rouse();
@@ -468,12 +471,12 @@ fn jitter(interval: Duration, seed: u64) -> Duration {
     Duration::from_nanos(Drawn::Progress.number(seed) % tenth)
 }
 
-/// What a request wants to see, or why it cannot.
+/// Converts a create request to a `WatchSpec`, or returns the reason for rejecting it.
 fn watch_spec(request: &pb::WatchCreateRequest) -> Result<WatchSpec, &'static str> {
     if request.start_revision < 0 {
         return Err(RequestError::Compacted.text());
     }
-    // No key means the smallest one.
+    // An empty key stands for the smallest key.
     let key: &[u8] = if request.key.is_empty() { &[0] } else { &request.key };
     let interval = Interval::from_wire(key, &request.range_end);
     if interval.is_empty() {

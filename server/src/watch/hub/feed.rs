@@ -1,11 +1,12 @@
-//! The short way of events: from the ring straight to a connection, for all its streams together.
+//! The fast path for watch events, which sends them from the ring buffer to all streams of a connection in one pass.
 //!
-//! To wake a stream and let it pull touches a dozen allocations of its own, and with a stream for each watcher that is most of
-//! what an event costs. So a stream with nothing else to say *rests*: while it does, its watchers are served by the *feed* of its
-//! connection, which touches only the hub's tables. The feed does the simple case alone: few events, in the ring, their values in
-//! memory, a client that takes them. For anything else it rouses the stream, which finds its watchers as they were.
+//! Waking a stream so that it pulls its events touches about a dozen of its allocations. With one stream per watcher,
+//! that is most of the cost of an event. An idle stream therefore delegates its watchers to the connection's [`Feed`],
+//! which touches only the hub's tables. The feed handles only the simple case: there are few events, they are in the
+//! ring buffer, their values are in memory, and the client is reading. Otherwise it wakes the stream without changing
+//! the watcher's position.
 //!
-//! Feed and streams run in the task of their connection, so neither can overtake the other.
+//! The feed and the streams run in their connection's task, so their responses cannot be reordered.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,21 +24,22 @@ use crate::env::Context;
 use crate::state::shared::Shared;
 use crate::watch::response::{Encodings, HEAD_BYTES_MAX, name_watcher};
 
-/// Watchers served under one hold of the hub's lock.
+/// The maximum number of watchers that are served per acquisition of the hub's lock.
 const WATCHERS_MAX: usize = 256;
-/// What one stream gets before it is the next one's turn, and the events of one response.
+/// The bytes that one stream receives before the next is served. Also limits the events of one response.
 const STREAM_BYTES_MAX: usize = 32 << 10;
-/// A watcher that is behind by more events, of any keys, pulls for itself.
+/// A watcher that lags by more events than this, counted over all keys, is left to its stream.
 const BEHIND_MAX: usize = 512;
-/// So many of the responses made last are looked at for one with the same events.
+/// The number of most recently encoded batches that are searched for one with the same events.
 const ALIKE_MAX: usize = 4;
 
-/// The hub's part of a feed.
+/// The state that the hub keeps for one feed.
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Those that may have a watcher to be served, each once. Closed ones stay until their turn or a sweep.
+    /// The streams that may have pending events, each at most once. A closed stream stays until it reaches the front or
+    /// the queue is swept.
     streams: VecDeque<StreamId>,
-    /// Streams that rest here, or did.
+    /// The number of open streams that have ever delegated to this feed.
     open: usize,
     signal: Arc<Signal>,
 }
@@ -56,27 +58,29 @@ impl Queue {
     }
 }
 
-/// Where a stream rests.
+/// A stream's subscription to a feed.
 #[derive(Clone, Copy)]
 pub(super) struct Seat {
     pub feed: u64,
-    /// What the connection calls the stream.
+    /// The HTTP/2 stream ID.
     call: u32,
     pub is_queued: bool,
-    /// Set while it rests.
+    /// Set while the stream delegates to the feed.
     pub rests_on: Option<Trust>,
 }
 
-/// What a stream has checked before it rests. When one of the two numbers changes, it must look again.
+/// The counters at which a stream validated its watchers before delegating. If either changes, the feed hands the
+/// watchers back to the stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Trust {
-    /// [`Published::auth_changes`](crate::state::published::Published::auth_changes), at which all its watchers had their rights.
+    /// The value of [`Published::auth_changes`](crate::state::published::Published::auth_changes) at which all watchers
+    /// of the stream had their permissions.
     pub auth_changes: u64,
-    /// [`Damage::times`](crate::env::damage::Damage::times) when it began.
+    /// The value of [`Damage::times`](crate::env::damage::Damage::times) when the stream was opened.
     pub damages: u64,
 }
 
-/// The feed of one connection.
+/// The watch fast path of one connection.
 pub struct Feed {
     context: Arc<Context>,
     shared: Arc<Shared>,
@@ -87,15 +91,15 @@ pub struct Feed {
     responses: IntCounter,
 }
 
-/// Events for any number of watchers.
+/// An encoded batch of events that several watchers can share.
 struct Made {
-    /// Each one's revision and its place there.
+    /// The revision of each event, and its index in that revision.
     names: Vec<(Revision, usize)>,
     prev_kv: bool,
     events: Bytes,
 }
 
-/// What is decided under one hold of the lock.
+/// The responses that are prepared during one acquisition of the hub's lock.
 struct Round<'a> {
     shared: &'a Shared,
     encodings: &'a Encodings,
@@ -103,12 +107,12 @@ struct Round<'a> {
     compacted: Revision,
     made: Vec<Made>,
     names: Vec<(Revision, usize)>,
-    /// Call, watch id, and which of `made`.
+    /// For each response: the HTTP/2 stream ID, the watch ID, and an index into `made`.
     responses: Vec<(u32, i64, usize)>,
 }
 
 impl Feed {
-    /// A feed without streams. Its `responses` are counted there.
+    /// Creates a feed without streams. The metric `responses` counts the responses that it sends.
     pub fn new(
         context: &Arc<Context>,
         shared: &Arc<Shared>,
@@ -122,17 +126,18 @@ impl Feed {
         Feed { context, shared, consensus, hub, name, signal, responses }
     }
 
-    /// Whether there may be something to take.
+    /// Returns whether events may be pending.
     pub fn is_ready(&self) -> bool {
         self.signal.is_ready()
     }
 
-    /// Ready once there is.
+    /// Returns `Ready` if events may be pending, and otherwise registers the task's waker.
     pub fn poll_ready(&self, cx: &Task<'_>) -> Poll<()> {
         self.signal.poll_ready(cx)
     }
 
-    /// The stream of this call has said all that it had to say, and rests until it is roused.
+    /// Takes over delivery for a stream that has no responses left to send, until the stream is woken. `call` is its
+    /// HTTP/2 stream ID.
     pub fn rest(&self, id: StreamId, call: u32, trust: Trust) {
         let inner = &mut *self.hub.inner();
         let stream = inner.streams.get_mut(id.0).expect("the stream is open");
@@ -146,8 +151,8 @@ impl Feed {
         }
     }
 
-    /// Gives `send` responses of about so many bytes, each as a call and the two parts of its message. A call that is not `free`
-    /// gets none.
+    /// Passes pending responses to `send`, up to about `bytes` in total. `send` receives the HTTP/2 stream ID and the
+    /// two parts of the message. A stream for which `is_free` returns false receives nothing.
     pub fn take<C>(
         &self,
         bytes: usize,
@@ -158,7 +163,7 @@ impl Feed {
         let (config, batch) = (&self.context.config, self.hub.limits.batch);
         let unsplit = config.watch_fragment_limit().saturating_sub(HEAD_BYTES_MAX);
         let mut inner = self.hub.inner();
-        // Asked under the lock: so all is as new as what was published.
+        // Read these under the lock, so that they are at least as recent as the published events.
         let published = self.shared.published();
         let trust = Trust { auth_changes: published.auth_changes(), damages: self.context.damage.times() };
         let mut round = Round {
@@ -197,12 +202,12 @@ impl Round<'_> {
     fn play(&mut self, inner: &mut Inner, feed: u64, bytes_max: usize, may_serve: impl Fn(&Seat) -> bool) {
         let queue = inner.feeds.get_mut(feed).expect("the feed is open");
         let (mut looks, mut bytes) = (WATCHERS_MAX, 0);
-        // No stream twice: whether its client has room is known only once this was sent.
+        // Serve each stream at most once: whether its client can accept more is known only after sending.
         for _ in 0..queue.streams.len() {
             let Some(id) = queue.streams.pop_front_if(|_| 0 < looks && bytes < bytes_max) else { break };
             looks -= 1;
             let Some(stream) = inner.streams.get_mut(id.0) else { continue };
-            let seat = stream.seat.as_mut().expect("it was queued");
+            let seat = stream.seat.as_mut().expect("a queued stream is subscribed to the feed");
             let (end, mut is_simple) = (bytes + STREAM_BYTES_MAX, may_serve(seat));
             while is_simple && let Some(&watcher) = stream.ready.front() {
                 let served = self.serve(&mut inner.watchers, watcher, seat.call);
@@ -223,7 +228,8 @@ impl Round<'_> {
         queue.signal.set(!queue.streams.is_empty());
     }
 
-    /// Notes the response to a watcher, and says how large it is. None when that is not simple: then nothing has changed.
+    /// Prepares the response for a watcher and returns its approximate size. Returns `None`, leaving the watcher
+    /// unchanged, if the fast path cannot handle it.
     fn serve(&mut self, watchers: &mut Watchers<Owner>, watcher: WatcherId, call: u32) -> Option<usize> {
         let prev_kv = watchers.spec(watcher)?.prev_kv;
         let waiting = || watchers.peek(watcher, self.compacted, BEHIND_MAX);
