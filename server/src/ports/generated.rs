@@ -1,5 +1,5 @@
-//! The way to tonic's generated services, for calls that are rare. They see whole, unpacked messages: sizes, compression and
-//! deadlines are the connection's business.
+//! The adapter to tonic's generated services, which handle infrequent calls. They receive complete, decompressed
+//! messages, because the connection handles size limits, compression and deadlines.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::error::RequestError;
 use crate::service::Outlet;
 use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
 
-/// What the task of a snapshot holds beside the piece that is on its way.
+/// The memory that a snapshot download's task holds in addition to the chunk being sent.
 const SNAPSHOT_BYTES: usize = 4 << 20;
 
 type Responding = BoxFuture<'static, Result<Response<Body>, Infallible>>;
@@ -32,10 +32,10 @@ pub trait Generated: Service<Request<Body>, Future = Responding> + Send + 'stati
 
 impl<S: Service<Request<Body>, Future = Responding> + Send + 'static> Generated for S {}
 
-/// A call with one request. It gets a task, for it may hash or copy the whole store.
+/// Routes a call with a single request. It runs in its own task, because it may hash or copy the entire store.
 pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
     let Some(head) = request_of(headers, visitor) else { return malformed() };
-    // A watch of health lasts for ever, and gives next to nothing.
+    // A health watch is exempt from the concurrency limit, because it never ends and sends very little.
     let outlet = (head.uri().path() != "/grpc.health.v1.Health/Watch").then(|| visitor.asker.outlet.clone());
     let is_snapshot = head.uri().path() == "/etcdserverpb.Maintenance/Snapshot";
     Route::Unary(Box::new(move |message| {
@@ -47,7 +47,8 @@ pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -
     }))
 }
 
-/// Its turn lasts until its client has taken the last answer.
+/// Runs `work` under the concurrency limit for infrequent calls. The permit is held until the last response has been
+/// consumed.
 fn in_turn(outlet: Arc<Outlet>, work: Work, is_snapshot: bool) -> Work {
     let begun = async move {
         let turn = match outlet.rare_turn().await {
@@ -89,7 +90,7 @@ fn malformed() -> Route {
     Route::Refused(Status::unimplemented("malformed method name"))
 }
 
-/// As gRPC for Go says it.
+/// Returns the status for an unknown method, with the text that grpc-go uses.
 pub fn unknown_method(path: &str) -> Status {
     let (service, method) = path.trim_start_matches('/').rsplit_once('/').unwrap_or_default();
     Status::unimplemented(format!("unknown method {method} for service {service}"))

@@ -1,7 +1,8 @@
-//! What a client gets: headers, messages and a status, or a page.
+//! The response side of a call: headers, messages and a status, or a plain HTTP response.
 //!
-//! A client that compresses with gzip is answered so; others are not, whatever they would accept: answers are small, and
-//! time is dearer. A very large message is sent uncompressed even then, which gRPC allows for each message.
+//! Responses are compressed with gzip only if the client compresses its requests, regardless of the encodings that it
+//! accepts. Most responses are small, so CPU time matters more than size. A very large message is always sent
+//! uncompressed, which gRPC allows per message.
 
 use bytes::Bytes;
 use evenkeel_http2::{Connection, StreamId, grpc};
@@ -12,11 +13,11 @@ use crate::env::budget::Reservation;
 use crate::env::{Clock, block_in_place};
 use crate::service::call::Encoded;
 
-/// A larger message is not copied to its neighbours.
+/// A message larger than this is not copied into the buffer that coalesces small messages.
 const GATHERED_BYTES_MAX: usize = 16 << 10;
-/// To compress more takes milliseconds.
+/// Compressing more than this takes milliseconds, so it runs in `block_in_place`.
 const QUICKLY_PACKED_BYTES: usize = 64 << 10;
-/// To compress more would take a second copy that nobody has reserved memory for.
+/// Larger messages are not compressed, because no memory is reserved for the second copy.
 const PACKED_BYTES_MAX: usize = 4 << 20;
 
 type Field = (&'static [u8], &'static [u8]);
@@ -44,7 +45,7 @@ impl Answering {
         Answering { stream, is_gzip, has_begun: false, is_in_parts: false }
     }
 
-    /// Its headers are out.
+    /// Returns whether the response headers have been sent.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
@@ -97,7 +98,7 @@ impl Answering {
         (prefix.len() + unpacked, memory)
     }
 
-    /// Begins a message whose bytes follow as they are.
+    /// Starts a message of `len` bytes, whose uncompressed parts the caller sends afterwards.
     pub(super) fn begin_message(&mut self, http2: &mut Connection, len: usize) {
         self.is_in_parts = true;
         self.begin(http2);
@@ -111,7 +112,7 @@ impl Answering {
         }
     }
 
-    /// Ends the call: well, unless it has `failed`.
+    /// Ends the call with the status in `failed`, or with OK if there is none.
     pub(super) fn end(&mut self, http2: &mut Connection, gathered: &mut Vec<u8>, failed: Option<&Status>) {
         self.flush(http2, gathered);
         if let Some(status) = failed {

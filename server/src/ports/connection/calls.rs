@@ -1,7 +1,8 @@
-//! The calls of one connection, from their headers to their last answer.
+//! The lifecycle of a connection's calls, from the request headers to the last response.
 //!
-//! A call is a record with a future, polled when it was woken. A unary call that has begun is polled whatever its client
-//! does, for it may hold something that others wait for. A watch stream is pulled: only while its client takes what it gave.
+//! A call is a record with a future, which is polled after it has been woken. A unary call that has started is polled
+//! regardless of its client's behavior, because it may hold a resource that other calls wait for. A watch stream is
+//! *pulled*: it is polled only while its client keeps reading.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,9 +25,9 @@ use crate::error::RequestError;
 use crate::service::Outlet;
 use crate::service::call::{Piece, Work};
 
-/// Calls that begin in one turn; as many go on, and as many streams are pulled.
+/// The maximum number of calls per turn in each phase: resuming calls, starting calls, and pulling streams.
 const CALLS_PER_TURN: usize = 512;
-/// Or as many as take so long.
+/// The time limit of each of those phases.
 const TURN: Duration = Duration::from_millis(1);
 /// Calls that begin in one turn while the member is overloaded. Each may start a task.
 const CALLS_PER_SHORT_TURN: usize = 16;
@@ -36,11 +37,11 @@ const MANY_CALLS: usize = 256;
 const BUSY_INPUT_BYTES: usize = 64 << 10;
 /// or if it has worked for longer without a pause.
 const BUSY_STREAK: Duration = Duration::from_micros(500);
-/// Streams that take all the room, and of which none is read for so long, are reset for the sake of the others.
+/// If unread streams occupy all response capacity for this long, they are reset so that other streams can proceed.
 pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
-/// What streams may give ahead of what the socket has taken.
+/// The maximum output that streams may produce ahead of what the socket has accepted.
 const PULLED_BYTES_MAX: usize = 192 << 10;
-/// What one stream gives before it is the next one's turn.
+/// The output that one stream may produce before the next is polled.
 const STREAM_TURN_BYTES: usize = 32 << 10;
 
 pub(super) struct Call {
@@ -51,9 +52,9 @@ pub(super) struct Call {
     pub(super) deadline: Option<Duration>,
     /// What it is charged while it counts among those in flight.
     pub(super) running_bytes: Option<usize>,
-    /// It gives only as much as the connection has room for.
+    /// Whether the call is polled only while the connection has capacity for its responses.
     pub(super) is_pulled: bool,
-    /// It stands in `woken` or `pulled`.
+    /// Whether the call is queued in `woken` or `pulled`.
     pub(super) is_listed: bool,
 }
 
@@ -68,21 +69,21 @@ pub(super) struct Calls {
     pub(super) large: BTreeSet<StreamId>,
     /// The oldest of them, once it waits for the member's budget.
     pub(super) reserving: Option<(StreamId, BoxFuture<'static, Reservation>)>,
-    /// Requests that have their window, and are not whole yet.
+    /// Requests that have been granted a flow-control window and are still incomplete.
     pub(super) uploads: BTreeMap<StreamId, Progress>,
-    /// Whole requests that have not begun.
+    /// Complete requests whose handlers have not started.
     pub(super) waiting: BTreeSet<StreamId>,
     pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
     /// Set while streams wait for others to be read.
     unclog_at: Option<Duration>,
     woken: VecDeque<StreamId>,
-    /// Open streams that may have something to give.
+    /// Open streams that may have responses to send.
     pulled: VecDeque<StreamId>,
     pub(super) pulled_bytes: usize,
     feeds_first: bool,
     /// Small messages of one stream, to leave in one frame.
     pub(super) gathered: Vec<u8>,
-    /// The reservations of what the call that is being polled has given.
+    /// The memory reservations for the output of the call that is being polled.
     given: Vec<Reservation>,
     pub(super) review: Review,
     /// Bytes that the last turn has read, and that it has decompressed.
@@ -122,7 +123,7 @@ impl Calls {
         }
     }
 
-    /// Whether a turn may take all its time. Such a connection takes its turns in a queue with the others of its kind.
+    /// Returns whether a turn may use its full time limit. Busy connections queue for their turns.
     pub(super) fn is_busy(&self) -> bool {
         MANY_CALLS < self.open.len()
             || BUSY_INPUT_BYTES < self.read_bytes + self.inflated_bytes
@@ -134,8 +135,8 @@ impl Calls {
         self.http2.wants_input() && !(self.review.is_blocked && self.site.budget.is_crowded())
     }
 
-    /// A busy connection waits for a place among the runtime's ready tasks. Heartbeats stand in that same queue: behind a
-    /// thousand full turns they would come too late.
+    /// Makes a busy connection wait for a permit before it enters the runtime's run queue. Heartbeats share that queue,
+    /// and would be late behind a thousand full turns.
     pub(super) async fn queue_up(&mut self) -> Option<OwnedSemaphorePermit> {
         let site = self.is_busy().then(|| self.site.clone())?;
         let place = site.full_turn().await;
@@ -143,7 +144,7 @@ impl Calls {
         Some(place)
     }
 
-    /// As many as go in one turn, of a connection that has ended.
+    /// Drops one turn's worth of calls after the connection has ended.
     pub(super) fn forget_some(&mut self) {
         (self.read_bytes, self.inflated_bytes, self.streak) = (0, 0, Duration::ZERO);
         for stream in Vec::from_iter(self.open.keys().copied().take(MANY_CALLS)) {
@@ -179,7 +180,7 @@ impl Calls {
         self.http2.tick(now)
     }
 
-    /// Lets calls go on, and new ones begin.
+    /// Resumes woken calls and starts new ones.
     pub(super) fn advance(&mut self) {
         self.ready.take().into_iter().for_each(|stream| self.wake(stream));
         self.poll_each(self.woken.len(), |calls| calls.woken.pop_front());
@@ -189,7 +190,7 @@ impl Calls {
             calls.begin(stream);
             Some(stream)
         });
-        // By turns: who comes first may take all the room.
+        // Alternate between the fast path and the streams, because whichever goes first may use all the capacity.
         self.feeds_first ^= 0 < self.room_for_responses();
         for feeds in [self.feeds_first, !self.feeds_first] {
             match feeds {
@@ -200,9 +201,9 @@ impl Calls {
         self.let_large_in();
     }
 
-    /// Hands a whole request to its handler, unless it would take too much memory once it is decoded.
+    /// Passes a complete request to its handler, unless the decoded request would need too much memory.
     fn begin(&mut self, stream: StreamId) {
-        let call = self.open.get_mut(&stream).expect("who waits is open");
+        let call = self.open.get_mut(&stream).expect("a waiting call is open");
         let weight = call.asking.weight();
         if self.site.budget.largest() < weight || !self.in_flight.takes_one(weight) {
             self.in_flight.bytes_reached();
@@ -230,10 +231,10 @@ impl Calls {
         }
     }
 
-    /// If not, `task` is woken when a call can.
+    /// Returns whether any call can make progress. If not, `task` is woken when one can.
     pub(super) fn can_advance(&self, task: &Waker) -> bool {
         let has_work = !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.may_feed(task);
-        // The feed may have got events since the timer was seen to.
+        // The fast path may have received events since the timer was last set.
         has_work || self.unclog_at.is_none() && self.is_clogged() || self.ready.any(task)
     }
 
@@ -255,7 +256,8 @@ impl Calls {
         if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
     }
 
-    /// The socket has taken so much. True when that was all. The connection's loop has `input_bytes` of memory.
+    /// Records that the socket accepted `bytes`, and returns whether the output is now empty. `input_bytes` is the
+    /// memory that the connection's loop holds.
     pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize) -> bool {
         self.http2.sent(bytes);
         let is_all = self.http2.output().is_empty();

@@ -1,4 +1,4 @@
-//! Watch events that come by the connection's [feed](crate::watch::hub::feed): they are framed without waking their calls.
+//! Sends watch events from the connection's [fast path](crate::watch::hub::feed), without waking their calls.
 
 use std::task::{Context, Waker};
 
@@ -7,7 +7,7 @@ use evenkeel_http2::{StreamId, grpc};
 use super::calls::Calls;
 
 impl Calls {
-    /// Sends what the feed has, as far as there is room.
+    /// Sends the fast path's pending events, as far as capacity allows.
     pub(super) fn feed(&mut self) {
         let room = self.room_for_responses();
         let Some(feed) = self.visitor.asker.outlet.feed.get().filter(|feed| 0 < room && feed.is_ready()).cloned()
@@ -36,12 +36,13 @@ impl Calls {
         }
     }
 
-    /// Whether the feed has events that wait.
+    /// Returns whether the fast path has pending events.
     pub(super) fn is_fed(&self) -> bool {
         self.visitor.asker.outlet.feed.get().is_some_and(|feed| feed.is_ready())
     }
 
-    /// Whether some can be sent. `task` is woken when they come, also without room: the wait for that has a limit.
+    /// Returns whether pending events can be sent. New events wake `task` even if there is no capacity, because the
+    /// wait for capacity has a timeout that must be started.
     pub(super) fn may_feed(&self, task: &Waker) -> bool {
         let feed = self.visitor.asker.outlet.feed.get();
         feed.is_some_and(|feed| feed.poll_ready(&Context::from_waker(task)).is_ready()) && 0 < self.room_for_responses()

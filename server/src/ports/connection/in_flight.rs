@@ -11,15 +11,16 @@ use super::Site;
 use super::unsent::Unsent;
 use crate::service::Outlet;
 
-/// A connection keeps this part of its calls while the member is over its limit.
+/// A connection's call limit is divided by this while the member is at its limit of calls.
 const CROWDED_PART: usize = 16;
-/// This part of a connection's bytes is for large requests that were let in, and as much for small responses that are not sent yet.
+/// A connection's byte limit divided by this is available to admitted large requests, and the same amount to unsent
+/// small responses.
 const LARGE_PART: usize = 16;
-/// And this part for what streams have given, and is not sent yet.
+/// A connection's byte limit divided by this is available to the unsent responses of streams.
 const STREAMS_PART: usize = 8;
-/// What a running call is taken to cost: its future, and a response that needs no reservation.
+/// The estimated memory of a running call: its future, and a response that needs no reservation.
 pub(super) const RUNNING_BYTES: usize = 4 << 10;
-/// One call may have so much whatever its connection's share is.
+/// A single call may use this much memory regardless of its connection's share.
 const ONE_CALL_BYTES: usize = 128 << 10;
 /// So many responses may wait for their client without stopping other calls, unless the member is short of memory.
 const UNSENT_ANSWERS_MIN: usize = 64;
@@ -29,28 +30,28 @@ pub(super) fn too_many_bytes() -> Status {
     Status::resource_exhausted("evenkeel: too many bytes in flight on this connection")
 }
 
-/// Of one connection.
+/// The calls and bytes that one connection has in flight.
 pub(super) struct InFlight {
     site: Arc<Site>,
     outlet: Arc<Outlet>,
-    /// Unary calls that have begun, and have no answer yet.
+    /// The number of unary calls that have started and have no response yet.
     pub(super) running: usize,
-    /// What they take beside their requests.
+    /// The memory of those calls, excluding their requests.
     pub(super) running_bytes: usize,
-    /// Of requests.
+    /// The bytes held for requests.
     pub(super) held_bytes: usize,
-    /// Of requests that are larger than a stream's window, and were let in.
+    /// The bytes of admitted requests that are larger than a stream's window.
     pub(super) large_bytes: usize,
-    /// Of the connection's own buffers.
+    /// The size of the connection's own buffers.
     pub(super) buffer_bytes: usize,
-    /// Of calls with one request.
+    /// The unsent responses of calls with a single request.
     pub(super) answers: Unsent,
-    /// Of calls with a stream of requests, and of pages.
+    /// The unsent responses of calls with a request stream, and of plain HTTP requests.
     pub(super) responses: Unsent,
-    /// What the member knows of: calls and bytes.
+    /// The calls and bytes that were last reported to the member's metrics and budget.
     told: (usize, usize),
     calls_max: usize,
-    /// What the member's budget allows.
+    /// This connection's share of the member's memory budget.
     share: usize,
 }
 
@@ -98,7 +99,7 @@ impl InFlight {
         self.calls_max = capacity.calls_per_connection.div_ceil(if is_crowded { CROWDED_PART } else { 1 });
     }
 
-    /// A call that was charged so much, if anything, is no longer running.
+    /// Releases a call's charge of `bytes`, if it was counted as running.
     pub(super) fn ran(&mut self, bytes: Option<usize>) {
         if let Some(bytes) = bytes {
             (self.running, self.running_bytes) = (self.running - 1, self.running_bytes - bytes);
@@ -109,19 +110,20 @@ impl InFlight {
         self.share.min(self.site.capacity.bytes_per_connection)
     }
 
-    /// Whether a call may begin beside those that run, and so many `others`. Calls that wait for memory are in nobody's way.
+    /// Returns whether a call may start in addition to the running calls and `others` more. Calls that wait for memory
+    /// are not counted.
     pub(super) fn takes_call(&self, others: usize) -> bool {
         let waiting = self.outlet.waiting().min(self.running);
         self.running - waiting + others < self.calls_max
             && self.running_bytes - waiting * RUNNING_BYTES <= self.share / 2
     }
 
-    /// Whether calls may stay for long.
+    /// Returns whether calls may remain in flight for a long time.
     pub(super) fn is_backed_up(&self) -> bool {
         0 < self.outlet.waiting() + self.answers.len()
     }
 
-    /// One always may.
+    /// Returns whether a large request of this size may be admitted. One is always admitted if there is no other.
     pub(super) fn takes_large(&self, bytes: usize) -> bool {
         self.large_bytes == 0 || self.large_bytes + bytes <= self.bytes_max() / LARGE_PART
     }
@@ -137,7 +139,7 @@ impl InFlight {
         self.responses.bytes() <= self.bytes_max() / STREAMS_PART
     }
 
-    /// Whether the others leave no room for a call that holds so much.
+    /// Returns whether the connection has no capacity for a call that holds `own_bytes`.
     pub(super) fn is_full_beside(&self, own_bytes: usize) -> bool {
         self.bytes_max() < (self.held_bytes - own_bytes).saturating_sub(self.large_bytes) || !self.takes_one(own_bytes)
     }
@@ -147,14 +149,14 @@ impl InFlight {
         bytes <= ONE_CALL_BYTES || bytes <= self.share
     }
 
-    /// A call has to wait for others.
+    /// Counts in the metrics that a call has to wait for other calls.
     pub(super) fn calls_reached(&self) {
         let Some(context) = &self.site.context else { return };
         let (limits, is_crowded) = (&context.metrics.limits, self.calls_max < self.site.capacity.calls_per_connection);
         if is_crowded { &limits.calls_in_flight } else { &limits.calls_per_connection }.reached.inc();
     }
 
-    /// A request has to wait for room, or is refused.
+    /// Counts in the metrics that a request was delayed or a call was ended because of a byte limit.
     pub(super) fn bytes_reached(&self) {
         let Some(context) = &self.site.context else { return };
         let (limits, is_crowded) = (&context.metrics.limits, self.share < self.site.capacity.bytes_per_connection);

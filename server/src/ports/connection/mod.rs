@@ -1,11 +1,12 @@
-//! The loop of one HTTP/2 connection, the same over a socket and over a simulated stream of bytes.
+//! The event loop of one HTTP/2 connection, over either a socket or a simulated byte stream.
 //!
-//! One task serves all calls of a connection, in turns: it reads what has come, lets every call go on that can, and writes
-//! all their answers at once. So the driver finds the requests of one read together.
+//! One task serves all calls of a connection. In each iteration, called a *turn*, it reads the available input, polls
+//! the calls that can make progress, and writes all their responses at once. The driver therefore receives the requests
+//! of one read as a batch.
 //!
-//! [`Site`] says what is served. `calls` has the life of a call, `requests` and `answers` its two directions, `events` what
-//! comes by the feed, `in_flight` the limits, and `stalls` what happens to a client that holds memory without making progress.
-//! The protocol itself is [`evenkeel_http2`].
+//! [`Site`] is the listener's configuration. `calls` manages the lifecycle of a call, `requests` and `answers` handle
+//! its two directions, `events` sends watch events from the fast path, `in_flight` enforces the limits, and `stalls`
+//! handles clients that hold memory without making progress. [`evenkeel_http2`] implements the protocol.
 
 mod answers;
 mod calls;
@@ -37,20 +38,20 @@ use calls::Calls;
 
 pub use site::{Pages, Router, Site, Visitor, request_of};
 
-/// Connections that were told to go away are cut after this.
+/// The time after a shutdown's GOAWAY at which a connection is closed forcibly.
 pub const GRACE: Duration = Duration::from_secs(5);
-/// The other end has so long to read why its connection ends. A socket that is closed with bytes unread is reset.
+/// How long the remote end has to read why its connection ends. Closing a socket with unread input resets it.
 const LINGER: Duration = Duration::from_secs(1);
-/// It may send so much meanwhile.
+/// The maximum input that is read and discarded during `LINGER`.
 const LINGER_BYTES: u64 = 1 << 20;
-/// One read takes between these, as the last ones suggest.
+/// The minimum and maximum size of a read. The size adapts to recent reads.
 const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
 /// While the member is overloaded, a turn reads about this much.
 const SHORT_READ_BYTES: usize = 8 << 10;
-/// What a connection is taken to cost beside its buffers: its task, its tables of headers, and its TLS session.
+/// The estimated memory of a connection, excluding its buffers: its task, header tables and TLS session.
 const CONNECTION_BYTES: usize = 16 << 10;
 
-/// Serves a connection to its end. It is told to go away when `stop` turns true, or its sender is gone.
+/// Serves a connection until it ends. A graceful shutdown begins when `stop` becomes true or its sender is dropped.
 pub async fn serve(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
     origin: Origin,
@@ -62,7 +63,8 @@ pub async fn serve(
     resume(io, BytesMut::new(), known, site, stop).await;
 }
 
-/// The same for one of which `input` was read already. What is `known` of it goes with each request.
+/// Like [`serve`], for a connection from which `input` has already been read. The extensions in `known` are attached to
+/// each request.
 pub async fn resume(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
     input: BytesMut,
@@ -106,28 +108,28 @@ struct Serving<Io> {
     site: Arc<Site>,
     stop: Seldom<()>,
     cut_at: Option<Duration>,
-    /// Set anew only when it is due or too late: most deadlines are never reached.
+    /// Replaced only when it has expired or an earlier deadline appears, because most deadlines are never reached.
     timer: Option<(Duration, BoxFuture<'static, ()>)>,
 }
 
 enum End {
-    /// Nothing more can be said.
+    /// Nothing more can be sent.
     Lost,
-    /// It has gone away in good order.
+    /// The connection was shut down gracefully.
     Done,
-    /// The other end broke the protocol, floods, or is silent.
+    /// The remote end violated the protocol, flooded the server, or stopped responding.
     Failed(evenkeel_http2::Error),
 }
 
 impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
-    /// One turn. Ready when there is more to do, once others have had theirs.
+    /// Runs one turn. Returns `Ready(Ok(()))` if work remains, which continues after other tasks have run.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
         let now = self.site.clock.monotonic();
         if self.cut_at.is_none() && Pin::new(&mut self.stop).poll(cx).is_ready() {
             self.cut_at = Some(now + GRACE);
             self.calls.http2.go_away(now);
         }
-        // Before the timers: after a pause of this process, the answer to a ping may have been waiting.
+        // Read before checking timers: after a pause of this process, a ping acknowledgement may be waiting.
         let may_read = self.read(cx, now)?;
         if self.cut_at.is_some_and(|at| at <= now) {
             return Poll::Ready(Err(End::Lost));
@@ -147,7 +149,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         Poll::Pending
     }
 
-    /// False when the next bytes will wake this task.
+    /// Reads and processes input. Returns false if no input remains and the next bytes will wake this task.
     fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<bool, End> {
         let (mut read, has_rest) = (0, self.calls.has_inflated_enough());
         (self.calls.read_bytes, self.calls.inflated_bytes) = (0, 0);
@@ -175,7 +177,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
         Ok(true)
     }
 
-    /// True when there is more, and the other end may take it.
+    /// Writes output. Returns true if output remains and the socket may accept more.
     fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
         let output = self.calls.http2.output();
         let written = match output.is_empty() {

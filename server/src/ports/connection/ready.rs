@@ -1,4 +1,4 @@
-//! Which calls of a connection were woken. However many they are, its task is woken once.
+//! Tracks which calls of a connection have been woken. The connection's task is woken once for any number of them.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Wake, Waker};
@@ -16,7 +16,7 @@ struct Woken {
 }
 
 impl Ready {
-    /// Of one call.
+    /// Returns the waker for one call.
     pub(super) fn waker(self: &Arc<Ready>, stream: StreamId) -> Waker {
         Arc::new(CallWaker { ready: self.clone(), stream }).into()
     }
@@ -27,7 +27,7 @@ impl Ready {
         std::mem::take(&mut woken.streams)
     }
 
-    /// Whether there are any. If not, the next one wakes `task`.
+    /// Returns whether any call has been woken. If not, the next call to be woken wakes `task`.
     pub(super) fn any(&self, task: &Waker) -> bool {
         let mut woken = self.lock();
         woken.task = woken.streams.is_empty().then(|| task.clone());

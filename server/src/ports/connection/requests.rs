@@ -1,7 +1,8 @@
-//! What a client sends: headers become calls, frames become messages, and windows open as far as there is room.
+//! The request side of a call: turns headers into calls and frames into messages, and grants flow-control windows.
 //!
-//! A stream's window is small. A larger request says its length first, and then gets a window for all of it or waits: with a
-//! part each, many large requests could fill the room and none be whole. Refusals have the texts of gRPC for Go.
+//! A stream's initial window is small. A larger request announces its length, and then either receives a window for the
+//! entire message or waits. With partial windows, many large requests could use all the capacity without any of them
+//! completing. Malformed requests are rejected with the texts of grpc-go.
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -22,19 +23,19 @@ use crate::service::Asker;
 use crate::service::call::{Piece, Requests, Route, Work};
 use crate::service::short_way::{Weigh, weigher};
 
-/// What a call is taken to cost beside its headers and its request.
+/// The estimated memory of a call, excluding its headers and its request.
 const CALL_BYTES: usize = 512;
-/// A watch stream has so many bytes of headers for nothing: watch streams have limits of their own.
+/// This many header bytes of a watch stream are not charged, because watch streams have their own limits.
 const OPEN_STREAM_BYTES: usize = 8 << 10;
-/// What any other stream is taken to cost beside that, once it is open.
+/// The estimated additional memory of any other stream once it is open.
 const STREAM_BYTES: usize = 1 << 10;
 /// The keys and values of a request are copied twice, such as on their way into the log. The bytes that came are counted apart.
 const REQUEST_COPIES: usize = 2;
-/// A long-lived stream may ask so much ahead of its answers.
+/// The request bytes that a long-lived stream may send ahead of its handler.
 const AHEAD_BYTES: usize = 2 << 20;
-/// What a stream takes before others get their turn: its messages unpacked, and [`CALL_BYTES`] for each.
+/// The input that a stream may consume per turn: its decompressed messages, plus [`CALL_BYTES`] for each.
 const TURN_BYTES: usize = 512 << 10;
-/// A value of a client's is quoted up to here.
+/// The maximum length of a client's header value that is quoted in an error.
 const QUOTED_BYTES_MAX: usize = 256;
 
 /// The client's half of a call.
@@ -45,7 +46,7 @@ pub(super) struct Asking {
     head_bytes: usize,
     body_bytes: usize,
     large_bytes: usize,
-    /// Of a large request, from when it is let in.
+    /// The reservation of a large request, from the time it is admitted.
     memory: Reservation,
 }
 
@@ -57,7 +58,7 @@ enum Body {
         weigh: Weigh,
     },
     Stream(Arc<Mutex<Inbox>>),
-    /// Nobody looks at it, and the answer waits for its end.
+    /// The body is discarded, and the response is sent after the body has ended.
     Ignored(Work),
     Taken,
 }
@@ -68,7 +69,7 @@ struct Inbox {
     has_ended: bool,
     /// The handler waits for the rest of a message.
     is_starved: bool,
-    /// In this turn.
+    /// The bytes that the handler has consumed in this turn.
     taken_bytes: usize,
 }
 
@@ -97,7 +98,7 @@ impl Asking {
         }
     }
 
-    /// It has become a long-lived stream.
+    /// Updates the memory accounting when the call becomes a long-lived stream.
     pub(super) fn opened(&mut self, is_watch: bool, in_flight: &mut InFlight) {
         let head_bytes =
             if is_watch { self.head_bytes.saturating_sub(OPEN_STREAM_BYTES) } else { self.head_bytes + STREAM_BYTES };
@@ -115,7 +116,7 @@ impl Asking {
         in_flight.held_bytes = in_flight.held_bytes - std::mem::replace(&mut self.body_bytes, body_bytes) + body_bytes;
     }
 
-    /// Gives a stream back the room of what its handler has taken.
+    /// Replenishes a stream's flow-control window as its handler consumes requests.
     pub(super) fn renew_window(
         &mut self,
         http2: &mut Connection,
@@ -190,7 +191,7 @@ impl Calls {
                 let path = headers.get(":path").unwrap_or_default();
                 let route = router.route(path, headers, &self.visitor);
                 if OPEN_STREAM_BYTES < headers.size() {
-                    // It must not outlive the call that it counts for.
+                    // Clear large metadata, so that it does not outlive the call that is charged for it.
                     self.visitor.asker.hear(Default::default(), None);
                 }
                 match route {
@@ -235,7 +236,7 @@ impl Calls {
     fn take(&mut self, stream: StreamId, data: Bytes, end: bool) -> Result<(), Status> {
         let Some(call) = self.open.get_mut(&stream) else { return Ok(()) };
         let (asking, in_flight) = (&mut call.asking, &mut self.in_flight);
-        // What was let in goes on, and so does a stream that keeps up with its requests.
+        // Never reject an admitted request, or a stream whose handler keeps up with its requests.
         let is_in = 0 < asking.large_bytes
             || matches!(asking.body, Body::Taken)
             || call.answering.has_begun() && asking.body_bytes + data.len() < OPEN_STREAM_BYTES;
@@ -261,10 +262,10 @@ impl Calls {
                 return Ok(());
             }
             Body::Unary { message: Some(_), .. } => return Ok(()),
-            // As with Go, it begins with its first message, whatever follows.
+            // As in grpc-go, a unary call starts with its first message, regardless of what follows.
             Body::Unary { frames, message, .. } => {
                 frames.push(data);
-                // A slice that stays would keep all that was read with it.
+                // Copy a message that may be held for long, because a slice would keep the read buffer alive.
                 let stays = (must_wait || in_flight.is_backed_up()) && asking.large_bytes == 0;
                 *message = frames
                     .next_message()
@@ -300,7 +301,7 @@ impl Calls {
         Ok(())
     }
 
-    /// A request is whole, or its call has ended.
+    /// Removes the upload state once the request is complete or its call has ended.
     pub(super) fn forget_upload(&mut self, stream: StreamId) {
         self.large.remove(&stream);
         self.uploads.remove(&stream);
@@ -310,7 +311,7 @@ impl Calls {
     /// Opens the windows of large requests, the oldest first, as the connection's share and the member's budget allow.
     pub(super) fn let_large_in(&mut self) {
         while let Some(stream) = self.reserving.as_ref().map(|(stream, _)| *stream).or(self.large.first().copied()) {
-            let Call { asking, waker, .. } = &mut **self.open.get_mut(&stream).expect("who waits is open");
+            let Call { asking, waker, .. } = &mut **self.open.get_mut(&stream).expect("a waiting call is open");
             let Body::Unary { frames, .. } = &asking.body else { unreachable!("only a unary call waits for a window") };
             let bytes = frames.buffered() + frames.missing();
             if self.reserving.is_none() && !self.in_flight.takes_large(bytes) {
@@ -339,7 +340,7 @@ struct Terms {
 }
 
 impl Terms {
-    /// A refusal has an HTTP status too.
+    /// Parses the headers. An error contains both an HTTP status and a gRPC status.
     fn of(headers: &Headers, now: Duration) -> Result<Terms, (&'static str, Status)> {
         let quoted =
             |value: &[u8]| format!("{:?}", String::from_utf8_lossy(&value[..value.len().min(QUOTED_BYTES_MAX)]));

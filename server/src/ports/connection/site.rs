@@ -1,4 +1,4 @@
-//! What a port serves, and by which rules: the same for all its connections.
+//! The configuration of a listener: the services and limits that all its connections share.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,58 +19,58 @@ use crate::ports::routes::ClientRoutes;
 use crate::service::call::Route;
 use crate::service::{Asker, Services};
 
-/// Streams of one client's connection, when no flag says less.
+/// The maximum number of concurrent streams on a client connection, unless `--max-concurrent-streams` sets one.
 const CLIENT_STREAMS_MAX: u32 = 1 << 21;
-/// Of any other connection.
+/// The maximum number of concurrent streams on any other connection.
 const STREAMS_MAX: u32 = 128;
 const HEADER_LIST_BYTES: u32 = 1 << 20;
-/// Busy connections that run, or are about to.
+/// The maximum number of busy connections that are running or scheduled to run.
 const FULL_TURNS_MAX: usize = 8;
 /// With more busy connections waiting for their turn, the member is overloaded.
 const QUEUED_MAX: usize = 32;
-/// What gRPC for Go does when nothing else was asked for.
+/// The keepalive defaults of grpc-go.
 const USUAL_PING_INTERVAL: Duration = Duration::from_secs(2 * 60 * 60);
 const USUAL_PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// And the most often that it pings.
+/// The minimum keepalive interval of grpc-go.
 const PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
-/// Finds who answers a gRPC call.
+/// Selects the handler of a gRPC call.
 pub trait Router: Send + Sync {
-    /// By its path and metadata.
+    /// Routes a call by its path and metadata.
     fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route;
 }
 
-/// Answers what is no gRPC call, in either version of HTTP.
+/// Handles requests that are not gRPC calls, over HTTP/1 or HTTP/2.
 pub trait Pages: Send + Sync {
-    /// The answer to one request.
+    /// Returns the response to a request.
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>>;
 }
 
-/// What a port serves.
+/// The services and limits of a listener.
 pub struct Site {
-    /// None where no gRPC is served.
+    /// The gRPC router, or `None` if the listener does not serve gRPC.
     pub router: Option<Box<dyn Router>>,
-    /// None where nothing else is.
+    /// The plain HTTP handler, or `None` if the listener does not serve plain HTTP.
     pub pages: Option<Arc<dyn Pages>>,
-    /// Of HTTP/2.
+    /// The HTTP/2 limits.
     pub limits: Limits,
-    /// Of one message, unpacked.
+    /// The maximum size of a request message after decompression.
     pub message_bytes_max: usize,
     pub(super) capacity: Capacity,
     /// The memory that its connections may hold.
     pub(in crate::ports) budget: Arc<Budget>,
     pub(super) clock: Arc<dyn Clock>,
-    /// Of the member whose clients come here.
+    /// The member's context, if this listener serves its clients.
     pub(super) context: Option<Arc<Context>>,
     pub(super) full_turns: Arc<Semaphore>,
-    /// How many connections wait for one of those.
+    /// The number of connections that wait for a permit from `full_turns`.
     pub(super) queued: AtomicUsize,
     /// The second in which the end of a connection was last logged.
     logged_at: AtomicU64,
 }
 
 impl Site {
-    /// Serves plain HTTP, if that.
+    /// Creates a configuration without gRPC, which serves plain HTTP if `pages` is given.
     pub fn new(clock: Arc<dyn Clock>, pages: Option<Arc<dyn Pages>>) -> Site {
         Site {
             router: None,
@@ -93,7 +93,7 @@ impl Site {
         }
     }
 
-    /// Serves the calls of clients, as the flags want it.
+    /// Creates the configuration for client gRPC calls, with the limits that the flags set.
     pub fn for_clients(services: Services) -> Site {
         let context = services.context().clone();
         Site {
@@ -110,7 +110,7 @@ impl Site {
         }
     }
 
-    /// The answer to what is no gRPC call.
+    /// Returns the response to a request that is not a gRPC call. `request` is `None` if it was malformed.
     pub fn page(&self, request: Option<Request<()>>) -> BoxFuture<'static, Response<String>> {
         let (status, why) = match (&self.pages, request) {
             (Some(pages), Some(request)) => return pages.page(request),
@@ -139,7 +139,7 @@ impl Site {
         self.full_turns.clone().acquire_many_owned(places).await.expect("it is never closed")
     }
 
-    /// Counts every connection that we end, and logs one a second.
+    /// Counts a connection that the server closed because of an error. Logs at most one per second.
     pub(super) fn tell_closed(&self, visitor: &Visitor, error: &Error) {
         if let Some(context) = &self.context {
             context.metrics.connections_closed.with_label_values(&[error.name()]).inc();
@@ -152,7 +152,8 @@ impl Site {
     }
 }
 
-/// Zero is what it is to etcd: any number of streams; and the usual pings, whichever of their two times it is.
+/// Zero has the same meaning as in etcd. A stream limit of zero means no practical limit. If either the keepalive
+/// interval or the keepalive timeout is zero, both take their defaults.
 fn client_limits(config: &Config) -> Limits {
     let (interval, timeout) = (config.grpc_keepalive_interval, config.grpc_keepalive_timeout);
     let usual = interval.is_zero() || timeout.is_zero();
@@ -167,11 +168,11 @@ fn client_limits(config: &Config) -> Limits {
     }
 }
 
-/// The other end of one connection.
+/// Information about the remote end of a connection.
 pub struct Visitor {
-    /// What the port has learnt of it.
+    /// What the listener has learned about the remote end, such as its address.
     pub known: Extensions,
-    /// As of its newest call.
+    /// The caller's metadata from the most recent call.
     pub asker: Asker,
 }
 
@@ -181,7 +182,8 @@ impl Visitor {
     }
 }
 
-/// A request as libraries want it; none when its method or path is malformed. Fields that they cannot hold are left out.
+/// Converts HTTP/2 headers to an `http::Request`, omitting fields that this type cannot represent. Returns `None` if
+/// the method or the path is missing or malformed.
 pub fn request_of(headers: &Headers, visitor: &Visitor) -> Option<Request<()>> {
     let mut request = Request::new(());
     *request.method_mut() = Method::from_bytes(headers.get(":method")?).ok()?;

@@ -17,10 +17,11 @@ use crate::error::RequestError;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream that moves fewer bytes between two reviews has stalled.
 const STREAM_PROGRESS_BYTES: usize = 16 << 10;
-/// The same for a connection. While that moves, streams that only wait for their turn have not stalled.
+/// The same threshold for a connection. While the connection makes progress, streams that only wait for their turn have
+/// not stalled.
 const CONNECTION_PROGRESS_BYTES: usize = 64 << 10;
 
-/// What the reviews know of one stream.
+/// The bytes that a stream had left when it last made progress, and the time of that review.
 #[derive(Default)]
 pub(super) struct Progress(Option<(usize, Duration)>);
 
@@ -32,7 +33,7 @@ impl Progress {
     }
 }
 
-/// What they know of the connection.
+/// The state of the connection's periodic review.
 #[derive(Default)]
 pub(super) struct Review {
     pub(super) due: Option<Duration>,
@@ -105,7 +106,7 @@ impl Calls {
         }
     }
 
-    /// After this code etcd's clients resume their watches.
+    /// Resets a stream that is not being read. etcd's clients resume their watches after `INTERNAL_ERROR`.
     pub(super) fn reset_unread(&mut self, stream: StreamId) {
         self.http2.reset(stream, ErrorCode::InternalError);
         self.in_flight.bytes_reached();

@@ -1,4 +1,4 @@
-//! Responses that their client has not taken yet, each with its size when it was queued and the memory reserved for it.
+//! Tracks responses that the client has not yet read, with their size when queued and their memory reservations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use evenkeel_http2::StreamId;
 use super::stalls::Progress;
 use crate::env::budget::Reservation;
 
-/// What a queued response takes beside its bytes: its stream, its queue and its trailers.
+/// The memory overhead of a queued response: its stream, its queue and its trailers.
 const ENTRY_BYTES: usize = 512;
 
 #[derive(Default)]
@@ -45,7 +45,7 @@ impl Unsent {
         }
     }
 
-    /// True when it was known.
+    /// Removes a stream's entry, and returns whether there was one.
     pub(super) fn remove(&mut self, stream: StreamId) -> bool {
         self.take(stream).is_some()
     }
@@ -62,7 +62,7 @@ impl Unsent {
         self.entries.len()
     }
 
-    /// Without the largest: one response may have any size, and is in nobody's way.
+    /// Returns the queued bytes, excluding the largest entry, so that one response of any size does not block others.
     pub(super) fn bytes(&self) -> usize {
         self.bytes - self.by_size.last().map_or(0, |(bytes, _)| *bytes)
     }
@@ -72,7 +72,7 @@ impl Unsent {
         self.unreserved_bytes
     }
 
-    /// The largest of those that count.
+    /// Returns the stream with the second-largest entry, which is the largest that `bytes` counts.
     pub(super) fn largest(&self) -> Option<StreamId> {
         self.by_size.iter().nth_back(1).map(|(_, stream)| *stream)
     }

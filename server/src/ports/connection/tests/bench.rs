@@ -1,4 +1,4 @@
-//! The member, its clock, and clients whose bytes are counted.
+//! The test fixture: a member, its clock, and clients that count the bytes they transfer.
 
 use std::collections::BTreeMap;
 use std::io;

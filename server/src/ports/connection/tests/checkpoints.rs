@@ -1,4 +1,4 @@
-//! When checkpoints come under a load.
+//! Tests of when checkpoints are written under load.
 
 use std::time::Duration;
 

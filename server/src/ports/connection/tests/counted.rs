@@ -1,8 +1,10 @@
-//! What an operation costs, counted and not timed: the same on a busy machine. Fails when a figure is a fifth above the one
-//! noted here, or a fifth below: then note the new one.
+//! Regression tests for the cost of operations. Costs are counted rather than timed, so a busy machine gives the same
+//! results. A test fails if a count is 20% above or below the value recorded here. After an improvement, record the new
+//! value.
 //!
-//! Counted are allocations of the runtime's thread and their bytes, which stand for what is copied inside the process; calls of
-//! the socket and of files, each a system call, and their bytes; and syncs. Requests come in batches, as under load.
+//! The tests count allocations on the runtime's thread and their bytes, as a proxy for copying within the process;
+//! socket and file operations (one system call each) and their bytes; and fsyncs. Requests arrive in batches, as they
+//! do under load.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Watch events, by the feed and by their streams.
+//! Tests of watch event delivery, through the fast path and through the streams.
 
 use evenkeel_http2::{ErrorCode, StreamId};
 use evenkeel_proto::etcdserverpb as pb;

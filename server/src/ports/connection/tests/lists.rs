@@ -1,4 +1,4 @@
-//! Large lists, which are made in turns or come in parts.
+//! Tests of large range responses, which are built one after another or sent in parts.
 
 use evenkeel_http2::StreamId;
 use evenkeel_mvcc::Response;

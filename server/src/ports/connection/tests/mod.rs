@@ -1,4 +1,4 @@
-//! Connections of a whole member, in one thread and with a clock that moves only when it is told to.
+//! Tests of connections to a complete member, on one thread and with a manually advanced clock.
 
 mod bench;
 mod checkpoints;
