@@ -1,7 +1,7 @@
-//! Rules that no lint can check, over every Rust file of the workspace.
+//! Checks every Rust file of the workspace against rules that no lint covers.
 //!
-//! A finding names the file, the line and what to do. The list of seams below is the list of places that may touch
-//! the real world; a file that does not need to be there should not be.
+//! Each finding gives the file, the line and the fix. `TOUCH_FILES` lists the code that may access the real file
+//! system, and should be kept as short as possible.
 #![cfg(not(madsim))]
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "reads the sources")]
 
@@ -9,11 +9,11 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
-/// A longer file holds more than one idea.
+/// The maximum length of a file. A longer file usually has more than one responsibility.
 const LINES_MAX: usize = 700;
 
-/// Files and folders that may name `std::fs`: the two ends of the disk seam, what runs before and around the server,
-/// the simulator's command line and what it plays with real servers, and what is run by cargo alone.
+/// The files and directories that may use `std::fs`: the implementation of the disk interface, the code that runs
+/// before and around the server, the simulator's command line and its runs with real servers, and build scripts.
 const TOUCH_FILES: &[&str] = &[
     "client/src/tls.rs",
     "proto/build.rs",
@@ -36,7 +36,7 @@ const TOUCH_FILES: &[&str] = &[
     "sim/src/triage/variants.rs",
 ];
 
-/// Unfinished work, by what it looks like. Spelt in halves, for this file is checked as well.
+/// Markers of unfinished work. Each is written in two halves, because this file is checked too.
 const LEFTOVERS: &[&str] =
     &[concat!("to", "do!("), concat!("unimple", "mented!("), concat!("db", "g!("), concat!("FIX", "ME")];
 
@@ -44,12 +44,12 @@ const LEFTOVERS: &[&str] =
 struct Source {
     path: String,
     text: String,
-    /// A test or an example: run by cargo alone, so it may do what it needs.
+    /// Whether this is a test, an example or a benchmark. Those are exempt from some rules.
     is_test: bool,
 }
 
 impl Source {
-    /// Where its modules are.
+    /// Returns the directory that contains this file's submodules.
     fn modules_folder(&self) -> String {
         let (folder, file) = self.path.rsplit_once('/').unwrap_or(("", &self.path));
         match file.strip_suffix(".rs").unwrap() {
@@ -59,14 +59,14 @@ impl Source {
         }
     }
 
-    /// Roots of crates.
+    /// Returns whether this file is a crate root.
     fn is_found_by_cargo(&self) -> bool {
         let (folder, file) = self.path.rsplit_once('/').unwrap_or(("", &self.path));
         let runs_alone = ["/tests", "/examples", "/benches"].iter().any(|end| folder.ends_with(end));
         runs_alone || matches!(file, "lib.rs" | "main.rs" | "build.rs")
     }
 
-    /// Its modules in files of their own: name, the path they were given if any, and whether only tests have them.
+    /// Returns the submodules that have their own files: the name, the `#[path]` if any, and whether it is test-only.
     fn modules(&self) -> Vec<(&str, Option<&str>, bool)> {
         let mut modules = Vec::new();
         let (mut only_tests, mut path) = (false, None);
@@ -85,7 +85,7 @@ impl Source {
         modules
     }
 
-    /// Where the file of one of its modules may be.
+    /// Returns the possible paths of a submodule's file.
     fn files_of(&self, name: &str, path: Option<&str>) -> [String; 2] {
         let folder = self.modules_folder();
         match path {
@@ -104,7 +104,7 @@ impl Source {
         lines.filter(|(_, line)| !line.trim_start().starts_with("//"))
     }
 
-    /// Those before the unit tests at the end of the file.
+    /// Returns the code lines before the unit tests at the end of the file.
     fn production(&self) -> impl Iterator<Item = (usize, &str)> {
         let tests = self.text.find("\nmod tests {").map_or(usize::MAX, |offset| self.line_of(offset));
         self.code().filter(move |(number, _)| *number < tests)
@@ -135,7 +135,7 @@ fn collect(root: &Path, folder: &Path, sources: &mut Vec<Source>) {
 fn sources() -> Vec<Source> {
     let (root, mut sources) = (root(), Vec::new());
     collect(&root, &root, &mut sources);
-    assert!(100 < sources.len(), "the sources are not where they were: {} found", sources.len());
+    assert!(100 < sources.len(), "found only {} Rust files; check the workspace root", sources.len());
     let only_tests: BTreeSet<String> = sources
         .iter()
         .flat_map(|source| source.modules().into_iter().map(move |module| (source, module)))
@@ -148,7 +148,7 @@ fn sources() -> Vec<Source> {
     sources
 }
 
-/// Runs `rule` over every source; it reports (line, what to do).
+/// Runs `rule` on every source file. The rule reports each finding as a line number and advice.
 fn check(rule: impl Fn(&Source, &mut dyn FnMut(usize, &str))) {
     let mut findings = String::new();
     for source in sources() {
@@ -167,7 +167,7 @@ fn every_select_is_biased() {
             let body = source.text[offset + select.len()..].trim_start();
             let body = body.strip_prefix(['{', '(']).map(str::trim_start);
             if is_code && body.is_some_and(|body| !body.starts_with("biased;")) {
-                report(line, "an unbiased choice cannot be replayed: begin with `biased;`");
+                report(line, "an unbiased select is not deterministic: start it with `biased;`");
             }
         }
     });
@@ -178,7 +178,7 @@ fn nothing_is_left_over() {
     check(|source, report| {
         for (number, line) in source.text.lines().enumerate() {
             if let Some(word) = LEFTOVERS.iter().find(|word| line.contains(**word)) {
-                report(number + 1, &format!("{word} is unfinished work"));
+                report(number + 1, &format!("{word} marks unfinished work: finish or remove it"));
             }
         }
     });
@@ -192,7 +192,7 @@ fn files_are_reached_through_the_seam() {
         // Unit tests at the end of a file may use real files.
         for (number, line) in source.production() {
             if !allowed && line.contains(banned) {
-                report(number, "reach files through the Disk seam (server/storage/src/disk.rs)");
+                report(number, "access files through the Disk trait (server/storage/src/disk.rs)");
             }
         }
     });
@@ -201,10 +201,10 @@ fn files_are_reached_through_the_seam() {
 #[test]
 fn every_module_opens_with_its_contract() {
     check(|source, report| {
-        // A module's unit tests have the module's contract.
+        // A file of unit tests needs no opening comment, because the tested module has one.
         let is_exempt = source.is_test && source.path.ends_with("tests.rs");
         if !is_exempt && !source.text.starts_with("//!") {
-            report(1, "begin with //! and what this module promises");
+            report(1, "start the file with a //! comment that says what the module does and guarantees");
         }
     });
 }
@@ -213,12 +213,15 @@ fn every_module_opens_with_its_contract() {
 fn a_comment_says_something() {
     check(|source, report| {
         for (offset, _) in source.text.match_indices(concat!("See the module", "'s text")) {
-            report(source.line_of(offset), "say in a sentence what this is");
+            report(
+                source.line_of(offset),
+                "describe this item in a sentence instead of referring to the module comment",
+            );
         }
     });
 }
 
-/// `scripts/check` builds in the simulator's flavour only those files of `sim/tests` that have this very line.
+/// With `cfg(madsim)`, `scripts/check` builds only the files of `sim/tests` that contain exactly the line `SIMULATED`.
 #[test]
 fn no_test_falls_between_the_flavours() {
     const SIMULATED: &str = "#![cfg(madsim)]";
@@ -240,7 +243,10 @@ fn no_test_falls_between_the_flavours() {
                 false => is_simulated && line.trim() == "#[test]" || needs_madsim && line.contains("all(test"),
             };
             if is_missed {
-                report(number, &format!("this would never run: put it into a file of sim/tests that says {SIMULATED}"));
+                report(
+                    number,
+                    &format!("this test would never run: move it to a file in sim/tests that has {SIMULATED}"),
+                );
             }
         }
     });
@@ -251,7 +257,7 @@ fn files_are_short() {
     check(|source, report| {
         let lines = source.text.lines().count();
         if LINES_MAX < lines {
-            report(lines, &format!("more than {LINES_MAX} lines: split it by idea"));
+            report(lines, &format!("more than {LINES_MAX} lines: split the file by responsibility"));
         }
     });
 }
@@ -270,7 +276,7 @@ fn every_file_belongs_to_a_crate() {
     }
     let orphans: Vec<&String> =
         sources.iter().map(|source| &source.path).filter(|path| !reached.contains(*path)).collect();
-    assert!(orphans.is_empty(), "in no module tree: {orphans:#?}");
+    assert!(orphans.is_empty(), "these files are not part of any crate: {orphans:#?}");
 }
 
 /// The layers of a crate, from the top. Each layer lists its top-level modules. A module may import from the layers
