@@ -77,7 +77,8 @@ impl Outlet {
         self.waiting.load(Relaxed)
     }
 
-    /// While the connection is full, further calls fail instead of waiting. That leaves room for calls that need not wait.
+    /// While the connection is full, further calls fail instead of waiting. That leaves room for calls that need not
+    /// wait.
     pub fn set_full(&self, is_full: bool) {
         self.is_full.store(is_full, Relaxed);
     }

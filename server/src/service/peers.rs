@@ -60,8 +60,8 @@ impl PeerService {
 
     /// The client for which `from` has forwarded a request.
     ///
-    /// An older build does not name the client, and has authorized it by its own users and roles. The leader accepts that only
-    /// from a member that has stored their latest change.
+    /// An older build does not name the client, and has authorized it by its own users and roles. The leader accepts
+    /// that only from a member that has stored their latest change.
     async fn caller(&self, from: NodeId, named: Option<RequestHeader>) -> Result<Caller, RequestError> {
         if let Some(header) = named {
             return Ok(auth::named_in(&header));

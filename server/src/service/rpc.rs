@@ -251,8 +251,8 @@ where
     Call::begin(gate, method, &asker).unary(gate, &asker, request.into_inner(), answer).await.map(Response::new)
 }
 
-/// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size` estimates its
-/// number of items and its encoded length.
+/// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size`
+/// estimates its number of items and its encoded length.
 pub(super) async fn unary_sized<Q: Needs, R, F>(
     gate: &Gate,
     method: Method,

@@ -54,8 +54,8 @@ struct Failures {
 }
 
 impl Failures {
-    /// While guesses are throttled, repeats are too. Otherwise the response would reveal, at any rate, whether a guess matches
-    /// another client's old or mistyped password.
+    /// While guesses are throttled, repeats are too. Otherwise the response would reveal, at any rate, whether a guess
+    /// matches another client's old or mistyped password.
     fn throttles(&self, password: PasswordTag, now: Duration) -> bool {
         let is_used_up = |until| now + FORGIVEN_EVERY * (FAILURES_FREE - 1) < until;
         is_used_up(self.guesses_until) || self.wrong.contains(&password) && is_used_up(self.repeats_until)

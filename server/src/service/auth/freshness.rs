@@ -1,15 +1,15 @@
 //! Whether this member's copy of the users and roles is recent enough to authorize requests.
 //!
-//! A member that cannot apply the log, because its disk is full or hangs, would never see `auth enable` or a revoked permission.
-//! It finds out in three ways that its copy is outdated:
+//! A member that cannot apply the log, because its disk is full or hangs, would never see `auth enable` or a revoked
+//! permission. It finds out in three ways that its copy is outdated:
 //!
 //! - While its log is full, it asks the leader before every call. Concurrent calls share one request.
 //! - In a cluster with users, it asks the leader once per election timeout. Without a leader, a member that has stopped
 //!   applying entries asks all other members.
 //! - At startup it looks for changes of users among the entries that it has stored but not applied.
 //!
-//! An outdated member fails closed until it has caught up: calls that need authorization fail with `Unavailable`, and open
-//! streams end. A member that is cut off cannot find out, and uses the copy that it has.
+//! An outdated member fails closed until it has caught up: calls that need authorization fail with `Unavailable`, and
+//! open streams end. A member that is cut off cannot find out, and uses the copy that it has.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
