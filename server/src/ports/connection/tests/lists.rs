@@ -1,4 +1,4 @@
-//! Tests of large range responses, which are built one after another or sent in parts.
+//! Tests of large range responses, which are built incrementally or sent in parts.
 
 use evenkeel_http2::StreamId;
 use evenkeel_mvcc::Response;
