@@ -263,6 +263,11 @@ impl Raft {
         self.hand_overs.persisted()
     }
 
+    /// Returns the last index that has been submitted in a write. It falls when the log is truncated.
+    pub fn submitted(&self) -> Index {
+        self.hand_overs.handed()
+    }
+
     /// Returns the last index that the state machine has applied.
     pub fn applied(&self) -> Index {
         self.applied

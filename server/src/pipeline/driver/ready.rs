@@ -49,6 +49,7 @@ impl Driver {
         reads.into_iter().for_each(|state| self.reads.resolve(state));
         snapshots_wanted.into_iter().for_each(|peer| self.send_snapshot(peer));
         // Do not publish a commit index beyond the entries that were passed to the WAL task.
+        self.handed = self.handed.min(self.raft.submitted());
         self.consensus.publish_progress(self.raft.committed().min(self.handed), self.raft.last_index());
         Ok(())
     }
