@@ -198,6 +198,10 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unuse
         stored.context.timer(ROOM_INTERVAL).await;
         (state, unused) = stored.shared.checkpoint_state();
         written = checkpoint::write(stored, &state).await;
+        // A migration has written this state meanwhile, so no release follows.
+        if matches!(written, Ok(None)) {
+            log.reclaim_room().await;
+        }
     }
     match written {
         Ok(None) => {}

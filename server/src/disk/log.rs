@@ -40,6 +40,8 @@ pub enum LogWork {
     /// A checkpoint does not fit on the disk. Give up some of the space reserved for future segments, because the
     /// checkpoint will free more than it takes.
     GiveRoom,
+    /// The checkpoint no longer needs that space. [`LogWork::Release`] implies this.
+    ReclaimRoom,
     /// The leader has revealed that entries are missing from the WAL. That must be remembered across a restart.
     NoteMissing(MissingEntries),
     /// Start a new segment. The reply is the last index before that segment, and is dropped if there is no space.
@@ -110,6 +112,11 @@ impl WeakLog {
     /// Requests disk space for a checkpoint. See [`LogWork::GiveRoom`].
     pub async fn give_room(&self) {
         self.send(LogWork::GiveRoom).await;
+    }
+
+    /// See [`LogWork::ReclaimRoom`].
+    pub async fn reclaim_room(&self) {
+        self.send(LogWork::ReclaimRoom).await;
     }
 
     async fn send(&self, work: LogWork) {

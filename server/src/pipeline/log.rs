@@ -174,6 +174,10 @@ impl LogTask {
                 self.wal.note_missing(missing);
                 Ok(self.wal.sync_end_file().await?)
             }
+            LogWork::ReclaimRoom => {
+                self.held.look_at(self.context.now());
+                Ok(())
+            }
             LogWork::GiveRoom => {
                 self.held.look_at(self.context.now() + room::GIVEN_FOR);
                 self.wal.give_room().await?;

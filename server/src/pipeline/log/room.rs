@@ -50,7 +50,11 @@ pub struct Held {
 impl Held {
     /// Whether `work` must wait behind the held work.
     pub(super) fn waits(&self, work: &LogWork) -> bool {
-        self.stuck && !matches!(work, LogWork::Release { .. } | LogWork::GiveRoom | LogWork::NoteMissing(_))
+        self.stuck
+            && !matches!(
+                work,
+                LogWork::Release { .. } | LogWork::GiveRoom | LogWork::ReclaimRoom | LogWork::NoteMissing(_)
+            )
     }
 
     /// Removes the next item, unless it does not fit on the disk.
