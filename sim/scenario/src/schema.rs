@@ -77,7 +77,7 @@ fn root() -> Value {
     let mut root = table(vec![
         ("scn", "The version of the scenario language.", json!({ "const": VERSION })),
         ("name", "The scenario's name: the file name without `.toml`.", name()),
-        ("about", "The property that the scenario tests, in one sentence.", json!({ "type": "string" })),
+        ("about", "What the scenario does and checks.", json!({ "type": "string" })),
         ("opt_out", "Default expectations to disable.", {
             let word = json!({ "enum": opt_outs().collect::<Vec<_>>() });
             json!({ "anyOf": [word, { "type": "array", "items": word }] })

@@ -144,7 +144,7 @@ const MEMBER: &[Flag] = &[
     flag("max-txn-ops", Uint, "128", Used, "Maximum number of operations in each list (compare, success, failure) of a transaction."),
     flag("max-request-bytes", Uint, "1572864", Used, "Maximum size of a client request, in bytes."),
     flag("max-concurrent-streams", Uint, "4294967295", Used, "Maximum number of concurrent HTTP/2 streams on one client connection."),
-    flag("grpc-keepalive-min-time", Duration, "5s", Idle("clients may ping at any rate"), "Minimum interval between keepalive pings from a client."),
+    flag("grpc-keepalive-min-time", Duration, "5s", Idle("there is no minimum interval; only ping floods are limited"), "Minimum interval between keepalive pings from a client."),
     flag("grpc-keepalive-interval", Duration, "2h", Used, "Interval at which the server pings idle client connections. 0 means 2h."),
     flag("grpc-keepalive-timeout", Duration, "20s", Used, "Time to wait for the response to a keepalive ping before closing the client connection."),
     flag("socket-reuse-port", Bool, "false", Used, "Set SO_REUSEPORT on listeners, so that other processes can bind to the same ports."),
