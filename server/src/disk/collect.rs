@@ -45,6 +45,9 @@ const BATCH_BYTES: usize = 1024 * 1024;
 const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 /// The approximate size of a value record, excluding the value.
 const CARRY_OVERHEAD: u64 = 16;
+/// The approximate size of a batch's header and padding. If this were ignored, small batches of small values would fill
+/// segments that look mostly dead again, and those values would be moved forever.
+const BATCH_OVERHEAD: usize = 512;
 /// On a full disk, collection may use the remaining WAL space divided by this number.
 const SHARE_WHEN_FULL: u64 = 4;
 /// The number of versions to visit before yielding to other tasks.
@@ -163,9 +166,11 @@ impl Round<'_> {
     /// segment as value records. `left` is the free space in the current segment.
     async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64) -> BTreeSet<u32> {
         let mut needs: BTreeMap<u32, u64> = candidates.keys().map(|segment| (*segment, 0)).collect();
+        let overhead =
+            CARRY_OVERHEAD + (BATCH_OVERHEAD / self.stored.context.config.limits.collect_values.max(1)) as u64;
         for (count, (_, at)) in values_of(store).enumerate() {
             if let Some(needs) = needs.get_mut(&at.segment) {
-                *needs += u64::from(at.len) + CARRY_OVERHEAD;
+                *needs += u64::from(at.len) + overhead;
             }
             turn(count).await;
         }
