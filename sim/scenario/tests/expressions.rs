@@ -197,7 +197,7 @@ fn a_probe_of_the_wrong_kind_is_a_fault_of_the_testbed() {
     let mut run = run();
     run.answer("term(n1)", Value::List(vec![]));
     let error = condition(&parse("term(n1) > 1"), &run, &mut Memory::default(), None).unwrap_err();
-    expect!["term(n1) gave a value of an unexpected kind"].assert_eq(&error.to_string());
+    expect!["term(n1) returned a value of an unexpected type"].assert_eq(&error.to_string());
     let error = condition(&parse("ledger"), &run, &mut Memory::default(), None).unwrap_err();
     expect!["the simulator has no probe ledger"].assert_eq(&error.to_string());
 }

@@ -215,10 +215,10 @@ fn steps_after_the_calm_has_begun_are_told() {
     let text = "scn = 1\nname = \"x\"\n[[step]]\nat = \"5s..9s\"\ndo = \"quiesce\"\n[[step]]\nat = \"8s..12s\"\ndo = \"compact\"\n[[step]]\nat = \"9100ms\"\ndo = \"disarm\"\n[[step]]\nafter = \"quiesce\"\ndo = \"defrag\"\n";
     let problems = load(text, "x.toml").check_moments();
     expect![[r#"
-        x.toml:11:6: this never fires: `quiesce` ends the script
+        x.toml:11:6: this step never fires: no step starts after `quiesce`
          11 | do = "disarm"
             |      ^^^^^^^^
-        x.toml:14:6: this never fires: `quiesce` ends the script
+        x.toml:14:6: this step never fires: no step starts after `quiesce`
          14 | do = "defrag"
             |      ^^^^^^^^"#]]
     .assert_eq(&problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"));

@@ -41,19 +41,19 @@ fn headers_that_are_incomplete_or_unknown() {
     check(
         "",
         expect![[r#"
-        x.toml:1:1: a scenario begins with `scn = 1`, the version of the language
-         1 | 
-           | ^
-        x.toml:1:1: the file needs the key `name`
-         1 | 
-           | ^"#]],
+            x.toml:1:1: a scenario must begin with `scn = 1`, the version of the language
+             1 | 
+               | ^
+            x.toml:1:1: the file needs the key `name`
+             1 | 
+               | ^"#]],
     );
     check(
         "scn = 2\nname = \"x\"",
         expect![[r#"
-        x.toml:1:7: this version of the language is unknown; write `scn = 1`
-         1 | scn = 2
-           |       ^"#]],
+            x.toml:1:7: unsupported version of the language: write `scn = 1`
+             1 | scn = 2
+               |       ^"#]],
     );
     check(
         "scn = 1\nname = 5\nabuot = \"y\"",
@@ -100,26 +100,26 @@ fn clusters_with_wrong_keys_types_and_sizes() {
     check_in(
         "[cluster]\nnodes = \"3\"\npre_vote = 1",
         expect![[r#"
-        x.toml:4:9: expected a whole number, found text
-         4 | nodes = "3"
-           |         ^^^
-        x.toml:5:12: expected true or false, found an integer
-         5 | pre_vote = 1
-           |            ^"#]],
+            x.toml:4:9: expected a whole number, found a string
+             4 | nodes = "3"
+               |         ^^^
+            x.toml:5:12: expected true or false, found an integer
+             5 | pre_vote = 1
+               |            ^"#]],
     );
     check_in(
         "[cluster]\nnodes = 11",
         expect![[r#"
-        x.toml:4:9: nodes = 11 is out of bounds: 1 to 9
-         4 | nodes = 11
-           |         ^^"#]],
+            x.toml:4:9: nodes = 11 is out of range: it must be between 1 and 9
+             4 | nodes = 11
+               |         ^^"#]],
     );
     check_in(
         "[cluster]\nnodes = -1",
         expect![[r#"
-        x.toml:4:9: -1 is below 0
-         4 | nodes = -1
-           |         ^^"#]],
+            x.toml:4:9: -1 must not be negative
+             4 | nodes = -1
+               |         ^^"#]],
     );
     check_in(
         "[cluster]\ntick = \"100\"",
@@ -131,16 +131,16 @@ fn clusters_with_wrong_keys_types_and_sizes() {
     check_in(
         "[cluster]\ntick = \"10ms..5ms\"",
         expect![[r#"
-        x.toml:4:8: empty range "10ms..5ms": its low end is above its high end
-         4 | tick = "10ms..5ms"
-           |        ^^^^^^^^^^^"#]],
+            x.toml:4:8: empty range "10ms..5ms": the lower bound is greater than the upper bound
+             4 | tick = "10ms..5ms"
+               |        ^^^^^^^^^^^"#]],
     );
     check_in(
         "[cluster]\ntick = []",
         expect![[r#"
-        x.toml:4:8: an empty choice: give at least one value
-         4 | tick = []
-           |        ^^"#]],
+            x.toml:4:8: this choice is empty: list at least one value
+             4 | tick = []
+               |        ^^"#]],
     );
     check_in(
         "[cluster]\nnet = { latency = \"1ms..\", lost = 0.1 }",
@@ -155,19 +155,19 @@ fn clusters_with_wrong_keys_types_and_sizes() {
     check_in(
         "[cluster]\nnet = { loss = 1.5 }\ndisk = \"slow\"",
         expect![[r#"
-        x.toml:4:16: 1.5 is not a share between 0 and 1
-         4 | net = { loss = 1.5 }
-           |                ^^^
-        x.toml:5:8: expected a table (disk), found text
-         5 | disk = "slow"
-           |        ^^^^^^"#]],
+            x.toml:4:16: 1.5 is not a fraction between 0 and 1
+             4 | net = { loss = 1.5 }
+               |                ^^^
+            x.toml:5:8: expected a table (disk), found a string
+             5 | disk = "slow"
+               |        ^^^^^^"#]],
     );
     check_in(
         "[cluster]\nelection_ticks = \"5..20\"\nheartbeat_ticks = 5",
         expect![[r#"
-        x.toml:5:19: heartbeat_ticks must stay below election_ticks, whatever is drawn
-         5 | heartbeat_ticks = 5
-           |                   ^"#]],
+            x.toml:5:19: heartbeat_ticks must be less than election_ticks for every possible value of both
+             5 | heartbeat_ticks = 5
+               |                   ^"#]],
     );
     check_in(
         "[cluster]\nrelease = \"3.8\"",
@@ -179,9 +179,9 @@ fn clusters_with_wrong_keys_types_and_sizes() {
     check_in(
         "[cluster]\nsegment_bytes = \"1GB\"",
         expect![[r#"
-        x.toml:4:17: bad size "1GB": write a number of bytes, or such as "64KiB" or "1MiB"
-         4 | segment_bytes = "1GB"
-           |                 ^^^^^"#]],
+            x.toml:4:17: bad size "1GB": write a number of bytes, or a size such as "64KiB" or "1MiB"
+             4 | segment_bytes = "1GB"
+               |                 ^^^^^"#]],
     );
     check_in(
         "[cluster]\nnodes = 3\nmutants = [{ name = \"a\", on = \"n4\" }, { nam = \"b\" }]",
@@ -210,43 +210,43 @@ fn matrices_that_cannot_be() {
     check_in(
         "[matrix]\ndir = \"a\"",
         expect![[r#"
-        x.toml:4:7: expected a list of values, found text
-         4 | dir = "a"
-           |       ^^^"#]],
+            x.toml:4:7: expected a list of values, found a string
+             4 | dir = "a"
+               |       ^^^"#]],
     );
     check_in(
         "[matrix]\ndir = [\"a\", \"a\", 1]",
         expect![[r#"
-        x.toml:4:13: the value a is given twice
-         4 | dir = ["a", "a", 1]
-           |             ^^^
-        x.toml:4:18: the values of a matrix parameter are of one kind
-         4 | dir = ["a", "a", 1]
-           |                  ^"#]],
+            x.toml:4:13: the value a is given twice
+             4 | dir = ["a", "a", 1]
+               |             ^^^
+            x.toml:4:18: all values of a matrix parameter must have the same type
+             4 | dir = ["a", "a", 1]
+               |                  ^"#]],
     );
     check_in(
         "[matrix]\nleader = [true, false]",
         expect![[r#"
-        x.toml:4:1: "leader" cannot be a matrix parameter: use a name that expressions do not use already
-         4 | leader = [true, false]
-           | ^^^^^^"#]],
+            x.toml:4:1: "leader" cannot be a matrix parameter: use a name that expressions do not already use
+             4 | leader = [true, false]
+               | ^^^^^^"#]],
     );
     check_in(
         "[cluster]\npre_vote = true\n[matrix]\npre_vote = [true, \"no\"]",
         expect![[r#"
-        x.toml:6:1: pre_vote is set in [cluster] too: one of both must go
-         6 | pre_vote = [true, "no"]
-           | ^^^^^^^^
-        x.toml:6:19: expected true or false, found text
-         6 | pre_vote = [true, "no"]
-           |                   ^^^^"#]],
+            x.toml:6:1: pre_vote is also set in [cluster]: remove one of the two
+             6 | pre_vote = [true, "no"]
+               | ^^^^^^^^
+            x.toml:6:19: expected true or false, found a string
+             6 | pre_vote = [true, "no"]
+               |                   ^^^^"#]],
     );
     check_in(
         "[matrix]\ntick = [\"10ms..20ms\"]",
         expect![[r#"
-        x.toml:4:9: a value of the matrix is fixed, not a range
-         4 | tick = ["10ms..20ms"]
-           |         ^^^^^^^^^^^^"#]],
+            x.toml:4:9: a matrix value must be fixed, not a range
+             4 | tick = ["10ms..20ms"]
+               |         ^^^^^^^^^^^^"#]],
     );
 }
 
@@ -262,22 +262,22 @@ fn clients_that_do_nothing_or_the_unknown() {
     check_in(
         "[[client]]\nid = \"w\"\nrate = 0",
         expect![[r#"
-        x.toml:5:8: rate must be above 0
-         5 | rate = 0
-           |        ^
-        x.toml:7:6: the client id "w" is used twice
-         7 | id = "w"
-           |      ^^^"#]],
+            x.toml:5:8: rate must be greater than 0
+             5 | rate = 0
+               |        ^
+            x.toml:7:6: the client id "w" is used twice
+             7 | id = "w"
+               |      ^^^"#]],
     );
     check_in(
         "[[client]]\nid = \"leader\"\nmix = { put = 0, get = 0.0 }",
         expect![[r#"
-        x.toml:4:6: "leader" is a selector already: choose another id
-         4 | id = "leader"
-           |      ^^^^^^^^
-        x.toml:5:7: all weights are zero: nothing would ever be done
-         5 | mix = { put = 0, get = 0.0 }
-           |       ^^^^^^^^^^^^^^^^^^^^^^"#]],
+            x.toml:4:6: "leader" is already a selector: choose another id
+             4 | id = "leader"
+               |      ^^^^^^^^
+            x.toml:5:7: all weights are zero: give at least one operation a positive weight
+             5 | mix = { put = 0, get = 0.0 }
+               |       ^^^^^^^^^^^^^^^^^^^^^^"#]],
     );
     check_in(
         "[[client]]\nid = \"a\"\nmix = { putt = 1, get = 1 }\nkey_shape = \"zipf\"",
@@ -313,9 +313,9 @@ fn verbs_and_their_arguments() {
     check_step(
         "at = \"1s\"\ndo = \"restrat\"\nnode = \"n1\"",
         expect![[r#"
-        x.toml:5:6: unknown verb "restrat", did you mean "restart"?
-         5 | do = "restrat"
-           |      ^^^^^^^^^"#]],
+            x.toml:5:6: unknown action "restrat", did you mean "restart"?
+             5 | do = "restrat"
+               |      ^^^^^^^^^"#]],
     );
     check_step(
         "at = \"1s\"",
@@ -337,7 +337,7 @@ fn verbs_and_their_arguments() {
             x.toml:7:1: unknown key in the step `restart` "for", expected one of: id, only, at, after, when, delay, nth, repeat, do, node, kind, down, stagger, boot
              7 | for = "5s"
                | ^^^
-            x.toml:8:8: unknown kind of restart "powerloss", did you mean "power_loss"?
+            x.toml:8:8: unknown restart kind "powerloss", did you mean "power_loss"?
              8 | kind = "powerloss"
                |        ^^^^^^^^^^^"#]],
     );
@@ -358,7 +358,7 @@ fn verbs_and_their_arguments() {
     check_step(
         "at = \"1s\"\ndo = \"disk\"\nnode = \"n1\"",
         expect![[r#"
-            x.toml:5:6: this step changes nothing: give at least one of fsync, read, names, error, torn, lose_unsynced, wiped, rot, damaged, copied, put_back, corrupt_tail
+            x.toml:5:6: this step has no effect: set at least one of fsync, read, names, error, torn, lose_unsynced, wiped, rot, damaged, copied, put_back, corrupt_tail
              5 | do = "disk"
                |      ^^^^^^"#]],
     );
@@ -379,16 +379,16 @@ fn verbs_and_their_arguments() {
     check_step(
         "at = \"1s\"\ndo = \"downgrade\"",
         expect![[r#"
-        x.toml:5:6: the step `downgrade` needs the key `to`, a release
-         5 | do = "downgrade"
-           |      ^^^^^^^^^^^"#]],
+            x.toml:5:6: the step `downgrade` needs the key `to`, the target release
+             5 | do = "downgrade"
+               |      ^^^^^^^^^^^"#]],
     );
     check_step(
         "at = \"1s\"\ndo = \"member\"\nchange = \"remove\"",
         expect![[r#"
-        x.toml:5:6: this change needs the key `node`, the member it is about
-         5 | do = "member"
-           |      ^^^^^^^^"#]],
+            x.toml:5:6: this change needs the key `node`, the member to change
+             5 | do = "member"
+               |      ^^^^^^^^"#]],
     );
     check_step(
         "at = \"1s\"\ndo = \"bind\"",
@@ -403,7 +403,7 @@ fn verbs_and_their_arguments() {
             x.toml:6:8: there is no member n9: the cluster may have only 3 members
              6 | east = "n1, n9"
                |        ^^^^^^^^
-            x.toml:7:1: "n1" cannot be bound: use a name such as L that is not a selector already
+            x.toml:7:1: "n1" cannot be bound: use a name, such as L, that is not already a selector
              7 | n1 = "leader"
                | ^^"#]],
     );
@@ -506,26 +506,26 @@ fn triggers_that_are_missing_double_or_impossible() {
     check_step(
         "at = \"1s\"\nafter = \"cut\"\ndo = \"quiesce\"",
         expect![[r#"
-        x.toml:5:1: a step has only one of the keys `at`, `after`, `when`
-         5 | after = "cut"
-           | ^^^^^"#]],
+            x.toml:5:1: a step can have only one of the keys `at`, `after`, `when`
+             5 | after = "cut"
+               | ^^^^^"#]],
     );
     check_step(
         "at = \"1s\"\ndelay = \"1s\"\nnth = 2\ndo = \"quiesce\"",
         expect![[r#"
-        x.toml:5:1: `delay` goes with `after` or `when`
-         5 | delay = "1s"
-           | ^^^^^
-        x.toml:6:1: `nth` goes with `when`
-         6 | nth = 2
-           | ^^^"#]],
+            x.toml:5:1: `delay` requires `after` or `when`
+             5 | delay = "1s"
+               | ^^^^^
+            x.toml:6:1: `nth` requires `when`
+             6 | nth = 2
+               | ^^^"#]],
     );
     check_step(
         "after = \"cut\"\ndo = \"quiesce\"",
         expect![[r#"
-        x.toml:4:10: no step does "cut", so this would never happen
-         4 | after = "cut"
-           |          ^^^"#]],
+            x.toml:4:10: no step has the action "cut", so this event can never occur
+             4 | after = "cut"
+               |          ^^^"#]],
     );
     check_step(
         "after = \"elcted\"\ndo = \"quiesce\"",
@@ -551,15 +551,15 @@ fn triggers_that_are_missing_double_or_impossible() {
     check_step(
         "at = \"-1s\"\ndo = \"compact\"\nrepeat = { every = \"0s\", times = 0 }",
         expect![[r#"
-        x.toml:4:6: a step cannot fire before its trigger
-         4 | at = "-1s"
-           |      ^^^^^
-        x.toml:6:10: `every` must be longer than 0s
-         6 | repeat = { every = "0s", times = 0 }
-           |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^
-        x.toml:6:10: `times` must be between 1 and 10000
-         6 | repeat = { every = "0s", times = 0 }
-           |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^"#]],
+            x.toml:4:6: this time must not be negative: a step cannot fire before its trigger
+             4 | at = "-1s"
+               |      ^^^^^
+            x.toml:6:10: `every` must be longer than 0s
+             6 | repeat = { every = "0s", times = 0 }
+               |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^
+            x.toml:6:10: `times` must be between 1 and 10000
+             6 | repeat = { every = "0s", times = 0 }
+               |          ^^^^^^^^^^^^^^^^^^^^^^^^^^^"#]],
     );
     check_step(
         "at = \"1s\"\ndo = \"quiesce\"\nrepeat = { every = \"1s\", times = 2 }",
@@ -582,23 +582,23 @@ fn expects_need_exactly_one_known_kind() {
     check_in(
         "[[expect]]\nid = \"e\"",
         expect![[r#"
-        x.toml:3:1: an expect needs exactly one kind: always, never, within, at_end, sometimes, ratio, across
-         3 | [[expect]]
-           | ^^^^^^^^^^"#]],
+            x.toml:3:1: an expectation needs exactly one kind: always, never, within, at_end, sometimes, ratio, across
+             3 | [[expect]]
+               | ^^^^^^^^^^"#]],
     );
     check_in(
         "[[expect]]\nid = \"e\"\nalways = \"log_match\"\nnever = \"panic\"",
         expect![[r#"
-        x.toml:6:1: an expect has exactly one kind: this one has `always` and `never`
-         6 | never = "panic"
-           | ^^^^^"#]],
+            x.toml:6:1: an expectation can have only one kind, but this one has `always` and `never`
+             6 | never = "panic"
+               | ^^^^^"#]],
     );
     check_in(
         "[[expect]]\nid = \"e\"\nalwyas = \"log_match\"",
         expect![[r#"
-        x.toml:5:1: unknown kind of expect "alwyas", did you mean "always"?
-         5 | alwyas = "log_match"
-           | ^^^^^^"#]],
+            x.toml:5:1: unknown kind of expectation "alwyas", did you mean "always"?
+             5 | alwyas = "log_match"
+               | ^^^^^^"#]],
     );
     check_in(
         "[[expect]]\nalways = \"log_match\"",
@@ -624,16 +624,16 @@ fn expects_need_exactly_one_known_kind() {
     check_in(
         "[[expect]]\nid = \"e\"\nratio = \"panic\"\nbetween = [0.5, 0.2]",
         expect![[r#"
-        x.toml:6:11: empty range: its low end is above its high end
-         6 | between = [0.5, 0.2]
-           |           ^^^^^^^^^^"#]],
+            x.toml:6:11: empty range: the lower bound is greater than the upper bound
+             6 | between = [0.5, 0.2]
+               |           ^^^^^^^^^^"#]],
     );
     check_in(
         "[[expect]]\nid = \"e\"\nratio = \"panic\"\nat_least = 95",
         expect![[r#"
-        x.toml:6:12: 95 is not a share between 0 and 1
-         6 | at_least = 95
-           |            ^^"#]],
+            x.toml:6:12: 95 is not a fraction between 0 and 1
+             6 | at_least = 95
+               |            ^^"#]],
     );
     check_in(
         "[[expect]]\nid = \"e\"\nalways = \"log_match\"\nat_least = 0.5",
@@ -645,8 +645,8 @@ fn expects_need_exactly_one_known_kind() {
     check_in(
         "[[expect]]\nid = \"e\"\nsometimes = \"elected\"\nsometimes_too = \"panic\"",
         expect![[r#"
-        x.toml:6:17: expected a list of expressions, found text
-         6 | sometimes_too = "panic"
-           |                 ^^^^^^^"#]],
+            x.toml:6:17: expected a list of expressions, found a string
+             6 | sometimes_too = "panic"
+               |                 ^^^^^^^"#]],
     );
 }

@@ -92,9 +92,9 @@ fn expressions_with_unknown_names() {
     check_expr(
         "count(refused) == 1",
         expect![[r#"
-        x.toml:5:17: "refused" happens to a step: write STEP.refused with the step's id
-         5 | always = "count(refused) == 1"
-           |                 ^^^^^^^"#]],
+            x.toml:5:17: "refused" is an event of a step: write STEP.refused with the step's id
+             5 | always = "count(refused) == 1"
+               |                 ^^^^^^^"#]],
     );
     check_expr(
         "latency(w) < 1s",
@@ -113,9 +113,9 @@ fn expressions_with_unknown_names() {
     check_expr(
         "roll in 1s..2s",
         expect![[r#"
-        x.toml:5:11: no step does "roll", so this would never happen
-         5 | always = "roll in 1s..2s"
-           |           ^^^^"#]],
+            x.toml:5:11: no step has the action "roll", so this event can never occur
+             5 | always = "roll in 1s..2s"
+               |           ^^^^"#]],
     );
 }
 
@@ -131,23 +131,23 @@ fn expressions_whose_kinds_do_not_meet() {
     check_expr(
         "stall(w) > 5",
         expect![[r#"
-        x.toml:5:20: ">" cannot go between a duration and a number
-         5 | always = "stall(w) > 5"
-           |                    ^"#]],
+            x.toml:5:20: ">" cannot be applied to a duration and a number
+             5 | always = "stall(w) > 5"
+               |                    ^"#]],
     );
     check_expr(
         "stall(w) * stall(w) > 5s",
         expect![[r#"
-        x.toml:5:20: "*" cannot go between a duration and a duration
-         5 | always = "stall(w) * stall(w) > 5s"
-           |                    ^"#]],
+            x.toml:5:20: "*" cannot be applied to a duration and a duration
+             5 | always = "stall(w) * stall(w) > 5s"
+               |                    ^"#]],
     );
     check_expr(
         "release == '3.6'",
         expect![[r#"
-        x.toml:5:11: this is a list: gather it with all(…), any(…) or count(…)
-         5 | always = "release == '3.6'"
-           |           ^^^^^^^^^^^^^^^^"#]],
+            x.toml:5:11: this is a list: aggregate it with all(…), any(…) or count(…)
+             5 | always = "release == '3.6'"
+               |           ^^^^^^^^^^^^^^^^"#]],
     );
     check_expr(
         "all(leaders_per_term <= 1)",
@@ -159,23 +159,23 @@ fn expressions_whose_kinds_do_not_meet() {
     check_expr(
         "elected > 3",
         expect![[r#"
-        x.toml:5:11: elected is an event, not a value; count(…) says how often it happened
-         5 | always = "elected > 3"
-           |           ^^^^^^^"#]],
+            x.toml:5:11: elected is an event, not a value; use count(…) for the number of occurrences
+             5 | always = "elected > 3"
+               |           ^^^^^^^"#]],
     );
     check_expr(
         "log_match while elected",
         expect![[r#"
-            x.toml:5:27: elected is over at once, so nothing happens meanwhile: name a state, a step or a verb
+            x.toml:5:27: elected has no duration: `while` and `during` need a state, a step or an action
              5 | always = "log_match while elected"
                |                           ^^^^^^^"#]],
     );
     check_expr(
         "log_match < true",
         expect![[r#"
-        x.toml:5:21: "<" cannot go between true or false and true or false
-         5 | always = "log_match < true"
-           |                     ^"#]],
+            x.toml:5:21: "<" cannot be applied to true or false and true or false
+             5 | always = "log_match < true"
+               |                     ^"#]],
     );
     check_expr(
         "errors(w) subset 'timeout'",
@@ -194,16 +194,16 @@ fn expressions_whose_kinds_do_not_meet() {
     check_expr(
         "leaders_per_term in 1s..2s < 2",
         expect![[r#"
-        x.toml:5:11: leaders_per_term is a value at a moment: put the window behind a condition in parentheses
-         5 | always = "leaders_per_term in 1s..2s < 2"
-           |           ^^^^^^^^^^^^^^^^"#]],
+            x.toml:5:11: leaders_per_term is an instantaneous value: put the window after a condition in parentheses
+             5 | always = "leaders_per_term in 1s..2s < 2"
+               |           ^^^^^^^^^^^^^^^^"#]],
     );
     check_expr(
         "monotone(log_match)",
         expect![[r#"
-        x.toml:5:20: monotone(…) needs a value that has an order
-         5 | always = "monotone(log_match)"
-           |                    ^^^^^^^^^"#]],
+            x.toml:5:20: monotone(…) needs a value that can be ordered
+             5 | always = "monotone(log_match)"
+               |                    ^^^^^^^^^"#]],
     );
 }
 
@@ -212,30 +212,30 @@ fn expressions_with_broken_grammar() {
     check_expr(
         "",
         expect![[r#"
-        x.toml:5:10: the expression ends too early
-         5 | always = ""
-           |          ^"#]],
+            x.toml:5:10: unexpected end of the expression
+             5 | always = ""
+               |          ^"#]],
     );
     check_expr(
         "log_match &&",
         expect![[r#"
-        x.toml:5:23: the expression ends too early
-         5 | always = "log_match &&"
-           |                       ^"#]],
+            x.toml:5:23: unexpected end of the expression
+             5 | always = "log_match &&"
+               |                       ^"#]],
     );
     check_expr(
         "log_match & converged",
         expect![[r#"
-        x.toml:5:21: "&" means nothing here, did you mean "&&"?
-         5 | always = "log_match & converged"
-           |                     ^"#]],
+            x.toml:5:21: unexpected character "&", did you mean "&&"?
+             5 | always = "log_match & converged"
+               |                     ^"#]],
     );
     check_expr(
         "leaders_per_term = 1",
         expect![[r#"
-        x.toml:5:28: "=" means nothing here, did you mean "=="?
-         5 | always = "leaders_per_term = 1"
-           |                            ^"#]],
+            x.toml:5:28: unexpected character "=", did you mean "=="?
+             5 | always = "leaders_per_term = 1"
+               |                            ^"#]],
     );
     check_expr(
         "(log_match",
@@ -247,9 +247,9 @@ fn expressions_with_broken_grammar() {
     check_expr(
         "1 < leaders_per_term < 3",
         expect![[r#"
-        x.toml:5:32: comparisons do not chain: join two of them with &&
-         5 | always = "1 < leaders_per_term < 3"
-           |                                ^"#]],
+            x.toml:5:32: comparisons cannot be chained: join them with &&
+             5 | always = "1 < leaders_per_term < 3"
+               |                                ^"#]],
     );
     check_expr(
         "count(elected) in 60s..10s > 1",
@@ -268,30 +268,30 @@ fn expressions_with_broken_grammar() {
     check_expr(
         "cluster_version == '3.5",
         expect![[r#"
-        x.toml:5:30: the text has no closing quote
-         5 | always = "cluster_version == '3.5"
-           |                              ^^^^"#]],
+            x.toml:5:30: the string has no closing quote
+             5 | always = "cluster_version == '3.5"
+               |                              ^^^^"#]],
     );
     check_expr(
         "stall(w) from elected < 5s",
         expect![[r#"
-        x.toml:5:20: `from` only follows time_to(…)
-         5 | always = "stall(w) from elected < 5s"
-           |                    ^^^^"#]],
+            x.toml:5:20: `from` can only follow time_to(…)
+             5 | always = "stall(w) from elected < 5s"
+               |                    ^^^^"#]],
     );
     check_expr(
         "all(term on n1 > 2)",
         expect![[r#"
-        x.toml:5:20: `on` only follows an event
-         5 | always = "all(term on n1 > 2)"
-           |                    ^^"#]],
+            x.toml:5:20: `on` can only follow an event
+             5 | always = "all(term on n1 > 2)"
+               |                    ^^"#]],
     );
     check_expr(
         "cluster_version in []",
         expect![[r#"
-        x.toml:5:30: an empty list
-         5 | always = "cluster_version in []"
-           |                              ^^"#]],
+            x.toml:5:30: a list must not be empty
+             5 | always = "cluster_version in []"
+               |                              ^^"#]],
     );
     check_expr(
         "-log_match",
@@ -368,9 +368,9 @@ fn only_and_where_know_parameters_and_values() {
     check_in(
         &format!("{matrix}only = \"dir\"\nnever = \"panic\""),
         expect![[r#"
-        x.toml:8:9: expected a condition, found a text
-         8 | only = "dir"
-           |         ^^^"#]],
+            x.toml:8:9: expected a condition, found a string
+             8 | only = "dir"
+               |         ^^^"#]],
     );
     check_in(
         &format!("{matrix}only = \"log_match\"\nnever = \"panic\""),
@@ -396,23 +396,23 @@ fn only_and_where_know_parameters_and_values() {
     check_in(
         &format!("{matrix}across = \"dir\"\ncompare = \"mean(stall(w)) < 1s\""),
         expect![[r#"
-        x.toml:9:17: in a comparison say which cells are meant: mean(VALUE: …), a value of dir
-         9 | compare = "mean(stall(w)) < 1s"
-           |                 ^^^^^"#]],
+            x.toml:9:17: a comparison needs a label to select cells: write mean(VALUE: …) with a value of dir
+             9 | compare = "mean(stall(w)) < 1s"
+               |                 ^^^^^"#]],
     );
     check_in(
         &format!("{matrix}across = \"dir\"\ncompare = \"stall(w) < 1s\""),
         expect![[r#"
-        x.toml:9:12: stall is about one run: gather it with a label, such as mean(VALUE: stall …)
-         9 | compare = "stall(w) < 1s"
-           |            ^^^^^"#]],
+            x.toml:9:12: stall describes a single run: aggregate it with a labelled function, such as mean(VALUE: stall …)
+             9 | compare = "stall(w) < 1s"
+               |            ^^^^^"#]],
     );
     check_in(
         &format!(
             "[cluster]\ntick = \"10ms..20ms\"\n{matrix}across = \"dir\"\ncompare = \"mean('in': stall(w)) < 5*tick\""
         ),
         expect![[r#"
-            x.toml:11:37: tick is drawn for each seed: a comparison between cells needs a fixed value
+            x.toml:11:37: tick is chosen at random for each seed, but a comparison between cells needs a fixed value
              11 | compare = "mean('in': stall(w)) < 5*tick"
                 |                                     ^^^^"#]],
     );

@@ -61,7 +61,7 @@ fn always_finds_the_first_moment_that_is_not_so() {
     check(
         "always = \"(log_match) in 5s..6s\"",
         &["1s log_match=false", "7s"],
-        expect![[r#"Untested("`log_match in 5s..6s`: its moment never came")"#]],
+        expect![[r#"Untested("`log_match in 5s..6s`: the condition never applied")"#]],
     );
     check(
         "always = \"(log_match) in 5s..6s\"",
@@ -169,7 +169,7 @@ fn a_claim_about_a_step_says_nothing_of_other_times() {
             r#"Violated(Violation { expect: "e", at: Nanos(5000000000), message: "`converged while restart` is false" })"#
         ]],
     );
-    cut(always, "4s", false, expect![[r#"Untested("`converged while restart`: its moment never came")"#]]);
+    cut(always, "4s", false, expect![[r#"Untested("`converged while restart`: the condition never applied")"#]]);
 }
 
 #[test]
@@ -197,23 +197,25 @@ fn a_claim_that_was_never_put_to_the_test_is_told() {
     check(
         "always = \"(log_match) in 5s..6s\"",
         &["1s", "7s"],
-        expect![[r#"Untested("`log_match in 5s..6s`: its moment never came")"#]],
+        expect![[r#"Untested("`log_match in 5s..6s`: the condition never applied")"#]],
     );
     check(
         "always = \"term(n1) <= 50\"",
         &["1s", "2s term(n1)=4"],
-        expect![[r#"Untested("`term(n1) <= 50`: `term(n1)` never came near its limit, but to 8.0 % of it")"#]],
+        expect![[r#"Untested("`term(n1) <= 50`: `term(n1)` never came near its limit: it reached only 8.0 % of it")"#]],
     );
     check("always = \"term(n1) <= 50\"", &["1s", "2s term(n1)=5"], expect!["Held"]);
     check(
         "never = \"term(n1) > 50 || panic\"",
         &["1s", "2s term(n1)=4"],
-        expect![[r#"Untested("`term(n1) > 50`: `term(n1)` never came near its limit, but to 8.0 % of it")"#]],
+        expect![[r#"Untested("`term(n1) > 50`: `term(n1)` never came near its limit: it reached only 8.0 % of it")"#]],
     );
     check(
         "at_end = \"term(n1) >= 1 && count(panic) < 20\"",
         &["1s"],
-        expect![[r#"Untested("`count(panic) < 20`: `count(panic)` never came near its limit, but to 0.0 % of it")"#]],
+        expect![[
+            r#"Untested("`count(panic) < 20`: `count(panic)` never came near its limit: it reached only 0.0 % of it")"#
+        ]],
     );
     check(
         "at_end = \"term(n1) >= 1 while converged\"",
@@ -324,7 +326,7 @@ fn a_campaign_is_judged_cell_by_cell_and_as_a_whole() {
         FAILS safe [pre_vote=false dir=out]: 1 of 4 runs, first seed 3: safe at 3.000000s: bad
         holds share [pre_vote=true dir=in]: 0.500 of 4 runs (95 % interval 0.068 to 0.932), expected 0.100 to 0.600
         holds share [pre_vote=false dir=in]: 0.500 of 4 runs (95 % interval 0.068 to 0.932), expected 0.100 to 0.600
-        FAILS seen: `elected` in 2 of 8 runs, `panic` was never seen in 8 runs: the story does not happen
+        FAILS seen: `elected` in 2 of 8 runs, `panic` was never seen in 8 runs: the scenario does not reach this situation
         holds effect [dir=in]: max_unavail(w): true: 2.500, false: 5.000, 2.00 times; more in 4, less in 0 of 4 seeds; reads(w): true: 8.500, false: 8.500, 1.00 times; more in 0, less in 0 of 4 seeds (2500ms + 5 * 100ms <= 5s && 10 == 10) in 8 runs"#]]
     .assert_eq(&lines.join("\n"));
 }

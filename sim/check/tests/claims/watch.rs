@@ -527,7 +527,7 @@ fn fragments_join_to_one_response() {
     };
     fragments(&[(2, 5, true), (3, 5, true), (4, 5, false)]).is_fine();
     fragments(&[(2, 5, true), (4, 5, false)]).says("at r3 was next");
-    fragments(&[(2, 4, true), (3, 5, false)]).says("got parts of one response at r4 and at r5");
+    fragments(&[(2, 4, true), (3, 5, false)]).says("with different header revisions, r4 and r5");
 }
 
 #[test]
