@@ -101,7 +101,7 @@ impl Error {
 
     /// Returns whether the error is transient: the member or the network caused it, so the same call may succeed later
     /// or on another member.
-    pub(crate) fn is_passing(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
             Error::Refused(_) => false,
             Error::Unavailable(_) => true,

@@ -31,7 +31,7 @@ pub struct ConnectOptions {
     pub(crate) ping_interval: Option<Duration>,
     pub(crate) ping_timeout: Duration,
     pub(crate) check_interval: Duration,
-    pub(crate) patience: Duration,
+    pub(crate) check_timeout: Duration,
     pub(crate) backoff: (Duration, Duration),
     pub(crate) require_leader: bool,
     pub(crate) gzip: bool,
@@ -53,7 +53,7 @@ impl Default for ConnectOptions {
             ping_interval: Some(Duration::from_secs(10)),
             ping_timeout: Duration::from_secs(5),
             check_interval: Duration::from_secs(5),
-            patience: Duration::from_secs(1),
+            check_timeout: Duration::from_secs(1),
             backoff: (Duration::from_millis(25), Duration::from_secs(1)),
             require_leader: true,
             gzip: false,
@@ -113,9 +113,9 @@ impl ConnectOptions {
     }
 
     /// Checks a member's health every `interval` while a watch or a read is waiting on it, and whenever a call has
-    /// waited for `patience`. `patience` is also the timeout of the check. Default: 5 s and 1 s.
-    pub fn with_health_check(self, interval: Duration, patience: Duration) -> Self {
-        Self { check_interval: interval, patience, ..self }
+    /// waited for `check_timeout`. `check_timeout` is also the timeout of the check. Default: 5 s and 1 s.
+    pub fn with_health_check(self, interval: Duration, check_timeout: Duration) -> Self {
+        Self { check_interval: interval, check_timeout, ..self }
     }
 
     /// Sets the backoff between attempts. It doubles from `first` up to `longest`, and random jitter shortens it by up

@@ -105,7 +105,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
 
     /// The latencies and failures of one client's requests.
     #[derive(Default)]
-    struct Lived {
+    struct ClientStats {
         micros: Vec<u32>,
         failed: BTreeMap<String, u64>,
     }
@@ -131,8 +131,8 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
         }
     }
 
-    async fn client(task: Arc<Task>, mut kv: KvClient<Channel>, mut random: u64) -> Lived {
-        let (options, mut lived) = (&task.options, Lived::default());
+    async fn client(task: Arc<Task>, mut kv: KvClient<Channel>, mut random: u64) -> ClientStats {
+        let (options, mut lived) = (&task.options, ClientStats::default());
         let value = bytes::Bytes::from(vec![b'v'; options.value_bytes]);
         while let Some(due) = task.next() {
             tokio::time::sleep_until(due.into()).await;
@@ -184,7 +184,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
             let kv = connections[index % connections.len()].clone();
             clients.spawn(client(Arc::clone(&task), kv, index as u64));
         }
-        let mut all = Lived::default();
+        let mut all = ClientStats::default();
         while let Some(lived) = clients.join_next().await {
             let lived = lived?;
             all.micros.extend(lived.micros);
@@ -196,7 +196,7 @@ usage: clients --endpoints URL,URL (--calls N | --seconds N)
     }
 
     /// Prints the results, and returns whether they are within the requested limits.
-    fn report(options: &Options, mut lived: Lived, seconds: f64, leaders: &BTreeSet<(u64, u64)>) -> bool {
+    fn report(options: &Options, mut lived: ClientStats, seconds: f64, leaders: &BTreeSet<(u64, u64)>) -> bool {
         lived.micros.sort_unstable();
         let count = lived.micros.len();
         let millis = |share: f64| {

@@ -15,10 +15,10 @@ use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
 use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, is_out_of_space, without_advice};
 
 use crate::cluster::join::{self, Others};
-use crate::cluster::{self, force_new, founding};
+use crate::cluster::{self, bootstrap, force_new};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
-use crate::env::{Env, Event, Ids, point, space};
+use crate::env::{Env, Event, Ids, failpoint, space};
 use crate::error::ServeError;
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
@@ -75,7 +75,7 @@ pub async fn boot(config: &Config, env: &Env) -> Result<Booted, ServeError> {
         Ok(None) => return initialise(config, env, ids, cluster).await,
         Ok(Some(found)) => {
             let known = (found.start, found.state.cluster().clone());
-            (come_back(config, env, ids, found).await, Some(known))
+            (recover(config, env, ids, found).await, Some(known))
         }
         Err(error) if config.checks.rejoin && checkpoint::all_damaged(&*env.disk, identity).await => {
             (Err(damaged(config, error)), None)
@@ -122,30 +122,30 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
         None if config.initial_cluster_state == ClusterState::Existing => {
             // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
             let config = &join::without_repeated_urls(config);
-            founding::own_urls(config)?;
+            bootstrap::own_urls(config)?;
             join::existing(config, env).await?
         }
         None => {
-            founding::check_own_urls(config, env).await?;
-            let founders = founding::founders(config)?;
+            bootstrap::check_own_urls(config, env).await?;
+            let initial_members = bootstrap::initial_members(config)?;
             // Earlier builds derived IDs from URLs as they were spelled, not from their canonical form. The other
             // members may have bootstrapped the cluster with those IDs.
-            let spelled = founding::founders_as_spelled(config)?;
-            let others = join::may_found(config, env, founders.0).await?;
+            let spelled = bootstrap::founders_as_spelled(config)?;
+            let others = join::may_bootstrap(config, env, initial_members.0).await?;
             if others == Others::Silent
-                && spelled.0 != founders.0
-                && join::may_found(config, env, spelled.0).await? == Others::There
+                && spelled.0 != initial_members.0
+                && join::may_bootstrap(config, env, spelled.0).await? == Others::There
             {
                 spelled
             } else {
-                founders
+                initial_members
             }
         }
     })
 }
 
 /// Recovers from a checkpoint and the WAL that follows it.
-async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Found) -> Result<Booted, ServeError> {
+async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded) -> Result<Booted, ServeError> {
     let disk = &env.disk;
     // The checkpoint is visible, but the directory sync that should have made it durable may have failed and ended the
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
@@ -154,9 +154,9 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
     tidy(&**disk).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
-    point!(env, "boot.before_log");
+    failpoint!(env, "boot.before_log");
     let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
-    point!(env, "boot.log_read");
+    failpoint!(env, "boot.log_read");
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }
@@ -171,7 +171,7 @@ async fn come_back(config: &Config, env: &Env, ids: Ids, found: checkpoint::Foun
     let known = cluster::apply::logged(found.state.members(), logged)
         .last()
         .expect("there is at least the applied configuration");
-    founding::compare(config, env, ids, &known).await?;
+    bootstrap::compare(config, env, ids, &known).await?;
     let places = recovered.entries.iter().map(|(entry, place)| (entry.index, *place)).collect();
     let restored = Restored {
         hard_state: recovered.hard_state,
@@ -191,7 +191,7 @@ async fn open_wal(
     config: &Config,
     env: &Env,
     ids: Ids,
-    found: &checkpoint::Found,
+    found: &checkpoint::Loaded,
 ) -> Result<(Wal, Recovered, Option<MissingEntries>), ServeError> {
     let failed = |error| match error {
         WalError::Damaged { .. } => damaged(config, error),
@@ -277,7 +277,7 @@ async fn create_files(config: &Config, env: &Env, ids: Ids, state: &State) -> Re
             || matches!(&error, WalError::Io { source, .. } if is_out_of_space(source));
         (bad_data(config, error), is_full)
     })?;
-    let written = checkpoint::found(disk, ids, state, LogStart::BEGINNING).await;
+    let written = checkpoint::write_initial(disk, ids, state, LogStart::BEGINNING).await;
     written.map_err(|error| (bad_data(config, &error), space::lacks_room(&error)))?;
     Ok(wal)
 }

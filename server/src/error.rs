@@ -31,7 +31,7 @@ macro_rules! errors {
             }
 
             /// Finds the error that has this text.
-            pub fn told(text: &str) -> Option<RequestError> {
+            pub fn from_text(text: &str) -> Option<RequestError> {
                 RequestError::ALL.iter().copied().find(|error| error.text() == text)
             }
 

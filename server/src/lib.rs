@@ -40,14 +40,14 @@ use crate::cluster::version::Versions;
 use crate::config::Config;
 use crate::config::care::Checks;
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
-use crate::env::pulse::Pulse;
+use crate::disk::stored::Checkpoints;
+use crate::env::task_probe::TaskProbe;
 use crate::env::{Context, Env, Event};
 use crate::integrity::Integrity;
-use crate::leader::Duties;
+use crate::leader::LeaderTasks;
 use crate::leader::lease::Leases;
 use crate::leader::transfer::LeaderTransfer;
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::pipeline::{Owned, Pipeline};
 use crate::ports::Listeners;
 use crate::service::{Inspector, Services};
@@ -57,7 +57,7 @@ use crate::watch::hub::Hub;
 pub use error::ServeError;
 
 /// How long clients have to read their remaining responses after a member has stopped.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const CLIENT_READ_GRACE: Duration = Duration::from_secs(1);
 
 /// A running member.
 pub struct Server {
@@ -65,7 +65,7 @@ pub struct Server {
     transfer: Arc<LeaderTransfer>,
     services: Services,
     tasks: Vec<tokio::task::JoinHandle<()>>,
-    pulses: [Arc<Pulse>; 3],
+    task_probes: [Arc<TaskProbe>; 3],
 }
 
 /// Starts a member. It recovers from its disk, connects to its peers and listens for clients, and it serves them as
@@ -87,29 +87,29 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     let (shared, writer) = Shared::open(context, state, wal.values())?;
     let (consensus, inputs) = Consensus::open(context, &shared);
     let (shared, consensus) = (&shared, &consensus);
-    let stored = &Stored::new(context, shared, storage);
+    let stored = &Checkpoints::new(context, shared, storage);
     let hub = &Arc::new(Hub::new(
         &shared.view(),
         context.config.watch_limits,
         context.config.capacity,
         context.env.clock.clone(),
     ));
-    let asks = &Arc::new(Asks::seeded(context.env.seed));
-    let membership = &Membership::new(context, shared, consensus, asks);
-    let versions = &Versions::new(context, shared, consensus, stored, asks);
+    let peer_rpcs = &Arc::new(PeerRpcs::seeded(context.env.seed));
+    let membership = &Membership::new(context, shared, consensus, peer_rpcs);
+    let versions = &Versions::new(context, shared, consensus, stored, peer_rpcs);
     let space_alarm = &SpaceAlarm::new(context, shared, consensus);
     let leases = &Leases::new(context, shared, consensus);
     let transfer = &LeaderTransfer::new(context, shared, consensus);
-    let integrity = &Integrity::new(context, shared, consensus, stored, asks);
-    let duties = &Duties::new(context, shared, consensus, leases, membership, versions);
+    let integrity = &Integrity::new(context, shared, consensus, stored, peer_rpcs);
+    let leader_tasks = &LeaderTasks::new(context, shared, consensus, leases, membership, versions);
 
-    let services = Services::new(&service::Parts {
+    let services = Services::new(&service::Dependencies {
         context,
         shared,
         consensus,
         stored,
         hub,
-        asks,
+        peer_rpcs,
         membership,
         versions,
         space_alarm,
@@ -120,8 +120,19 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     let users = services.watch_users(&raft);
     let peers = services.peers.clone();
     let answer = Box::new(move |from, question| peers.answer(from, question));
-    let Pipeline { tasks, pulses, log } = Pipeline::new(
-        &pipeline::Parts { context, shared, consensus, stored, hub, asks, membership, space_alarm, leases, duties },
+    let Pipeline { tasks, task_probes, log } = Pipeline::new(
+        &pipeline::Parts {
+            context,
+            shared,
+            consensus,
+            stored,
+            hub,
+            peer_rpcs,
+            membership,
+            space_alarm,
+            leases,
+            leader_tasks,
+        },
         Owned { raft, wal, places, writer, inputs, answer },
     );
     listeners.serve_metrics(services.inspector.clone());
@@ -135,8 +146,8 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
     );
 
     let mut tasks = Vec::from(tasks);
-    tasks.push(("collection", Box::pin(disk::collect::run(stored.clone(), log.clone()))));
-    tasks.push(("storage", Box::pin(disk::migrate::keep(stored.clone()))));
+    tasks.push(("collection", Box::pin(disk::gc::run(stored.clone(), log.clone()))));
+    tasks.push(("storage", Box::pin(disk::migrate::run(stored.clone()))));
     tasks.push(("time-outs", Box::pin(consensus.clone().time_out())));
     tasks.push(("memory", Box::pin(shared.clone().give_back_when_idle())));
     tasks.push(("users", Box::pin(users)));
@@ -149,7 +160,7 @@ fn start(context: &Arc<Context>, booted: Booted, mut listeners: Listeners) -> Re
         tasks.push(("integrity", Box::pin(integrity.clone().run(log))));
     }
     let tasks = tasks.into_iter().map(|(name, task)| tokio::spawn(watched(context.clone(), name, task))).collect();
-    Ok(Server { context: context.clone(), transfer: transfer.clone(), services, tasks, pulses })
+    Ok(Server { context: context.clone(), transfer: transfer.clone(), services, tasks, task_probes })
 }
 
 /// Serves clients from when the member has published its attributes until it has drained.
@@ -168,14 +179,14 @@ async fn serve_clients(
         };
         tokio::select! {
             biased;
-            () = context.life.draining() => return,
+            () = context.lifecycle.draining() => return,
             () = prepared => {}
         }
-        if context.life.outcome().is_some() {
+        if context.lifecycle.outcome().is_some() {
             return;
         }
         context.observe(Event::Ready);
-        context.life.became_ready();
+        context.lifecycle.became_ready();
         tracing::info!("ready to serve client requests");
         let inspector = services.inspector.clone();
         if let Err(error) = listeners.serve(services, inspector).await {
@@ -183,23 +194,23 @@ async fn serve_clients(
         }
     };
     let cut = async {
-        context.life.stopped().await;
-        context.timer(LAST_WORDS).await;
+        context.lifecycle.stopped().await;
+        context.timer(CLIENT_READ_GRACE).await;
     };
     tokio::select! {
         biased;
         () = served => {}
         () = cut => {}
     }
-    context.life.ports_closed();
-    context.life.stopped().await;
+    context.lifecycle.ports_closed();
+    context.lifecycle.stopped().await;
 }
 
 /// Runs a task that the member cannot work without. If the task panics or ends early, the member stops, so that the
 /// process supervisor notices.
 async fn watched(context: Arc<Context>, name: &'static str, task: BoxFuture<'static, ()>) {
     context.clone().fail_on_panic(name, task).await;
-    if context.life.outcome().is_none() {
+    if context.lifecycle.outcome().is_none() {
         context.fail(format!("the {name} task ended unexpectedly"));
     }
 }
@@ -216,41 +227,41 @@ impl Server {
     }
 
     /// Liveness probes for the essential tasks: the Raft driver, the WAL writer and the apply task.
-    pub fn pulses(&self) -> &[Arc<Pulse>] {
-        &self.pulses
+    pub fn pulses(&self) -> &[Arc<TaskProbe>] {
+        &self.task_probes
     }
 
     /// Resolves when the member serves clients, or stops before it could.
     pub async fn ready(&self) {
-        self.context.life.ready().await;
+        self.context.lifecycle.ready().await;
     }
 
     /// Resolves when the member has stopped: with `Ok` after [`Server::stop`], or with the reason if it failed.
     pub async fn wait(&self) -> Result<(), String> {
-        self.context.life.stopped().await;
-        self.context.life.outcome().unwrap_or(Ok(()))
+        self.context.lifecycle.stopped().await;
+        self.context.lifecycle.outcome().unwrap_or(Ok(()))
     }
 
     /// Shuts the member down gracefully. A leader first transfers its leadership. Clients do not notice this, because
     /// their requests wait and are then sent to the new leader. The member then drains its requests, completes all
     /// pending WAL writes and ends its tasks.
     pub async fn stop(self) {
-        let life = &self.context.life;
-        let in_good_order = async {
+        let lifecycle = &self.context.lifecycle;
+        let graceful = async {
             self.transfer.transfer_before_stop().await;
-            life.drain().await;
+            lifecycle.drain().await;
             // Another member that is shutting down may have transferred leadership to this one in the meantime.
             self.transfer.transfer_before_stop().await;
         };
         tokio::select! {
             biased;
-            () = life.stopped() => {}
-            () = in_good_order => {}
+            () = lifecycle.stopped() => {}
+            () = graceful => {}
             () = self.context.timer(self.drain_timeout()) => {
                 tracing::warn!("graceful shutdown timed out during leadership transfer or draining; stopping anyway");
             }
         }
-        life.stop(Ok(()));
+        lifecycle.stop(Ok(()));
         for task in self.tasks {
             let _ = task.await;
         }

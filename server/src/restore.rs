@@ -23,7 +23,7 @@ use evenkeel_storage::bbolt::Source;
 use evenkeel_storage::{Batch, Disk, Wal, guard, value_crc};
 
 use crate::boot;
-use crate::cluster::{cluster_id, founding};
+use crate::cluster::{bootstrap, cluster_id};
 use crate::config::Config;
 use crate::disk::backup::read::{self, Contents, Fault, Versions};
 use crate::disk::checkpoint;
@@ -100,7 +100,8 @@ pub async fn restore(
     file: &dyn Source,
     options: Options,
 ) -> Result<Restored, RestoreError> {
-    let (founder, cluster) = founding::founders(config).map_err(|error| RestoreError::Config(error.to_string()))?;
+    let (founder, cluster) =
+        bootstrap::initial_members(config).map_err(|error| RestoreError::Config(error.to_string()))?;
     if !options.skip_hash_check {
         read::verify(file)?;
     }
@@ -145,7 +146,9 @@ pub async fn restore(
     if auth != Auth::default() {
         state.set_auth(auth);
     }
-    checkpoint::found(disk, ids, &state, copy.wal.values().log_start(ENTRY.0, ENTRY.1)).await.map_err(unwritten)?;
+    checkpoint::write_initial(disk, ids, &state, copy.wal.values().log_start(ENTRY.0, ENTRY.1))
+        .await
+        .map_err(unwritten)?;
     let hard_state = Some(HardState { term: ENTRY.1, ..HardState::default() });
     copy.wal.commit(Batch { hard_state, snapshot: Some(ENTRY), ..Batch::default() }).await.map_err(unwritten)?;
     copy.wal.sync_end_file().await.map_err(unwritten)?;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, GetOptions, KeyValue};
-use support::{Cluster, PATIENCE, READY};
+use support::{Cluster, READY, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -53,7 +53,7 @@ impl Load {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        timeout(PATIENCE, waiting).await.expect("writes are acknowledged in time");
+        timeout(TIMEOUT, waiting).await.expect("writes are acknowledged in time");
     }
 }
 

@@ -7,7 +7,7 @@ mod support;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, Error, GetOptions, WatchOptions};
-use support::{Cluster, PATIENCE};
+use support::{Cluster, TIMEOUT};
 use tokio::time::timeout;
 
 const RETENTION: Duration = Duration::from_secs(2);
@@ -26,7 +26,7 @@ async fn old_history_goes_by_itself_and_young_history_stays() {
         written.push((revision, before));
         let first = written[0].0;
         match client.get("k", at(first)).await {
-            Ok(_) => assert!(written[0].1.elapsed() < PATIENCE, "history stays for ever"),
+            Ok(_) => assert!(written[0].1.elapsed() < TIMEOUT, "history stays for ever"),
             Err(Error::GRpcStatus(status)) => {
                 assert_eq!(status.message(), "etcdserver: mvcc: required revision has been compacted");
                 break first;
@@ -41,7 +41,7 @@ async fn old_history_goes_by_itself_and_young_history_stays() {
     }
     let (_watcher, mut events) =
         client.watch("k", Some(WatchOptions::new().with_start_revision(compacted))).await.unwrap();
-    let told = timeout(PATIENCE, async {
+    let told = timeout(TIMEOUT, async {
         loop {
             let response = events.message().await.unwrap().expect("the stream lives");
             if response.canceled() {

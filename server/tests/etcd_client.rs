@@ -12,7 +12,7 @@ use etcd_client::{
     Client, Compare, CompareOp, DeleteOptions, Error, EventType, GetOptions, LeaseTimeToLiveOptions, PutOptions,
     SortOrder, SortTarget, Txn, TxnOp, WatchOptions, WatchResponse, WatchStream,
 };
-use support::{Cluster, PATIENCE};
+use support::{Cluster, TIMEOUT};
 use tokio::time::timeout;
 
 /// Defines a claim over one member and over three.
@@ -65,7 +65,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 }
 
 async fn next(stream: &mut WatchStream) -> WatchResponse {
-    let response = timeout(PATIENCE, stream.message()).await.expect("a watch answers in time");
+    let response = timeout(TIMEOUT, stream.message()).await.expect("a watch answers in time");
     response.expect("the stream is sound").expect("the stream is open")
 }
 
@@ -238,7 +238,7 @@ async fn a_lease_expires_unless_it_is_kept_alive(clients: &Clients) {
     let keep = async {
         loop {
             keeper.keep_alive().await.unwrap();
-            let answer = timeout(PATIENCE, answers.message()).await.expect("answers in time").unwrap().unwrap();
+            let answer = timeout(TIMEOUT, answers.message()).await.expect("answers in time").unwrap().unwrap();
             assert_eq!(answer.ttl(), 3, "the lease lives while it is kept alive");
             tokio::time::sleep(Duration::from_secs(1)).await;
         }

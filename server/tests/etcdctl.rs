@@ -51,7 +51,7 @@ impl Ctl {
 
     /// Runs it, again while members have not been connected for long enough. Whether it succeeded, and what it said.
     fn settled(&self, arguments: &[&str]) -> (bool, String) {
-        let deadline = std::time::Instant::now() + support::PATIENCE;
+        let deadline = std::time::Instant::now() + support::TIMEOUT;
         loop {
             let output = run(&mut self.command(arguments));
             let said = if output.status.success() { &output.stdout } else { &output.stderr };
@@ -209,7 +209,7 @@ fn downgrades(ctl: &Ctl) {
         status.as_array().unwrap().iter().all(|member| member["Status"][field] == *value)
     };
     let reach = |storage: &str| {
-        let deadline = std::time::Instant::now() + support::PATIENCE;
+        let deadline = std::time::Instant::now() + support::TIMEOUT;
         while !member("storageVersion", &Value::from(storage)) {
             assert!(std::time::Instant::now() < deadline, "the storage version does not become {storage}");
         }

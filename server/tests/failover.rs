@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use evenkeel_proto::etcdserverpb::{PutRequest, StatusRequest};
-use support::{Cluster, Node, PATIENCE, READY};
+use support::{Cluster, Node, READY, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Status;
@@ -121,7 +121,7 @@ async fn next_leader(endpoints: &[String], old: u64) -> Instant {
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
     };
-    timeout(PATIENCE, waiting).await.expect("somebody leads in time")
+    timeout(TIMEOUT, waiting).await.expect("somebody leads in time")
 }
 
 /// What a trial has shown.

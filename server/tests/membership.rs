@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Error, GetOptions, Member, MemberAddOptions};
-use support::{Cluster, Node, PATIENCE, READY};
+use support::{Cluster, Node, READY, TIMEOUT};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -25,7 +25,7 @@ const REMOVED: &str = "the member has been permanently removed from the cluster"
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 async fn client(endpoint: &str) -> Client {
-    let options = ConnectOptions::new().with_timeout(PATIENCE);
+    let options = ConnectOptions::new().with_timeout(TIMEOUT);
     Client::connect([endpoint], Some(options)).await.expect("it serves")
 }
 
@@ -77,7 +77,7 @@ impl Writer {
                 sleep(LOOK_AGAIN).await;
             }
         };
-        timeout(PATIENCE, more).await.expect("writing goes on");
+        timeout(TIMEOUT, more).await.expect("writing goes on");
     }
 
     /// Stops, and gives what was acknowledged.
@@ -116,7 +116,7 @@ macro_rules! when_ready {
                 }
             }
         };
-        timeout(PATIENCE, trying).await.expect("it is ready in time")
+        timeout(TIMEOUT, trying).await.expect("it is ready in time")
     }};
 }
 
@@ -144,7 +144,7 @@ async fn listed(endpoint: &str, name: &str, wanted: impl Fn(&Member) -> bool) ->
             sleep(LOOK_AGAIN).await;
         }
     };
-    timeout(PATIENCE, looking).await.expect("it is listed in time")
+    timeout(TIMEOUT, looking).await.expect("it is listed in time")
 }
 
 #[tokio::test]
@@ -301,7 +301,7 @@ async fn an_emptied_disk_never_votes_again_and_is_replaced_in_one_command() {
             sleep(LOOK_AGAIN).await;
         }
     };
-    timeout(PATIENCE, gone).await.expect("the old one goes in time");
+    timeout(TIMEOUT, gone).await.expect("the old one goes in time");
     assert_eq!((new.peer_urls(), members(&endpoint).await.len()), (old.peer_urls(), 3));
     writer.goes_on().await;
     // It counts: without one of the others there is a quorum again.
@@ -420,7 +420,7 @@ async fn leader(cluster: &Cluster, asked: usize) -> usize {
             sleep(LOOK_AGAIN).await;
         }
     };
-    let id = timeout(PATIENCE, looking).await.expect("somebody leads in time");
+    let id = timeout(TIMEOUT, looking).await.expect("somebody leads in time");
     let leader = members(endpoint).await.into_iter().find(|member| member.id() == id).unwrap();
     cluster.nodes.iter().position(|node| node.name == leader.name()).unwrap()
 }
@@ -448,7 +448,7 @@ async fn a_change_that_is_lost_with_its_leader_is_made_by_the_next() {
     others.iter().for_each(|other| cluster.nodes[*other].start());
     others.iter().for_each(|other| _ = cluster.nodes[*other].logged(READY));
     cluster.nodes[old].resume();
-    timeout(PATIENCE, asked).await.unwrap().unwrap().expect("the next leader makes it");
+    timeout(TIMEOUT, asked).await.unwrap().unwrap().expect("the next leader makes it");
     let name = &cluster.nodes[others[0]].name;
     listed(&cluster.nodes[others[1]].endpoint, name, |member| member.peer_urls() == urls("localhost")).await;
 
@@ -458,7 +458,7 @@ async fn a_change_that_is_lost_with_its_leader_is_made_by_the_next() {
     let asked = update(ctl, "127.0.0.1");
     cluster.nodes[leads].logged(PROPOSED);
     cluster.nodes[leads].kill();
-    timeout(PATIENCE, asked).await.unwrap().unwrap().expect("it is known what became of it");
+    timeout(TIMEOUT, asked).await.unwrap().unwrap().expect("it is known what became of it");
     let name = &cluster.nodes[others[0]].name;
     listed(&cluster.nodes[(leads + 2) % 3].endpoint, name, |member| member.peer_urls() == urls("127.0.0.1")).await;
 }

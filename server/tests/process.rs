@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use support::{Cluster, Node, PATIENCE, READY, evenkeel, run};
+use support::{Cluster, Node, READY, TIMEOUT, evenkeel, run};
 
 /// Exit code, standard output and standard error of `evenkeel ARGUMENTS`, which must end by itself.
 fn ends(arguments: &[&str]) -> (Option<i32>, String, String) {
@@ -139,7 +139,7 @@ fn a_member_starts_again_where_it_stopped() {
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !is_so() {
         assert!(Instant::now() < deadline, "{what}: not in time");
         std::thread::sleep(LOOK_AGAIN);
@@ -340,8 +340,8 @@ impl Manager {
     }
 
     /// The next message, unless there is none for so long.
-    fn next(&self, patience: Duration) -> Option<String> {
-        self.socket.set_read_timeout(Some(patience)).expect("a time");
+    fn next(&self, timeout: Duration) -> Option<String> {
+        self.socket.set_read_timeout(Some(timeout)).expect("a time");
         let mut message = [0; 4096];
         let length = self.socket.recv(&mut message).ok()?;
         Some(String::from_utf8(message[..length].to_vec()).expect("text"))
@@ -349,7 +349,7 @@ impl Manager {
 
     /// Everything up to the first message with `text`.
     fn until(&self, text: &str) -> String {
-        let (mut all, deadline) = (String::new(), Instant::now() + PATIENCE);
+        let (mut all, deadline) = (String::new(), Instant::now() + TIMEOUT);
         while !all.contains(text) {
             let message = self.next(deadline.saturating_duration_since(Instant::now()).max(LOOK_AGAIN));
             all += &message.unwrap_or_else(|| panic!("no {text:?} in time: {all}"));

@@ -19,7 +19,7 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::request_op::Request;
-use support::{Cluster, PATIENCE, library};
+use support::{Cluster, TIMEOUT, library};
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -175,7 +175,7 @@ async fn only_who_lists_cold_values_waits_for_a_slow_disk() {
         let others = Arc::clone(&others);
         asking.spawn(async move { others.ask(number, &endpoint).await });
     }
-    timeout(PATIENCE, others.begun.wait()).await.expect("every client begins");
+    timeout(TIMEOUT, others.begun.wait()).await.expect("every client begins");
     for endpoint in cluster.endpoints() {
         let client = KvClient::new(channel(&endpoint));
         (0..LISTED / PER_LIST).for_each(|number| drop(listing.spawn(list(client.clone(), number))));

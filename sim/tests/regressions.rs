@@ -19,13 +19,14 @@ fn told(output: &Output) -> String {
 }
 
 /// As generated scenarios have it where members may join: longer than the default expectation of the same name.
-const PATIENT: &str = "\n[[expect]]\nid = \"converged\"\nafter = \"quiesce\"\nwithin = \"20s\"\nthat = \"converged\"\n";
+const EXPECT_CONVERGENCE: &str =
+    "\n[[expect]]\nid = \"converged\"\nafter = \"quiesce\"\nwithin = \"20s\"\nthat = \"converged\"\n";
 
 /// everything-at-once with this line more in its `[cluster]`.
 fn changed(folder: &Path, line: &str) -> String {
     let text = std::fs::read_to_string(scenarios().join("everything-at-once.toml")).expect("the scenario");
     let scenario = folder.join("changed.toml");
-    let text = text.replacen("[cluster]\n", &format!("[cluster]\n{line}\n"), 1) + PATIENT;
+    let text = text.replacen("[cluster]\n", &format!("[cluster]\n{line}\n"), 1) + EXPECT_CONVERGENCE;
     std::fs::write(&scenario, text).expect("a file");
     scenario.to_str().expect("a plain path").to_owned()
 }

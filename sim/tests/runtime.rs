@@ -18,7 +18,7 @@ use evenkeel_raft::NodeId;
 use evenkeel_scenario::Decisions;
 use evenkeel_sim::env::clock::SimClock;
 use evenkeel_sim::env::disk::SimDisk;
-use evenkeel_sim::env::net::{End, NetEvent, Quality, Side, SimNet, Trouble};
+use evenkeel_sim::env::net::{ClientFault, End, NetEvent, Quality, Side, SimNet};
 use evenkeel_sim::env::rng::Draws;
 use evenkeel_sim::env::runtime::*;
 use evenkeel_sim::env::timer::SimTime;
@@ -235,16 +235,16 @@ fn bytes_come_in_order_and_in_pieces_and_a_writer_waits_for_its_reader() {
 fn a_cut_holds_one_way_back_and_a_lost_connection_is_silent_until_it_is_reset() {
     simulate(1, || async {
         for (trouble, expected) in [
-            (Trouble::Cut(Side::Client), ["silence", "a", "q", "silence"]),
-            (Trouble::Slow(Side::Member, MS * 90_000..MS * 90_000), ["q", "silence", "silence", "a"]),
-            (Trouble::Lost, ["silence", "silence", "ConnectionReset", "ConnectionReset"]),
+            (ClientFault::Cut(Side::Client), ["silence", "a", "q", "silence"]),
+            (ClientFault::Slow(Side::Member, MS * 90_000..MS * 90_000), ["q", "silence", "silence", "a"]),
+            (ClientFault::Lost, ["silence", "silence", "ConnectionReset", "ConnectionReset"]),
         ] {
             let (net, mut client, mut member) = connected().await;
             client.write_all(b"q").await.unwrap();
-            net.streams().trouble(MEMBER, trouble);
+            net.streams().start_fault(MEMBER, trouble);
             member.write_all(b"a").await.unwrap();
             assert_eq!([heard(&mut member).await, heard(&mut client).await], expected[..2]);
-            net.streams().relieve(MEMBER, |_| true);
+            net.streams().end_faults(MEMBER, |_| true);
             assert_eq!([heard(&mut member).await, heard(&mut client).await], expected[2..]);
         }
     });

@@ -213,7 +213,7 @@ impl Permission {
     }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::auth_enable`].
     AuthEnableResponse(pb::AuthEnableResponse) {}
     /// The response of [`Client::auth_disable`].

@@ -74,7 +74,7 @@ views! {
     Member(pb::Member) { id: u64, name: str, peer_urls: [String], client_urls: [String], is_learner: bool }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::member_list`].
     MemberListResponse(pb::MemberListResponse) { members: [Member] }
     /// The response of [`Client::member_add`].

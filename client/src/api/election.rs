@@ -96,7 +96,7 @@ impl Observer {
                 return Ok(Some((news, self)));
             }
             if let Err(error) = self.step().await {
-                self.client.sit_out(error, &mut failures).await?;
+                self.client.back_off(error, &mut failures).await?;
             }
         }
     }
@@ -196,7 +196,7 @@ impl LeaderKey {
     }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::campaign`].
     CampaignResponse(pb::CampaignResponse) { leader: (LeaderKey) }
     /// The response of [`Client::proclaim`].

@@ -107,7 +107,7 @@ views! {
     }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::put`].
     PutResponse(pb::PutResponse) { prev_key = prev_kv: (KeyValue) }
     /// The response of [`Client::get`].

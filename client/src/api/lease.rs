@@ -104,7 +104,7 @@ options! {
     }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::lease_grant`]. The TTL can be longer than the requested one.
     LeaseGrantResponse(pb::LeaseGrantResponse) { id: i64, ttl: i64 }
     /// The response of [`Client::lease_revoke`].

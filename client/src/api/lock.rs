@@ -70,7 +70,7 @@ impl LockResponse {
     }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::unlock`].
     UnlockResponse(pb::UnlockResponse) {}
 }

@@ -26,7 +26,7 @@ macro_rules! views {
             }
         }
 
-        impl $crate::api::Answer for $name {
+        impl $crate::api::FromWire for $name {
             type Wire = $wire;
         }
     )*};
@@ -58,7 +58,7 @@ macro_rules! views {
 }
 
 /// Like `views!`, but adds the `header` field that every response has.
-macro_rules! answers {
+macro_rules! responses {
     ($($(#[$doc:meta])* $name:ident($wire:ty) { $($fields:tt)* })*) => {
         views! { $($(#[$doc])* $name($wire) { header: ($crate::api::ResponseHeader), $($fields)* })* }
     };

@@ -61,7 +61,7 @@ impl Client {
     /// interrupted download cannot resume on another member.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming> {
         let (rest, first) =
-            self.channel.begin(&Call::write("/etcdserverpb.Maintenance/Snapshot"), Shape::Download(&[])).await?;
+            self.channel.begin(&Call::write("/etcdserverpb.Maintenance/Snapshot"), Shape::ServerStreaming(&[])).await?;
         Ok(Messages::new(stream::try_unfold((Some(first), rest), |(first, mut rest)| async move {
             let piece: Option<pb::SnapshotResponse> = match first {
                 Some(first) => Some(decode(first)?),
@@ -108,7 +108,7 @@ views! {
     AlarmMember(pb::AlarmMember) { member_id: u64, alarm: {AlarmType} }
 }
 
-answers! {
+responses! {
     /// The response of [`Client::status`].
     StatusResponse(pb::StatusResponse) {
         version: str,

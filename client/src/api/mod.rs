@@ -97,7 +97,7 @@ impl Client {
         Ok(())
     }
 
-    async fn call<A: Answer>(&self, call: Call<'_>, request: impl Message) -> Result<A> {
+    async fn call<A: FromWire>(&self, call: Call<'_>, request: impl Message) -> Result<A> {
         let answer = self.channel.unary_bytes(&call, &request.encode_to_vec()).await?;
         crate::raw::decode::<A::Wire>(answer).map(A::from)
     }
@@ -116,7 +116,7 @@ impl std::fmt::Debug for Client {
 }
 
 /// A response type that is converted from a protobuf message.
-trait Answer: From<Self::Wire> {
+trait FromWire: From<Self::Wire> {
     type Wire: Message + Default;
 }
 

@@ -118,15 +118,15 @@ impl Client {
                     return Ok((place, first.header));
                 }
                 Ok(None) => failures = 0,
-                Err(error) => self.sit_out(error, &mut failures).await?,
+                Err(error) => self.back_off(error, &mut failures).await?,
             }
         }
     }
 
     /// Backs off after a transient error. Returns any other error, and every error of a pinned channel.
-    pub(super) async fn sit_out(&self, error: Error, failures: &mut u32) -> Result<()> {
+    pub(super) async fn back_off(&self, error: Error, failures: &mut u32) -> Result<()> {
         let balancer = &self.channel.balancer;
-        if balancer.is_pinned || !error.is_passing() {
+        if balancer.is_pinned || !error.is_transient() {
             return Err(error);
         }
         *failures = failures.saturating_add(1);
@@ -194,7 +194,7 @@ impl Client {
     async fn withdraw(&self, key: &[u8], rev: Option<i64>) {
         let mut failures = 0;
         while let Err(error) = self.leave(key, rev).await {
-            if WITHDRAWALS_MAX <= failures || self.sit_out(error, &mut failures).await.is_err() {
+            if WITHDRAWALS_MAX <= failures || self.back_off(error, &mut failures).await.is_err() {
                 return;
             }
         }

@@ -30,7 +30,7 @@ pub struct Session {
     client: Client,
     lease: i64,
     lost: Arc<SetOnce<Error>>,
-    term: Arc<Mutex<Term>>,
+    term: Arc<Mutex<LeasePeriod>>,
     task: JoinHandle<()>,
 }
 
@@ -43,7 +43,7 @@ impl Client {
     /// Keeps an existing lease alive.
     pub async fn session_of(&self, lease: i64) -> Result<Session> {
         for _ in 0..ATTEMPTS {
-            let term = Term::renewed(self, lease).await?;
+            let term = LeasePeriod::renewed(self, lease).await?;
             // If the response took half of the TTL or more, too little time remains for the next renewal, so renew
             // again.
             if self.channel.balancer.clock.now() < term.from + term.ttl / 2 {
@@ -102,21 +102,21 @@ impl Drop for Session {
 
 /// The period for which a renewal guarantees that the lease does not expire.
 #[derive(Clone, Copy, Debug)]
-struct Term {
+struct LeasePeriod {
     from: Duration,
     ttl: Duration,
 }
 
-impl Term {
+impl LeasePeriod {
     fn end(&self) -> Duration {
         self.from + self.ttl
     }
 
-    async fn renewed(client: &Client, lease: i64) -> Result<Term> {
+    async fn renewed(client: &Client, lease: i64) -> Result<LeasePeriod> {
         let from = client.channel.balancer.clock.now();
         match client.renew(lease).await?.ttl {
             ..=0 => Err(no_such_lease()),
-            seconds => Ok(Term { from, ttl: Duration::from_secs(seconds.unsigned_abs()) }),
+            seconds => Ok(LeasePeriod { from, ttl: Duration::from_secs(seconds.unsigned_abs()) }),
         }
     }
 }
@@ -125,9 +125,9 @@ fn too_late() -> Error {
     Error::InDoubt(Status::deadline_exceeded("the lease could not be renewed in time"))
 }
 
-async fn keep(client: &Client, lease: i64, term: &Mutex<Term>) -> Error {
+async fn keep(client: &Client, lease: i64, term: &Mutex<LeasePeriod>) -> Error {
     loop {
-        let Term { from, ttl } = *locked(term);
+        let LeasePeriod { from, ttl } = *locked(term);
         let (first, step) = (from + ttl / RENEWALS, (ttl - ttl / RENEWALS) / ATTEMPTS);
         let renewals = select_all((0..ATTEMPTS).map(|rank| Box::pin(renew(client, lease, first + step * rank))));
         tokio::select! {
@@ -141,11 +141,11 @@ async fn keep(client: &Client, lease: i64, term: &Mutex<Term>) -> Error {
     }
 }
 
-async fn renew(client: &Client, lease: i64, at: Duration) -> Result<Term> {
+async fn renew(client: &Client, lease: i64, at: Duration) -> Result<LeasePeriod> {
     let balancer = &client.channel.balancer;
     balancer.clock.timer(at).await;
     loop {
-        match Term::renewed(client, lease).await {
+        match LeasePeriod::renewed(client, lease).await {
             Err(Error::Unavailable(_) | Error::InDoubt(_)) => balancer.clock.sleep(balancer.pause(1)).await,
             settled => return settled,
         }

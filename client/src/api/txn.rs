@@ -9,7 +9,7 @@ use pb::response_op::Response;
 
 use super::kv::{DeleteOptions, DeleteResponse, GetOptions, GetResponse, PutOptions, PutResponse};
 use super::range::Range;
-use super::{Answer, Client, ResponseHeader, bytes, read, write};
+use super::{Client, FromWire, ResponseHeader, bytes, read, write};
 use crate::call::Call;
 use crate::error::Result;
 
@@ -215,6 +215,6 @@ impl From<pb::TxnResponse> for TxnResponse {
     }
 }
 
-impl Answer for TxnResponse {
+impl FromWire for TxnResponse {
     type Wire = pb::TxnResponse;
 }

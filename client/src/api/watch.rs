@@ -58,7 +58,7 @@ options! {
     }
 }
 
-answers! {
+responses! {
     /// The events of one or more complete revisions. Progress notifications and the final response have no events.
     WatchResponse(pb::WatchResponse) {
         watch_id: i64,

@@ -58,7 +58,7 @@ async fn run(mut dial: Dial, url: String, options: Arc<ConnectOptions>, clock: C
     let ended = tokio::select! {
         biased;
         ended = driver.until(Phase::Draining) => ended,
-        () = look_after(&dial.balancer, &link), if !is_pinned => Ok(()),
+        () = monitor_health(&dial.balancer, &link), if !is_pinned => Ok(()),
     };
     dial.has_lasted = lasted_at <= clock.now();
     if ended.map_err(|error| dial.trouble = error.to_string()).is_ok() {
@@ -83,10 +83,10 @@ async fn greet(url: &str, options: &Arc<ConnectOptions>, clock: Clock) -> io::Re
 }
 
 /// Runs health checks on the connection. Returns when the client has been dropped.
-async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
+async fn monitor_health(balancer: &Weak<Balancer>, link: &Arc<Link>) {
     let (mut failures, mut refuses_since) = (0u32, None);
     loop {
-        while link.health() == Some(Health::Well) {
+        while link.health() == Some(Health::Healthy) {
             tokio::select! {
                 biased;
                 () = link.worsened.notified() => {}
@@ -95,17 +95,17 @@ async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
         }
         let has_choice = balancer.upgrade().is_some_and(|balancer| balancer.has_choice());
         let health =
-            if has_choice || link.health() == Some(Health::Doubted) { check(link).await } else { Health::Well };
+            if has_choice || link.health() == Some(Health::Suspect) { check(link).await } else { Health::Healthy };
         let now = link.clock.now();
-        refuses_since = (health == Health::Doubted).then(|| refuses_since.unwrap_or(now));
+        refuses_since = (health == Health::Suspect).then(|| refuses_since.unwrap_or(now));
         if !has_choice && refuses_since.is_some_and(|since| link.options.check_interval <= now - since) {
             // If the endpoint is a DNS name or a load balancer, a new connection may reach another member.
             link.retire();
         }
         link.set_health(health);
-        failures = if health == Health::Well { 0 } else { failures.saturating_add(1) };
+        failures = if health == Health::Healthy { 0 } else { failures.saturating_add(1) };
         let Some(balancer) = balancer.upgrade() else { return };
-        if health != Health::Well && balancer.has_refuge() {
+        if health != Health::Healthy && balancer.has_healthy_endpoint() {
             link.evict();
         }
         let pause = balancer.pause(failures);
@@ -119,13 +119,13 @@ async fn look_after(balancer: &Weak<Balancer>, link: &Arc<Link>) {
 async fn check(link: &Arc<Link>) -> Health {
     let request = pb::RangeRequest { key: "health".into(), count_only: true, ..Default::default() }.encode_to_vec();
     let call = Call::read("/etcdserverpb.KV/Range").with_leader(true);
-    let deadline = link.clock.after(link.options.patience);
+    let deadline = link.clock.after(link.options.check_timeout);
     let attempt = Attempt { call: &call, shape: Shape::Unary(&request), token: "", deadline, is_balanced: false };
     link.forget_arrivals();
-    match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_passing() && error.message() != BUSY) {
-        None => Health::Well,
-        Some(error) if error.code() != Code::DeadlineExceeded => Health::Doubted,
-        Some(_) if link.options.has(Mutant::NeverLeavesBlackHole) => Health::Well,
-        Some(_) => Health::Silent,
+    match Exchange::begin(link, &attempt).await.err().filter(|error| error.is_transient() && error.message() != BUSY) {
+        None => Health::Healthy,
+        Some(error) if error.code() != Code::DeadlineExceeded => Health::Suspect,
+        Some(_) if link.options.has(Mutant::NeverLeavesBlackHole) => Health::Healthy,
+        Some(_) => Health::Unresponsive,
     }
 }

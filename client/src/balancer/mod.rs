@@ -61,7 +61,7 @@ impl Drop for Endpoint {
 
 /// The policy for choosing a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wish {
+pub(crate) enum PickPolicy {
     /// Chooses the healthiest member, and waits for a connection until the deadline.
     Best,
     /// Like `Best`, but fails as soon as a dial to every endpoint has failed.
@@ -112,7 +112,7 @@ impl Balancer {
     }
 
     /// Returns a connection for one attempt.
-    pub async fn pick(self: &Arc<Self>, wish: Wish, deadline: Duration) -> Result<Arc<Link>> {
+    pub async fn pick(self: &Arc<Self>, wish: PickPolicy, deadline: Duration) -> Result<Arc<Link>> {
         let mut began = None;
         loop {
             let changed = self.changed.notified();
@@ -121,7 +121,7 @@ impl Balancer {
                 let link = round.choose(wish, !self.is_pinned && self.options.has(Mutant::StaysOnPartitionedMember));
                 let began = *began.get_or_insert(round.serial);
                 let all_failed = round.endpoints.iter().all(|endpoint| began < endpoint.last_failed_dial);
-                if link.is_none() && (wish == Wish::Now && all_failed || deadline <= self.clock.now()) {
+                if link.is_none() && (wish == PickPolicy::Now && all_failed || deadline <= self.clock.now()) {
                     return Err(round.troubles());
                 }
                 let dials = round.due(self.clock);
@@ -154,10 +154,10 @@ impl Balancer {
 
     /// Returns whether any endpoint is healthy. Also starts the dials that are due, so that one may be healthy next
     /// time.
-    fn has_refuge(self: &Arc<Self>) -> bool {
+    fn has_healthy_endpoint(self: &Arc<Self>) -> bool {
         let dials = locked(&self.round).due(self.clock);
         self.dial(dials);
-        locked(&self.round).endpoints.iter().any(|endpoint| endpoint.health() == Some(Health::Well))
+        locked(&self.round).endpoints.iter().any(|endpoint| endpoint.health() == Some(Health::Healthy))
     }
 
     /// Registers a new connection. Returns false if its endpoint has been removed.
@@ -167,7 +167,7 @@ impl Balancer {
             return false;
         };
         if endpoint.trouble.is_some() {
-            link.doubt(Health::Doubted);
+            link.doubt(Health::Suspect);
         }
         endpoint.link = Some(link.clone());
         self.changed.notify_waiters();
@@ -207,13 +207,13 @@ impl Round {
         self.endpoints.iter().map(|endpoint| endpoint.url.clone()).collect()
     }
 
-    fn choose(&mut self, wish: Wish, is_stuck: bool) -> Option<Arc<Link>> {
+    fn choose(&mut self, wish: PickPolicy, is_stuck: bool) -> Option<Arc<Link>> {
         if is_stuck {
             let first = self.endpoints.iter().find(|endpoint| endpoint.link.is_some() || endpoint.trouble.is_none());
             return first?.link.clone();
         }
         let count = self.endpoints.len();
-        let worst = if wish == Wish::Any { Health::Doubted } else { Health::Silent };
+        let worst = if wish == PickPolicy::Any { Health::Suspect } else { Health::Unresponsive };
         let in_turn = (0..count).map(|step| (self.turn + step) % count);
         let open = in_turn.filter_map(|index| Some((index, self.endpoints[index].health()?.min(worst))));
         let (index, _) = open.min_by_key(|(_, health)| *health)?;

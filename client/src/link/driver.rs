@@ -133,7 +133,7 @@ impl Driver {
     /// Handles timeouts and resets the timer. Returns true if the timer fired.
     fn keep_time(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         let has_rung = Pin::new(&mut self.timer).poll(cx).is_ready();
-        let (mut state, mut health) = (self.link.state(), Health::Well);
+        let (mut state, mut health) = (self.link.state(), Health::Healthy);
         if has_rung {
             let now = self.link.clock.now();
             health = state.ring(now);
@@ -141,7 +141,7 @@ impl Driver {
         }
         let next = state.next_alarm();
         drop(state);
-        if health != Health::Well {
+        if health != Health::Healthy {
             self.link.miss(health);
         }
         if has_rung || next < self.timer.at {

@@ -28,9 +28,9 @@ pub(crate) enum Shape<'a> {
     /// A unary call with its request. The deadline applies until the call ends.
     Unary(&'a [u8]),
     /// A server-streaming call with its only request. The deadline applies until the first response.
-    Download(&'a [u8]),
+    ServerStreaming(&'a [u8]),
     /// A bidirectional stream with its first request. The deadline applies until the first response.
-    Dialogue(&'a [u8]),
+    Bidirectional(&'a [u8]),
     /// A stream that is opened without sending a request or waiting for a response.
     Open,
 }
@@ -146,8 +146,8 @@ impl Exchange {
         fields.extend(own.iter().filter_map(|&(name, value)| Some((name.as_bytes(), value?.as_bytes()))));
         fields.extend(call.metadata.iter().map(|(name, value)| (name.as_bytes(), &value[..])));
         let (request, has_said_all) = match shape {
-            Shape::Unary(request) | Shape::Download(request) => (Some(framed(request, options.gzip)), true),
-            Shape::Dialogue(request) => (Some(framed(request, options.gzip)), false),
+            Shape::Unary(request) | Shape::ServerStreaming(request) => (Some(framed(request, options.gzip)), true),
+            Shape::Bidirectional(request) => (Some(framed(request, options.gzip)), false),
             Shape::Open => (None, false),
         };
 
@@ -169,7 +169,7 @@ impl Exchange {
             state.core.send_data(stream, request, has_said_all);
             state.set_alarm(
                 stream,
-                if is_balanced { deadline.min(now.saturating_add(options.patience)) } else { deadline },
+                if is_balanced { deadline.min(now.saturating_add(options.check_timeout)) } else { deadline },
             );
         }
         state.flush();
@@ -181,9 +181,9 @@ impl Exchange {
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         poll_fn(|cx| self.poll(cx)).await.inspect_err(|error| {
             if error.code() == tonic::Code::DeadlineExceeded {
-                self.sender.link.miss(Health::Doubted);
-            } else if error.is_passing() {
-                self.sender.link.doubt(Health::Doubted);
+                self.sender.link.miss(Health::Suspect);
+            } else if error.is_transient() {
+                self.sender.link.doubt(Health::Suspect);
             }
         })
     }
@@ -237,7 +237,7 @@ impl Drop for Exchange {
         // Count a canceled wait against the member. Otherwise callers whose timeouts are shorter than the client's
         // would prevent it from detecting an unresponsive member.
         if was_waiting {
-            link.miss(Health::Doubted);
+            link.miss(Health::Suspect);
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) const BUSY: &str = "the member takes no more calls at once";
 pub(crate) enum Phase {
     /// The member has not sent its HTTP/2 settings yet. An accepted TCP connection does not show that the process
     /// works.
-    Greeting,
+    Handshake,
     Open,
     /// The connection completes its calls in flight and accepts no new ones.
     Draining,
@@ -43,12 +43,12 @@ pub(crate) enum Phase {
 /// The known health of a member, best first. Failed or slow calls lower it, and only the health check loop raises it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
-    Well,
+    Healthy,
     /// A call to the member has failed, or the member has just reconnected.
-    Doubted,
+    Suspect,
     /// The member leaves calls waiting. This is worse than failing them, because a rejected write can be retried
     /// elsewhere.
-    Silent,
+    Unresponsive,
 }
 
 pub(crate) struct Link {

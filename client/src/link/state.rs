@@ -89,7 +89,7 @@ impl Drop for Woken {
 impl State {
     pub fn new(core: Connection) -> State {
         let (calls, alarms) = Default::default();
-        State { core, phase: Phase::Greeting, health: Health::Well, calls, alarms, driver: None, woken: Vec::new() }
+        State { core, phase: Phase::Handshake, health: Health::Healthy, calls, alarms, driver: None, woken: Vec::new() }
     }
 
     /// Wakes the driver, if it has anything to do.
@@ -116,15 +116,15 @@ impl State {
 
     /// Ends the calls whose deadline has passed. Returns the member's health as indicated by slow and expired calls.
     pub fn ring(&mut self, now: Duration) -> Health {
-        let mut health = Health::Well;
+        let mut health = Health::Healthy;
         while let Some(&(_, stream)) = self.alarms.first().filter(|(at, _)| *at <= now) {
             let deadline = self.calls[&stream].deadline;
             if deadline <= now {
                 self.end(stream, Err(Error::InDoubt(Status::deadline_exceeded("no answer in time"))));
-                health = health.max(Health::Doubted);
+                health = health.max(Health::Suspect);
             } else {
                 self.set_alarm(stream, deadline);
-                health = Health::Silent;
+                health = Health::Unresponsive;
             }
         }
         health

@@ -11,14 +11,14 @@ use futures_util::future::BoxFuture;
 
 use super::login::LOGINS_MAX;
 use super::{Call, Channel, Receiver};
-use crate::balancer::Wish;
+use crate::balancer::PickPolicy;
 use crate::error::{Error, Result};
 use crate::link::{Attempt, Exchange, Shape};
 use crate::options::Mutant;
 
-/// A call avoids silent members for this multiple of the health check timeout (`patience`). That is long enough for the
-/// other members to elect a leader.
-const CHOOSY_FOR: u32 = 3;
+/// A call avoids silent members for this multiple of the health check timeout (`check_timeout`). That is long enough
+/// for the other members to elect a leader.
+const AVOID_SILENT_FACTOR: u32 = 3;
 
 impl Channel {
     /// Starts a call and returns it with its first response. The future is boxed, so that it is compiled once and the
@@ -64,8 +64,8 @@ impl Channel {
         let balancer = &self.balancer;
         let (clock, options, is_balanced) = (balancer.clock, &balancer.options, !balancer.is_pinned);
         let attempt = Attempt { call, shape, token, deadline, is_balanced };
-        let choosy_until = clock.after(options.patience.saturating_mul(CHOOSY_FOR));
-        let (mut wish, mut failures) = (if is_balanced { Wish::Best } else { Wish::Now }, 0u32);
+        let choosy_until = clock.after(options.check_timeout.saturating_mul(AVOID_SILENT_FACTOR));
+        let (mut wish, mut failures) = (if is_balanced { PickPolicy::Best } else { PickPolicy::Now }, 0u32);
         loop {
             let link = balancer.pick(wish, deadline).await?;
             let error = match Exchange::begin(&link, &attempt).await {
@@ -77,14 +77,14 @@ impl Channel {
             let next = if failures == 0 { clock.now() } else { clock.after(balancer.pause(failures)) };
             let is_safe =
                 || call.is_repeatable || !error.may_have_happened() || options.has(Mutant::RepeatsDoubtfulWrite);
-            if !(is_balanced && error.is_passing() && next < deadline && is_safe()) {
+            if !(is_balanced && error.is_transient() && next < deadline && is_safe()) {
                 return Err(error);
             }
             if 0 < failures {
                 clock.timer(next).await;
             }
             if choosy_until <= next {
-                wish = Wish::Any;
+                wish = PickPolicy::Any;
             }
             failures = failures.saturating_add(1);
         }

@@ -93,7 +93,7 @@ impl Channel {
         let token: Arc<str> = match answer.and_then(|(_, answer)| decode::<pb::AuthenticateResponse>(answer)) {
             Ok(answer) => answer.token.into(),
             Err(error) if error.message() == "etcdserver: authentication is not enabled" => "".into(),
-            Err(error) if error.is_passing() => return Err(Error::Unavailable(error.into())),
+            Err(error) if error.is_transient() => return Err(Error::Unavailable(error.into())),
             Err(error) => return Err(Error::Refused(error.into())),
         };
         *locked(&self.login.token) = Some(token.clone());

@@ -22,7 +22,7 @@ use bytes::Bytes;
 pub use evenkeel_proto as proto;
 use prost::Message;
 
-use crate::balancer::{Balancer, Wish};
+use crate::balancer::{Balancer, PickPolicy};
 pub use crate::call::Call;
 use crate::error::{Error, Result};
 pub use crate::link::Sender;
@@ -63,7 +63,7 @@ impl Channel {
     /// Waits for a connection and authenticates. Fails as soon as every endpoint has failed once.
     pub async fn ready(&self) -> Result<()> {
         let deadline = self.balancer.clock.after(self.balancer.options.timeout);
-        self.balancer.pick(Wish::Now, deadline).await?;
+        self.balancer.pick(PickPolicy::Now, deadline).await?;
         self.token(deadline).await.map(drop)
     }
 

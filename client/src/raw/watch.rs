@@ -31,22 +31,22 @@ const WHOLE_STREAM: i64 = -1;
 pub struct Watcher {
     id: i64,
     header: pb::ResponseHeader,
-    steering: Arc<Steering>,
+    steering: Arc<WatchControl>,
 }
 
 #[derive(Default)]
-struct Steering {
-    wishes: Mutex<Wishes>,
+struct WatchControl {
+    wishes: Mutex<WatchRequests>,
     canceled: Notify,
 }
 
 #[derive(Default)]
-struct Wishes {
+struct WatchRequests {
     sender: Option<Sender>,
     wants_progress: bool,
 }
 
-impl Wishes {
+impl WatchRequests {
     fn tell(&self) {
         if let Some(sender) = self.sender.as_ref().filter(|_| self.wants_progress) {
             // If the stream has failed, the request is sent again on the next stream.
@@ -106,7 +106,7 @@ impl Channel {
         if create.start_revision == 0 {
             create.start_revision = header.revision.saturating_add(1);
         }
-        let steering = Arc::new(Steering::default());
+        let steering = Arc::new(WatchControl::default());
         locked(&steering.wishes).sender = Some(receiver.exchange.sender.clone());
         let watcher = Watcher { id: created.watch_id, header, steering };
         let watch = Watch {
@@ -142,7 +142,7 @@ impl Channel {
         let call = if hangs { Call::write(PATH) } else { Call::read(PATH).with_leader(true) };
         let mut logins = 0;
         loop {
-            let (receiver, answer) = self.begin(&call, Shape::Dialogue(&request)).await?;
+            let (receiver, answer) = self.begin(&call, Shape::Bidirectional(&request)).await?;
             let created: pb::WatchResponse = decode(answer)?;
             if created.created && !created.canceled {
                 return Ok((receiver, created));
@@ -246,7 +246,7 @@ impl Watch {
             self.failures = 0;
         }
         self.receiver = loop {
-            if balancer.is_pinned || !error.is_passing() {
+            if balancer.is_pinned || !error.is_transient() {
                 return Err(error);
             }
             if 0 < self.failures {

@@ -33,13 +33,13 @@ struct List {
 }
 
 /// Empties a thread's lists when the thread exits.
-struct Ending;
+struct ThreadExitGuard;
 
 thread_local! {
     /// Has no destructor, so that it stays accessible for as long as the thread can allocate.
     static LISTS: [List; SMALL_BYTES_MAX / STEP_BYTES] =
         const { [const { List { first: Cell::new(None), room: Cell::new(0) } }; SMALL_BYTES_MAX / STEP_BYTES] };
-    static ENDING: Ending = const { Ending };
+    static ENDING: ThreadExitGuard = const { ThreadExitGuard };
 }
 
 /// Enables the free lists for the calling thread until it exits.
@@ -53,7 +53,7 @@ pub fn give_back() {
     empty(|_, room| room);
 }
 
-impl Drop for Ending {
+impl Drop for ThreadExitGuard {
     fn drop(&mut self) {
         empty(|_, _| 0);
     }
@@ -193,7 +193,7 @@ mod tests {
             assert_eq!(kept_bytes(), 0);
         }
         churn();
-        drop(Ending);
+        drop(ThreadExitGuard);
         churn();
         assert_eq!(kept_bytes(), 0, "an exiting thread must not keep freed blocks");
     }

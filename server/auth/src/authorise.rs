@@ -107,7 +107,7 @@ impl Auth {
             }
             Proof::Watching(at) if user.is_none_or(|user| at < user.added_at) => Err(Error::Denied),
             _ if user.is_some_and(|user| user.roles.contains(ROOT)) => Ok(()),
-            _ => Rights { auth: self, name, user, leases }.allow(operation),
+            _ => UserPermissions { auth: self, name, user, leases }.allow(operation),
         }
     }
 }
@@ -122,7 +122,7 @@ impl Operation<'_> {
 }
 
 /// The permissions of a user without the root role.
-struct Rights<'a> {
+struct UserPermissions<'a> {
     auth: &'a Auth,
     name: &'a str,
     user: Option<&'a User>,
@@ -134,7 +134,7 @@ type Side = fn(&Role) -> &Union;
 const READ: Side = |role| &role.readable;
 const WRITE: Side = |role| &role.writable;
 
-impl Rights<'_> {
+impl UserPermissions<'_> {
     fn allow(&self, operation: &Operation<'_>) -> Result<(), Error> {
         let user = self.user.ok_or(Error::UserNotFound);
         let allowed = match operation {

@@ -76,7 +76,7 @@ fn file_of(parts: &Parts, state: &State) -> Vec<u8> {
         }
     }
     let mut file = blocks.finish().to_vec();
-    of_kind(FORGERY).for_each(|forgery| parts::damage(&mut file, forgery));
+    of_kind(FORGERY).for_each(|forgery| parts::corrupt(&mut file, forgery));
     let mut rest = &mut file[..];
     while let Some(&len) = rest.get(20..).and_then(<[u8]>::first_chunk)
         && let Some(block) = rest.split_off_mut(..24 + u32::from_le_bytes(len) as usize)
@@ -84,7 +84,7 @@ fn file_of(parts: &Parts, state: &State) -> Vec<u8> {
         let crc = crc32c::crc32c(&[&index.to_le_bytes(), &block[8..]].concat());
         block[4..8].copy_from_slice(&crc.to_le_bytes());
     }
-    of_kind(DAMAGE).for_each(|damage| parts::damage(&mut file, damage));
+    of_kind(DAMAGE).for_each(|damage| parts::corrupt(&mut file, damage));
     file
 }
 

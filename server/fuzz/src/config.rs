@@ -4,9 +4,9 @@
 //! `serve`. The same text encoded as UTF-16 yields the same settings.
 
 use crate::Verdict;
-use crate::flags::{self, Command, Refusal};
+use crate::flags::{self, Command, ConfigError};
 
-fn parse(file: &[u8]) -> Result<Command, Refusal> {
+fn parse(file: &[u8]) -> Result<Command, ConfigError> {
     flags::parse(&["--config-file=etcd.yaml".to_owned()], &[], |_| Ok(file))
 }
 
@@ -14,7 +14,7 @@ pub fn check(input: &[u8]) -> Verdict {
     let settings = match parse(input) {
         Ok(Command::Serve(settings)) => settings,
         Ok(other) => panic!("a configuration file produced the command {other:?}"),
-        Err(Refusal { exit, message }) => {
+        Err(ConfigError { exit, message }) => {
             assert!(exit == 1 && !message.is_empty(), "exit code {exit}: {message}");
             return Err(message.into());
         }

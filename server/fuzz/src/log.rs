@@ -82,7 +82,7 @@ fn disk_of(input: &[u8]) -> (TestDisk, LogStart) {
             RAW => layout.records.push(body),
             BATCH => layout.batch(&body),
             SEGMENT if layout.files.len() < SEGMENTS_MAX => layout.segment(&body),
-            DAMAGE if let Some(file) = layout.files.last_mut() => parts::damage(file, &body),
+            DAMAGE if let Some(file) = layout.files.last_mut() => parts::corrupt(file, &body),
             START if let Some(said) = body.as_chunks().0.first_chunk() => {
                 let [segment, index, term] = said.map(u64::from_le_bytes);
                 // This target does not fuzz the checkpoint, so the index is limited to one that a cluster can reach.

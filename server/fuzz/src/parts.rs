@@ -104,9 +104,9 @@ pub(crate) fn flip(bytes: &mut [u8], mask: &[u8]) {
     bytes.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
 }
 
-/// Corrupts a file. `damage` is a two-byte offset followed by an XOR mask to apply there. If the mask is empty, the
+/// Corrupts a file. `corrupt` is a two-byte offset followed by an XOR mask to apply there. If the mask is empty, the
 /// file is truncated at the offset.
-pub(crate) fn damage(file: &mut Vec<u8>, damage: &[u8]) {
+pub(crate) fn corrupt(file: &mut Vec<u8>, damage: &[u8]) {
     let Some((at, mask)) = damage.split_first_chunk() else { return };
     let at = file.len().min(u16::from_le_bytes(*at).into());
     if mask.is_empty() { file.truncate(at) } else { flip(&mut file[at..], mask) }

@@ -20,7 +20,7 @@ const RESET_PERIODS: u32 = 12;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Flood {
-    HastyResets,
+    RapidResets,
     StreamErrors,
     Pings,
     Settings,
@@ -56,7 +56,7 @@ impl Floods {
 
     pub fn count(&mut self, flood: Flood, amount: u64, limits: &Limits, now: Duration) -> Result<(), Error> {
         let (work, limit, error) = match flood {
-            Flood::HastyResets => (self.answers, limits.hasty_resets, Error::ResetFlood),
+            Flood::RapidResets => (self.answers, limits.hasty_resets, Error::ResetFlood),
             Flood::StreamErrors => (self.answers, limits.stream_errors, Error::StreamErrorFlood),
             Flood::Pings => (self.traffic, limits.pings, Error::PingFlood),
             Flood::Settings => (0, limits.settings, Error::SettingsFlood),
@@ -69,7 +69,7 @@ impl Floods {
             return Ok(());
         }
         if account.period_end <= now {
-            let periods = if matches!(flood, Flood::HastyResets) { RESET_PERIODS } else { 1 };
+            let periods = if matches!(flood, Flood::RapidResets) { RESET_PERIODS } else { 1 };
             (account.unearned, account.period_end) =
                 (0, now.saturating_add(limits.flood_period.saturating_mul(periods)));
         }

@@ -57,14 +57,14 @@ pub mod setting {
 
 /// A frame header.
 #[derive(Clone, Copy)]
-pub struct Head {
+pub struct FrameHeader {
     pub len: usize,
     pub kind: u8,
     pub flags: u8,
     pub stream: StreamId,
 }
 
-impl Head {
+impl FrameHeader {
     pub fn parse(bytes: &[u8; HEAD_BYTES]) -> Self {
         Self {
             len: (number(bytes) >> 8) as usize,

@@ -2,7 +2,7 @@
 //! returned to the connection's owner.
 
 use crate::ErrorCode;
-use crate::frame::{CONNECTION, HEAD_BYTES, Head, PAYLOAD_BYTES, PREFACE, StreamId, flag, kind};
+use crate::frame::{CONNECTION, FrameHeader, HEAD_BYTES, PAYLOAD_BYTES, PREFACE, StreamId, flag, kind};
 use crate::hpack::Encoder;
 use crate::limits::IDLE_BUFFER_BYTES;
 
@@ -16,7 +16,7 @@ pub(crate) struct Output {
     start: usize,
     /// The offset and header of the last DATA frame, until the owner sees it. More data of the same stream may be
     /// appended to that frame.
-    growing: Option<(usize, Head)>,
+    growing: Option<(usize, FrameHeader)>,
     /// The maximum length since the last trim.
     peak: usize,
     pub encoder: Encoder,
@@ -69,7 +69,7 @@ impl Output {
     }
 
     pub fn frame(&mut self, kind: u8, flags: u8, stream: StreamId, payload: &[u8]) {
-        self.bytes.extend_from_slice(&Head { len: payload.len(), kind, flags, stream }.bytes());
+        self.bytes.extend_from_slice(&FrameHeader { len: payload.len(), kind, flags, stream }.bytes());
         self.bytes.extend_from_slice(payload);
     }
 
@@ -88,7 +88,7 @@ impl Output {
 
     pub fn data(&mut self, stream: StreamId, mut data: &[u8], end: bool) {
         loop {
-            let can_grow = |(at, head): &(usize, Head)| {
+            let can_grow = |(at, head): &(usize, FrameHeader)| {
                 head.stream == stream && head.len < PAYLOAD_BYTES && at + HEAD_BYTES + head.len == self.bytes.len()
             };
             let (at, mut head) = self.growing.filter(can_grow).unwrap_or_else(|| self.begin(kind::DATA, stream));
@@ -120,8 +120,8 @@ impl Output {
     }
 
     /// Reserves space for a frame header, which is written once the length is known.
-    fn begin(&mut self, kind: u8, stream: StreamId) -> (usize, Head) {
+    fn begin(&mut self, kind: u8, stream: StreamId) -> (usize, FrameHeader) {
         self.bytes.extend_from_slice(&[0; HEAD_BYTES]);
-        (self.bytes.len() - HEAD_BYTES, Head { len: 0, kind, flags: 0, stream })
+        (self.bytes.len() - HEAD_BYTES, FrameHeader { len: 0, kind, flags: 0, stream })
     }
 }

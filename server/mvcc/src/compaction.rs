@@ -1,9 +1,10 @@
 //! Compaction: raises the compact revision, and later drops the versions that can no longer be read.
 //!
-//! The command itself only raises the compact revision and updates the state hash and size ([`crate::expiry`]). From
-//! then on, the compacted (*dead*) versions appear in no response and no record. They still use memory, and their
-//! values use space in the WAL, until they are *swept*. Each member sweeps independently, in steps of any size. A step
-//! finds dead versions through the summaries in the key index, so its cost is proportional to what it drops.
+//! The command itself only raises the compact revision and updates the state hash and size
+//! ([`crate::compaction_tally`]). From then on, the compacted (*dead*) versions appear in no response and no record.
+//! They still use memory, and their values use space in the WAL, until they are *swept*. Each member sweeps
+//! independently, in steps of any size. A step finds dead versions through the summaries in the key index, so its cost
+//! is proportional to what it drops.
 
 use crate::command::{Outcome, Response};
 use crate::error::Error;
@@ -17,10 +18,10 @@ use core::ops::Bound;
 impl Store {
     pub(crate) fn apply_compact(&mut self, revision: Revision) -> Outcome {
         if revision <= self.compacted() {
-            return self.refused(Error::Compacted { compacted: self.compacted() });
+            return self.rejected(Error::Compacted { compacted: self.compacted() });
         }
         if self.revision() < revision {
-            return self.refused(Error::FutureRevision { current: self.revision() });
+            return self.rejected(Error::FutureRevision { current: self.revision() });
         }
         self.tally.add(&self.expiry.between(self.compacted, revision.0).negated());
         self.compacted = revision.0;

@@ -3,7 +3,7 @@
 //! The records contain the complete state, so a restored store gives the same responses and has the same state hash.
 //! Restoring validates the records and fails if they are inconsistent.
 
-use crate::expiry::{Expiry, Page, Tally};
+use crate::compaction_tally::{CompactionTally, Page, Tally};
 use crate::hash;
 use crate::history::{History, Stored, Version, VersionKind};
 use crate::interval::Key;
@@ -195,7 +195,7 @@ pub struct Restore {
     open: Option<(Key, History)>,
     /// The tally of the most recently added version.
     last: Tally,
-    /// The pages of the [`Expiry`], by page number.
+    /// The pages of the [`CompactionTally`], by page number.
     pages: BTreeMap<i64, Page>,
 }
 
@@ -288,7 +288,7 @@ impl Restore {
     /// Returns the restored store.
     pub fn finish(mut self) -> Result<Store, RestoreError> {
         self.close_key()?;
-        Ok(Store { keys: self.keys.finish(), expiry: Expiry::of(self.pages), ..self.store })
+        Ok(Store { keys: self.keys.finish(), expiry: CompactionTally::of(self.pages), ..self.store })
     }
 }
 

@@ -107,7 +107,7 @@ impl Store {
     /// Deletes the keys in order, in one revision, and then the lease.
     pub(crate) fn lease_revoke(&mut self, id: LeaseId, granted_at: Option<u64>) -> Outcome {
         let Some(lease) = self.leases.get(&id).filter(|lease| lease.is(granted_at)) else {
-            return self.refused(Error::LeaseNotFound);
+            return self.rejected(Error::LeaseNotFound);
         };
         let share = lease.share(id);
         let keys: Vec<Key> = lease.keys().cloned().collect();
@@ -115,7 +115,7 @@ impl Store {
         for key in &keys {
             if let Err(error) = writer.delete_key(key) {
                 writer.rollback();
-                return self.refused(error);
+                return self.rejected(error);
             }
         }
         let events = writer.commit();

@@ -1,9 +1,9 @@
 //! The store: every stored version of every key, the leases, and the counters.
 
 use crate::command::{Command, Outcome, Response};
+use crate::compaction_tally::{BOOKING_BYTES, CompactionTally, Tally};
 use crate::error::Error;
 use crate::event::RevisionEvents;
-use crate::expiry::{BOOKING_BYTES, Expiry, Tally};
 use crate::hash;
 use crate::history::{History, Row};
 use crate::interval::Key;
@@ -26,7 +26,7 @@ pub struct Store {
     pub(crate) applied: (u64, u64),
     /// The hash and size of all versions that are not dead. The hash also includes the leases.
     pub(crate) tally: Tally,
-    pub(crate) expiry: Expiry,
+    pub(crate) expiry: CompactionTally,
 }
 
 /// How much is stored, for metrics and quota.
@@ -62,7 +62,7 @@ impl Store {
             compacted: Revision::NEVER_COMPACTED.0,
             applied: (0, 0),
             tally: Tally::default(),
-            expiry: Expiry::of([]),
+            expiry: CompactionTally::of([]),
         }
     }
 
@@ -98,7 +98,7 @@ impl Store {
             Command::Compact { revision } => self.apply_compact(*revision),
             Command::LeaseGrant { id, ttl_seconds } => match self.lease_grant(*id, *ttl_seconds, index) {
                 Ok(response) => self.done(response, None),
-                Err(error) => self.refused(error),
+                Err(error) => self.rejected(error),
             },
             Command::LeaseRevoke { id, granted_at } => self.lease_revoke(*id, *granted_at),
             Command::LeaseCheckpoint(checkpoints) => {
@@ -140,7 +140,7 @@ impl Store {
             }
             Err(error) => {
                 writer.rollback();
-                self.refused(error)
+                self.rejected(error)
             }
         }
     }
@@ -149,7 +149,7 @@ impl Store {
         Outcome { result: Ok(response), revision: self.revision(), events }
     }
 
-    pub(crate) fn refused(&self, error: Error) -> Outcome {
+    pub(crate) fn rejected(&self, error: Error) -> Outcome {
         Outcome { result: Err(error), revision: self.revision(), events: None }
     }
 

@@ -64,7 +64,7 @@ impl Store {
             }
             Ok(Err(error)) => {
                 writer.rollback();
-                Ok(self.refused(error))
+                Ok(self.rejected(error))
             }
             Err(error) => {
                 writer.rollback();

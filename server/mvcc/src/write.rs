@@ -5,9 +5,9 @@
 //! again. A failure part-way therefore leaves no trace, and no separate dry run is needed.
 
 use crate::command::{DeleteRange, Put, Response};
+use crate::compaction_tally::Tally;
 use crate::error::Error;
 use crate::event::{Event, RevisionEvents};
-use crate::expiry::Tally;
 use crate::history::{History, Row, Stored, Version, VersionKind};
 use crate::interval::{Interval, Key};
 use crate::revision::{At, LeaseId, Revision};

@@ -54,9 +54,9 @@ impl Raft {
             }
             if keep < self.log.last() {
                 self.log.truncate(keep);
-                let in_flight = self.hand_overs.attests_after(keep);
+                let in_flight = self.pending_writes.attests_after(keep);
                 let aba = self.config.mutants.bites(Mutant::AsyncAppendAba, || in_flight);
-                self.hand_overs.truncated(keep, !aba);
+                self.pending_writes.truncated(keep, !aba);
                 self.configurations.truncated(keep);
             }
             for entry in entries.drain(new..) {
@@ -93,10 +93,10 @@ impl Raft {
     /// Acknowledges the entries up to `matched` to the leader, once they are durable.
     pub(crate) fn accept(&mut self, leader: NodeId, matched: Index) {
         let body = Body::AppendAccepted { matched };
-        if self.config.mutants.bites(Mutant::AckBeforeFsync, || self.hand_overs.persisted() < matched) {
+        if self.config.mutants.bites(Mutant::AckBeforeFsync, || self.pending_writes.persisted() < matched) {
             self.send(leader, body)
         } else {
-            self.promise(leader, body)
+            self.send_when_durable(leader, body)
         }
     }
 

@@ -9,16 +9,16 @@
 
 use crate::Raft;
 use crate::mutant::Mutant;
-use crate::stand::Stand;
+use crate::role::RoleState;
 
 impl Raft {
     pub(crate) fn check(&self) {
-        let (base, last, persisted) = (self.log.base(), self.log.last(), self.hand_overs.persisted());
+        let (base, last, persisted) = (self.log.base(), self.log.last(), self.pending_writes.persisted());
         assert!(base <= self.applied, "base {base} > applied {}", self.applied);
         assert!(self.applied <= self.delivered, "applied {} > delivered {}", self.applied, self.delivered);
         assert!(self.delivered <= self.committed, "delivered {} > committed {}", self.delivered, self.committed);
         assert!(self.committed <= last, "committed {} > last {last}", self.committed);
-        self.hand_overs.check(&self.log);
+        self.pending_writes.check(&self.log);
         let durable = persisted.max(base);
         let early = || self.config.mutants.on(Mutant::AckBeforeFsync) || self.config.mutants.on(Mutant::SingleNodeAck);
         assert!(self.delivered <= durable || early(), "delivered {} > durable {durable}", self.delivered);
@@ -26,13 +26,13 @@ impl Raft {
         let term = self.hard_state.term;
         assert!(self.log.last_term() <= term, "an entry of term {} in term {term}", self.log.last_term());
         match &self.stand {
-            Stand::Follower(following) => {
+            RoleState::Follower(following) => {
                 assert_ne!(following.leader, Some(self.config.id), "a follower has itself as its leader");
                 assert!(following.forwarded.len() <= self.config.max_waiting_reads);
             }
-            Stand::PreCandidate(_) => {}
-            Stand::Candidate(_) => assert_eq!(self.hard_state.vote, Some(self.config.id)),
-            Stand::Leader(leading) => {
+            RoleState::PreCandidate(_) => {}
+            RoleState::Candidate(_) => assert_eq!(self.hard_state.vote, Some(self.config.id)),
+            RoleState::Leader(leading) => {
                 assert_eq!(self.hard_state.vote, Some(self.config.id));
                 assert_eq!(self.log.last_term(), term, "a leader's last entry must be from its own term");
                 assert!(leading.waiting.len() <= self.config.max_waiting_reads);

@@ -34,7 +34,7 @@ use crate::mutant::Mutant;
 use crate::progress::Progress;
 use crate::quorum;
 use crate::ready::Data;
-use crate::stand::Stand;
+use crate::role::RoleState;
 use crate::types::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload};
 
 /// A requested membership change.
@@ -100,12 +100,12 @@ pub(crate) struct Configurations {
     /// Each configuration with the index of its entry, oldest first. Never empty.
     stack: Vec<(Index, Configuration)>,
     /// The newest configuration has not been reported in a `Ready` yet.
-    is_news: bool,
+    has_changed: bool,
 }
 
 impl Configurations {
     pub(crate) fn new(index: Index, configuration: Configuration) -> Configurations {
-        Configurations { stack: alloc::vec![(index, configuration)], is_news: true }
+        Configurations { stack: alloc::vec![(index, configuration)], has_changed: true }
     }
 
     pub(crate) fn newest(&self) -> &(Index, Configuration) {
@@ -121,14 +121,14 @@ impl Configurations {
     pub(crate) fn appended(&mut self, entry: &Entry) {
         if let Payload::Config(config) = &entry.payload {
             self.stack.push((entry.index, config.configuration.clone()));
-            self.is_news = true;
+            self.has_changed = true;
         }
     }
 
     pub(crate) fn truncated(&mut self, keep: Index) {
         let before = self.stack.len();
         self.stack.retain(|(index, _)| *index <= keep);
-        self.is_news |= self.stack.len() < before;
+        self.has_changed |= self.stack.len() < before;
         assert!(!self.stack.is_empty(), "the committed configuration was truncated at {keep}");
     }
 
@@ -138,7 +138,7 @@ impl Configurations {
     /// configuration. A candidate that lacks the entry can only be elected by the previous configuration, and a
     /// candidate that has it will not overwrite it. A single voter can therefore add a second one that is not running
     /// yet, and one of two voters can remove the other while it is down.
-    pub(crate) fn held(&self, committed: Index, matched: impl Fn(NodeId) -> Index) -> Index {
+    pub(crate) fn quorum_index(&self, committed: Index, matched: impl Fn(NodeId) -> Index) -> Index {
         let (index, newest) = self.newest();
         let by_newest = quorum::agreed(newest, &matched);
         match self.previous().filter(|_| committed < *index) {
@@ -151,7 +151,7 @@ impl Configurations {
         }
     }
 
-    /// Returns whether the members selected by `is_in` can commit an entry. As in [`Configurations::held`], the
+    /// Returns whether the members selected by `is_in` can commit an entry. As in [`Configurations::quorum_index`], the
     /// previous configuration also counts while the newest is uncommitted and from this leader's term. (Entries of
     /// earlier terms are never committed by counting replicas.) A single leader that adds a second member can therefore
     /// commit the change without hearing from it.
@@ -163,8 +163,8 @@ impl Configurations {
     }
 
     /// Returns whether the newest configuration still has to be reported, and clears that flag.
-    pub(crate) fn take_news(&mut self) -> bool {
-        core::mem::take(&mut self.is_news)
+    pub(crate) fn take_changed(&mut self) -> bool {
+        core::mem::take(&mut self.has_changed)
     }
 
     pub(crate) fn committed(&mut self, upto: Index) {
@@ -190,7 +190,9 @@ impl Raft {
     /// The change takes effect immediately and is complete when the entry is committed. A joint change is complete when
     /// the final configuration, which the leader appends automatically, is committed too.
     pub fn propose_change(&mut self, changes: &[MemberChange], data: Data) -> Result<Index, ChangeError> {
-        let Stand::Leader(leading) = &self.stand else { return Err(ChangeError::NotLeader { hint: self.leader() }) };
+        let RoleState::Leader(leading) = &self.stand else {
+            return Err(ChangeError::NotLeader { hint: self.leader() });
+        };
         if leading.transfer.is_some() {
             return Err(ChangeError::Transferring);
         }
@@ -221,7 +223,7 @@ impl Raft {
 
     /// Updates the leader's set of followers after the configuration may have changed.
     pub(crate) fn reconfigure(&mut self) {
-        let Raft { config, configurations, stand: Stand::Leader(leading), log, .. } = self else { return };
+        let Raft { config, configurations, stand: RoleState::Leader(leading), log, .. } = self else { return };
         let mut members = configurations.newest().1.members();
         members.remove(&config.id);
         let mut progress: BTreeMap<NodeId, Progress> = core::mem::take(&mut leading.progress);
@@ -247,7 +249,7 @@ impl Raft {
     /// configuration does not have it as a voter.
     pub(crate) fn configuration_committed(&mut self) {
         self.configurations.committed(self.committed);
-        let Stand::Leader(leading) = &self.stand else { return };
+        let RoleState::Leader(leading) = &self.stand else { return };
         let (index, newest) = self.configurations.newest();
         if self.committed < *index || self.committed < leading.own_term_start {
             return;
@@ -266,7 +268,7 @@ impl Raft {
 
     /// Steps down, and tells the voter with the longest log to campaign immediately. Active voters are preferred.
     fn retire(&mut self) {
-        let Stand::Leader(leading) = &self.stand else { return };
+        let RoleState::Leader(leading) = &self.stand else { return };
         let voters = &self.configurations.newest().1.voters;
         let followers = leading.progress.iter().filter(|(member, _)| voters.contains(member));
         let heir = followers.max_by_key(|(_, progress)| (progress.active, progress.matched)).map(|(&member, _)| member);

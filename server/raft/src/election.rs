@@ -12,7 +12,7 @@
 //! - **Leader lease.** With check-quorum, a member that has heard from a leader within `election_ticks` neither votes
 //!   for another candidate nor adopts its term, unless the request is forced.
 //! - **A vote counts only when it is durable**, including the candidate's own. Vote requests wait for the write that
-//!   holds the candidate's vote (see `handover`), and that vote is counted when the write completes. No term can
+//!   holds the candidate's vote (see `pending_writes`), and that vote is counted when the write completes. No term can
 //!   therefore have two leaders, even if candidates crash during the election. The cost is one fsync before the
 //!   requests are sent, which could otherwise overlap with the voters' fsyncs. A single voter follows the same steps.
 //! - **Check-quorum.** A leader steps down if it has not heard from a quorum for `election_ticks`.
@@ -25,11 +25,11 @@ use crate::message::{Body, Message};
 use crate::mutant::Mutant;
 use crate::progress::Progress;
 use crate::quorum::{self, Tally};
-use crate::stand::{Stand, Votes};
+use crate::role::{RoleState, Votes};
 use crate::types::{Configuration, Index, NodeId, Position, Term};
 
 /// The fields of a vote request.
-pub(crate) struct Ballot {
+pub(crate) struct VoteRequestFields {
     pub(crate) pre_vote: bool,
     pub(crate) last_index: Index,
     pub(crate) last_term: Term,
@@ -37,7 +37,7 @@ pub(crate) struct Ballot {
 }
 
 /// The extra election timeouts that a leader waits before it campaigns, after it stepped down for lack of a quorum.
-const DEAF_TIMEOUTS: u32 = 2;
+const LOST_QUORUM_BACKOFF_TIMEOUTS: u32 = 2;
 /// The extra election timeouts that a reluctant member always waits, so that a willing member wins first.
 const RELUCTANT_TIMEOUTS: u32 = 2;
 
@@ -56,19 +56,19 @@ pub enum Candidacy {
 impl Raft {
     /// Sets whether this member should try to become leader. A current leader does not step down.
     pub fn set_candidacy(&mut self, candidacy: Candidacy) {
-        let before = self.reluctance_ticks();
+        let before = self.backoff_ticks();
         self.candidacy = candidacy;
-        self.ticks.timeout = self.ticks.timeout.saturating_sub(before).saturating_add(self.reluctance_ticks());
+        self.ticks.timeout = self.ticks.timeout.saturating_sub(before).saturating_add(self.backoff_ticks());
     }
 
     /// Returns the election back-off: the ticks that are added to each election timeout.
-    pub(crate) fn reluctance_ticks(&self) -> u32 {
+    pub(crate) fn backoff_ticks(&self) -> u32 {
         if self.candidacy == Candidacy::Willing { 0 } else { RELUCTANT_TIMEOUTS * self.config.election_ticks }
     }
 
     pub(crate) fn tick(&mut self) {
         self.ticks.elapsed = self.ticks.elapsed.saturating_add(1);
-        if let Stand::Leader(leading) = &mut self.stand {
+        if let RoleState::Leader(leading) = &mut self.stand {
             self.ticks.since_heartbeat += 1;
             if self.config.heartbeat_ticks <= self.ticks.since_heartbeat {
                 self.ticks.since_heartbeat = 0;
@@ -96,7 +96,7 @@ impl Raft {
 
     /// Check-quorum: steps down unless a quorum has been active since the previous check.
     fn count_quorum(&mut self) {
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         let id = self.config.id;
         let is_active = |voter| voter == id || leading.progress.get(&voter).is_some_and(|progress| progress.active);
         let alone = !self.configurations.can_decide(self.committed, leading.own_term_start, is_active);
@@ -105,13 +105,14 @@ impl Raft {
             self.become_follower(self.hard_state.term);
             // A member that receives nothing cannot win, but its requests would delay other candidates. Let them go
             // first.
-            self.ticks.timeout = self.ticks.timeout.saturating_add(DEAF_TIMEOUTS * self.config.election_ticks);
+            self.ticks.timeout =
+                self.ticks.timeout.saturating_add(LOST_QUORUM_BACKOFF_TIMEOUTS * self.config.election_ticks);
         }
     }
 
     /// Starts an election if this member is eligible.
     pub(crate) fn campaign(&mut self) {
-        if matches!(self.stand, Stand::Leader(_)) {
+        if matches!(self.stand, RoleState::Leader(_)) {
             return;
         }
         if !self.may_campaign() {
@@ -121,7 +122,7 @@ impl Raft {
     }
 
     fn ask_for_pre_votes(&mut self) {
-        self.take_stand(Stand::PreCandidate(Votes::from([(self.config.id, true)])));
+        self.set_role(RoleState::PreCandidate(Votes::from([(self.config.id, true)])));
         let question = Message { term: self.hard_state.term.next(), body: self.vote_request(true, false) };
         for peer in self.other_voters() {
             self.messages.push((peer, question.clone()));
@@ -132,10 +133,10 @@ impl Raft {
     pub(crate) fn ask_for_votes(&mut self, force: bool) {
         self.hard_state.term = self.hard_state.term.next();
         self.hard_state.vote = Some(self.config.id);
-        self.take_stand(Stand::Candidate(Votes::new()));
+        self.set_role(RoleState::Candidate(Votes::new()));
         let body = self.vote_request(false, force);
         for peer in self.other_voters() {
-            self.promise(peer, body.clone());
+            self.send_when_durable(peer, body.clone());
         }
     }
 
@@ -150,7 +151,7 @@ impl Raft {
 
     /// Counts this member's vote for itself in `term`, which has become durable.
     pub(crate) fn own_vote_persisted(&mut self, term: Term) {
-        if let Stand::Candidate(votes) = &mut self.stand
+        if let RoleState::Candidate(votes) = &mut self.stand
             && term == self.hard_state.term
         {
             votes.insert(self.config.id, true);
@@ -164,15 +165,15 @@ impl Raft {
             return;
         }
         match &mut self.stand {
-            Stand::PreCandidate(votes) if pre_vote => _ = votes.entry(from).or_insert(granted),
-            Stand::Candidate(votes) if !pre_vote => _ = votes.entry(from).or_insert(granted),
+            RoleState::PreCandidate(votes) if pre_vote => _ = votes.entry(from).or_insert(granted),
+            RoleState::Candidate(votes) if !pre_vote => _ = votes.entry(from).or_insert(granted),
             _ => return,
         }
         self.count_votes();
     }
 
     fn count_votes(&mut self) {
-        let (Stand::PreCandidate(votes) | Stand::Candidate(votes)) = &self.stand else { return };
+        let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.stand else { return };
         let vote_of = |voter| votes.get(&voter).copied();
         let mut tally = quorum::tally(self.configuration(), vote_of);
         if self.config.mutants.on(Mutant::JointOneHalf) {
@@ -181,7 +182,7 @@ impl Raft {
         match tally {
             Tally::Open => {}
             Tally::Lost => self.become_follower(self.hard_state.term),
-            Tally::Won if matches!(self.stand, Stand::PreCandidate(_)) => self.ask_for_votes(false),
+            Tally::Won if matches!(self.stand, RoleState::PreCandidate(_)) => self.ask_for_votes(false),
             // The other votes may be a quorum, but a member must not lead in a term that a crash could make it forget.
             Tally::Won if !votes.contains_key(&self.config.id) => {}
             Tally::Won => self.become_leader(),
@@ -189,7 +190,7 @@ impl Raft {
     }
 
     /// Handles a vote or pre-vote request for `term`.
-    pub(crate) fn vote_requested(&mut self, from: NodeId, term: Term, ballot: &Ballot) {
+    pub(crate) fn vote_requested(&mut self, from: NodeId, term: Term, ballot: &VoteRequestFields) {
         let leased = self.config.check_quorum
             && self.leader().is_some_and(|leader| leader != from)
             && self.ticks.elapsed < self.config.election_ticks
@@ -201,7 +202,7 @@ impl Raft {
         if ballot.pre_vote {
             let granted = own_term < term && up_to_date && !leased;
             let even = self.last_position() == candidate;
-            if granted && matches!(self.stand, Stand::PreCandidate(_)) && (!even || self.config.id < from) {
+            if granted && matches!(self.stand, RoleState::PreCandidate(_)) && (!even || self.config.id < from) {
                 self.become_follower(own_term);
             }
             let body = Body::VoteResponse { pre_vote: true, granted };
@@ -213,7 +214,7 @@ impl Raft {
             if leased {
                 return;
             }
-            let (before, led) = (self.ticks.clone(), matches!(self.stand, Stand::Leader(_)));
+            let (before, led) = (self.ticks.clone(), matches!(self.stand, RoleState::Leader(_)));
             self.become_follower(term);
             // A candidate with an outdated log must not delay members that can win, so keep the election timer running.
             if !up_to_date && !led {
@@ -234,6 +235,10 @@ impl Raft {
         self.hard_state.vote = Some(from);
         self.ticks.suspicion = 0; // An election is already in progress.
         self.restart_election_clock();
-        if self.config.mutants.on(Mutant::VoteNotDurable) { self.send(from, body) } else { self.promise(from, body) }
+        if self.config.mutants.on(Mutant::VoteNotDurable) {
+            self.send(from, body)
+        } else {
+            self.send_when_durable(from, body)
+        }
     }
 }

@@ -47,11 +47,11 @@ mod config;
 pub mod configuration;
 mod election;
 mod fingerprint;
-mod handover;
 mod log;
 mod loss;
 pub mod message;
 pub mod mutant;
+mod pending_writes;
 mod progress;
 pub mod quorum;
 mod random;
@@ -59,8 +59,8 @@ mod read;
 pub mod ready;
 mod receive;
 mod replication;
+mod role;
 mod snapshot;
-mod stand;
 pub mod transfer;
 pub mod types;
 
@@ -70,9 +70,9 @@ use core::mem;
 pub use config::{Config, Restored};
 pub use configuration::{ChangeError, MemberChange};
 pub use election::Candidacy;
-pub use handover::WRITES_IN_FLIGHT_MAX;
 pub use message::{Body, Message, ReadContext, Round};
 pub use mutant::{Mutant, Mutants};
+pub use pending_writes::WRITES_IN_FLIGHT_MAX;
 pub use progress::{ProgressView, ReplicationState};
 pub use ready::{Data, Input, ProposeError, ReadState, Ready, Role, Standing, Write, WriteSeq};
 pub use types::{
@@ -80,10 +80,10 @@ pub use types::{
 };
 
 use configuration::Configurations;
-use handover::HandOvers;
 use log::Log;
+use pending_writes::PendingWrites;
 use random::Random;
-use stand::{Stand, Ticks};
+use role::{RoleState, Ticks};
 
 /// One member of a cluster.
 #[derive(Clone, Debug)]
@@ -91,7 +91,7 @@ pub struct Raft {
     config: Config,
     configurations: Configurations,
     hard_state: HardState,
-    stand: Stand,
+    stand: RoleState,
     ticks: Ticks,
     random: Random,
     candidacy: Candidacy,
@@ -99,7 +99,7 @@ pub struct Raft {
     missing: Option<MissingEntries>,
 
     log: Log,
-    hand_overs: HandOvers,
+    pending_writes: PendingWrites,
     committed: Index,
     /// The last index returned in `Ready::committed`.
     delivered: Index,
@@ -139,11 +139,11 @@ impl Raft {
             config,
             configurations,
             hard_state,
-            stand: Stand::follower(None),
+            stand: RoleState::follower(None),
             ticks: Ticks::default(),
             candidacy: Candidacy::default(),
             missing: None,
-            hand_overs: HandOvers::new(log.last(), hard_state),
+            pending_writes: PendingWrites::new(log.last(), hard_state),
             log,
             committed: applied,
             delivered: applied,
@@ -165,7 +165,7 @@ impl Raft {
             Input::Message { from, message } => self.receive(from, message),
             Input::Read { context } => self.read(context),
             Input::Persisted { write } => {
-                let own_vote = self.hand_overs.completed(write);
+                let own_vote = self.pending_writes.completed(write);
                 if let Some(term) = own_vote {
                     self.own_vote_persisted(term);
                 }
@@ -191,11 +191,11 @@ impl Raft {
     pub fn take_ready(&mut self) -> Option<Ready> {
         self.broadcast();
         let mut messages = mem::take(&mut self.messages);
-        let write = self.hand_overs.take(self.config.id, self.hard_state, &self.log, &mut messages);
+        let write = self.pending_writes.take(self.config.id, self.hard_state, &self.log, &mut messages);
         let committed = self.deliver();
         let standing = self.standing();
         let stands_anew = mem::replace(&mut self.told, standing) != standing;
-        let reconfigured = self.configurations.take_news();
+        let reconfigured = self.configurations.take_changed();
         let owes = stands_anew
             || reconfigured
             || !messages.is_empty()
@@ -223,7 +223,7 @@ impl Raft {
     /// member then loses. The cost is that a slow disk delays the responses of its own member. The other members commit
     /// and apply without it.
     fn deliver(&mut self) -> Vec<Entry> {
-        let durable = if self.counts_unwritten() { self.log.last() } else { self.hand_overs.persisted() };
+        let durable = if self.counts_unwritten() { self.log.last() } else { self.pending_writes.persisted() };
         let upto = self.committed.min(durable);
         let (entries, _) = self.log.slice(self.delivered.next(), upto, self.config.max_committed_batch_bytes);
         self.delivered = entries.last().map_or(self.delivered, |entry| entry.index);
@@ -236,21 +236,21 @@ impl Raft {
     }
 
     /// Queues a message to be sent when the current state is durable.
-    fn promise(&mut self, to: NodeId, body: Body) {
-        self.hand_overs.promise(to, Message { term: self.hard_state.term, body });
+    fn send_when_durable(&mut self, to: NodeId, body: Body) {
+        self.pending_writes.send_when_durable(to, Message { term: self.hard_state.term, body });
     }
 
     /// Advances only the election timer by `ticks`, so that a member that has just started need not wait a full
     /// timeout. Has no effect on a leader. A campaign starts at the next tick at the earliest.
     pub fn advance_election_clock(&mut self, ticks: u32) {
-        if !matches!(self.stand, Stand::Leader(_)) {
+        if !matches!(self.stand, RoleState::Leader(_)) {
             self.ticks.elapsed = self.ticks.elapsed.saturating_add(ticks);
         }
     }
 
     /// Returns the ticks since this member last heard from a leader, across failed campaigns. Returns 0 on a leader.
     pub fn elapsed_since_leader_ticks(&self) -> u32 {
-        if matches!(self.stand, Stand::Leader(_)) { 0 } else { self.ticks.leaderless }
+        if matches!(self.stand, RoleState::Leader(_)) { 0 } else { self.ticks.leaderless }
     }
 
     /// Returns the commit index.
@@ -260,12 +260,12 @@ impl Raft {
 
     /// Returns the last index that is durable on this member's disk.
     pub fn persisted(&self) -> Index {
-        self.hand_overs.persisted()
+        self.pending_writes.persisted()
     }
 
     /// Returns the last index that has been submitted in a write. It falls when the log is truncated.
     pub fn submitted(&self) -> Index {
-        self.hand_overs.handed()
+        self.pending_writes.handed()
     }
 
     /// Returns the last index that the state machine has applied.
@@ -305,7 +305,7 @@ impl Raft {
 
     /// Returns the snapshot that has replaced the log, until its write is returned in a [`Ready`].
     pub fn pending_snapshot(&self) -> Option<&SnapshotMeta> {
-        self.hand_overs.pending_snapshot()
+        self.pending_writes.pending_snapshot()
     }
 
     /// Returns the term and vote in memory. They may not be durable yet.
@@ -316,7 +316,7 @@ impl Raft {
     /// Returns the payload bytes of the leader's uncommitted entries, or 0 if this member is not the leader.
     pub fn uncommitted_bytes(&self) -> usize {
         match &self.stand {
-            Stand::Leader(leading) => leading.uncommitted_bytes,
+            RoleState::Leader(leading) => leading.uncommitted_bytes,
             _ => 0,
         }
     }
@@ -324,7 +324,7 @@ impl Raft {
     /// Returns the replication progress of each follower. Empty if this member is not the leader.
     pub fn progress(&self) -> impl Iterator<Item = (NodeId, ProgressView)> {
         let leading = match &self.stand {
-            Stand::Leader(leading) => Some(leading),
+            RoleState::Leader(leading) => Some(leading),
             _ => None,
         };
         leading.into_iter().flat_map(|leading| leading.progress.iter().map(|(&peer, progress)| (peer, progress.view())))

@@ -5,7 +5,7 @@
 //!    forgotten      term   entries, contiguous, terms never decrease
 //! ```
 //!
-//! This module handles only indexes and terms. `handover` tracks durability, and `Raft` tracks the commit index.
+//! This module handles only indexes and terms. `pending_writes` tracks durability, and `Raft` tracks the commit index.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

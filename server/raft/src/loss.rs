@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 use crate::Raft;
 use crate::mutant::Mutant;
-use crate::stand::Stand;
+use crate::role::RoleState;
 use crate::types::{Index, MissingEntries, NodeId, Position};
 
 impl Raft {
@@ -49,14 +49,14 @@ impl Raft {
     /// acknowledged those, so they are not committed on its account. A leader can still commit any entry in its log.
     pub fn counted_position(&self) -> Position {
         let index = self.persisted();
-        let is_exact = !matches!(self.stand, Stand::Leader(_)) && !self.missing.is_some_and(|it| it.is_certain);
+        let is_exact = !matches!(self.stand, RoleState::Leader(_)) && !self.missing.is_some_and(|it| it.is_certain);
         self.log.term_at(index).filter(|_| is_exact).map_or(self.reported_position(), |term| Position { term, index })
     }
 
     /// Returns the followers in which this leader has detected lost entries since the last call, each with the index
     /// that it had acknowledged. The leader is already sending the entries again.
     pub fn take_followers_with_loss(&mut self) -> Vec<(NodeId, Index)> {
-        let Stand::Leader(leading) = &mut self.stand else { return Vec::new() };
+        let RoleState::Leader(leading) = &mut self.stand else { return Vec::new() };
         leading.progress.iter_mut().filter_map(|(peer, progress)| Some((*peer, progress.lost.take()?))).collect()
     }
 

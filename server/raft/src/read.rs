@@ -23,7 +23,7 @@ use crate::message::{Body, ReadContext, Round};
 use crate::mutant::Mutant;
 use crate::quorum;
 use crate::ready::ReadState;
-use crate::stand::{Following, Stand};
+use crate::role::{FollowerState, RoleState};
 use crate::types::{Index, NodeId};
 
 /// A batch of reads that waits on the leader for its read index.
@@ -48,8 +48,8 @@ impl WaitingRead {
 impl Raft {
     pub(crate) fn read(&mut self, context: ReadContext) {
         match &mut self.stand {
-            Stand::Leader(_) => self.queue_read(None, context),
-            Stand::Follower(Following { leader: Some(leader), forwarded }) => {
+            RoleState::Leader(_) => self.queue_read(None, context),
+            RoleState::Follower(FollowerState { leader: Some(leader), forwarded }) => {
                 if forwarded.len() >= self.config.max_waiting_reads
                     && let Some(context) = forwarded.pop_front()
                 {
@@ -64,7 +64,7 @@ impl Raft {
     }
 
     pub(crate) fn read_requested(&mut self, from: NodeId, context: ReadContext) {
-        if matches!(self.stand, Stand::Leader(_)) {
+        if matches!(self.stand, RoleState::Leader(_)) {
             self.queue_read(Some(from), context);
         }
     }
@@ -73,7 +73,7 @@ impl Raft {
         if self.config.mutants.on(Mutant::ReadWithoutConfirm) {
             return self.answer_read(origin, context, self.committed);
         }
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         if leading.waiting.len() >= self.config.max_waiting_reads {
             if origin.is_none() {
                 self.read_states.push(ReadState::Dropped { context });
@@ -97,7 +97,7 @@ impl Raft {
 
     /// Assigns the read index to reads that were waiting for the first commit in this term.
     pub(crate) fn index_reads(&mut self) {
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         assert!(leading.own_term_start <= self.committed);
         // Reads without an index are at the front, because they arrived before the term's first commit.
         for read in leading.waiting.iter_mut().take_while(|read| read.index.is_none()) {
@@ -108,7 +108,7 @@ impl Raft {
 
     /// Completes the reads that a quorum has confirmed.
     pub(crate) fn answer_reads(&mut self) {
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         if leading.waiting.is_empty() {
             return;
         }
@@ -134,7 +134,7 @@ impl Raft {
 
     /// Handles the leader's response. Only the first response to an outstanding request counts.
     pub(crate) fn read_answered(&mut self, from: NodeId, context: ReadContext, index: Index) {
-        let Stand::Follower(Following { leader, forwarded }) = &mut self.stand else { return };
+        let RoleState::Follower(FollowerState { leader, forwarded }) = &mut self.stand else { return };
         if *leader == Some(from)
             && let Some(at) = forwarded.iter().position(|&asked| asked == context)
         {

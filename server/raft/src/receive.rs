@@ -6,7 +6,7 @@
 //! one (Raft dissertation, 4.1). The caller is responsible for rejecting unknown peers.
 
 use crate::Raft;
-use crate::election::Ballot;
+use crate::election::VoteRequestFields;
 use crate::message::{Body, Message};
 use crate::types::{Entry, Index, NodeId, Payload, Term};
 
@@ -22,7 +22,7 @@ impl Raft {
         let own_term = self.hard_state.term;
         match body {
             Body::VoteRequest { pre_vote, last_index, last_term, force } => {
-                return self.vote_requested(from, term, &Ballot { pre_vote, last_index, last_term, force });
+                return self.vote_requested(from, term, &VoteRequestFields { pre_vote, last_index, last_term, force });
             }
             // A granted pre-vote has the term of the proposed election, so that term must not be adopted.
             Body::VoteResponse { pre_vote: true, granted: true } => {
@@ -34,7 +34,7 @@ impl Raft {
             _ => {}
         }
         if term < own_term {
-            return self.teach_term(from, &body);
+            return self.notify_stale_leader(from, &body);
         }
         if own_term < term {
             self.become_follower(term);
@@ -86,7 +86,7 @@ impl Raft {
 
     /// Tells the leader of an older term about the current term. Otherwise that leader and a member that returns with a
     /// newer term would ignore each other forever.
-    fn teach_term(&mut self, from: NodeId, body: &Body) {
+    fn notify_stale_leader(&mut self, from: NodeId, body: &Body) {
         if matches!(body, Body::AppendRequest { .. } | Body::Heartbeat { .. } | Body::Snapshot { .. }) {
             self.send(from, Body::AppendAccepted { matched: Index(0) });
         }

@@ -16,13 +16,13 @@ use crate::progress::{Progress, ReplicationState};
 use crate::quorum;
 use crate::read::WaitingRead;
 use crate::ready::{Data, ProposeError};
-use crate::stand::Stand;
+use crate::role::RoleState;
 use crate::transfer::Transfer;
 use crate::types::{Entry, Index, NodeId, Payload, Term};
 
 /// The state that only a leader has.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Leading {
+pub(crate) struct LeaderState {
     pub(crate) progress: BTreeMap<NodeId, Progress>,
     /// The index of the first entry of the leader's term.
     pub(crate) own_term_start: Index,
@@ -42,7 +42,7 @@ impl Raft {
         let next = self.log.last().next();
         let mut followers = self.configuration().members();
         followers.remove(&self.config.id);
-        self.take_stand(Stand::Leader(Leading {
+        self.set_role(RoleState::Leader(LeaderState {
             progress: followers.into_iter().map(|member| (member, Progress::new(next, self.config.mutants))).collect(),
             own_term_start: next,
             uncommitted_bytes: self.log.size_bytes(self.committed.next(), self.log.last()),
@@ -59,8 +59,8 @@ impl Raft {
     /// is not committed yet, and may be lost if the leader fails.
     pub fn propose(&mut self, data: Data, forward: bool) -> Result<(), ProposeError> {
         match (&self.stand, self.leader()) {
-            (Stand::Leader(Leading { transfer: Some(_), .. }), _) => Err(ProposeError::Transferring),
-            (Stand::Leader(leading), _) => {
+            (RoleState::Leader(LeaderState { transfer: Some(_), .. }), _) => Err(ProposeError::Transferring),
+            (RoleState::Leader(leading), _) => {
                 let before = leading.uncommitted_bytes;
                 if 0 < before && self.config.max_uncommitted_bytes < before.saturating_add(data.len()) {
                     return Err(ProposeError::Busy);
@@ -78,7 +78,7 @@ impl Raft {
     }
 
     pub(crate) fn append_own(&mut self, payload: Payload) {
-        let Stand::Leader(leading) = &mut self.stand else { unreachable!("only a leader creates entries") };
+        let RoleState::Leader(leading) = &mut self.stand else { unreachable!("only a leader creates entries") };
         leading.uncommitted_bytes += payload.size_bytes();
         leading.round_wanted |= self.config.mutants.on(Mutant::BenignExtraHeartbeat);
         let entry = Entry { term: self.hard_state.term, index: self.log.last().next(), payload };
@@ -95,7 +95,7 @@ impl Raft {
 
     /// For mutants: returns whether this member counts and delivers its own entries before they are durable.
     pub(crate) fn counts_unwritten(&self) -> bool {
-        let unwritten = self.hand_overs.persisted() < self.log.last();
+        let unwritten = self.pending_writes.persisted() < self.log.last();
         let voters = &self.configuration().voters;
         self.config.mutants.bites(Mutant::AckBeforeFsync, || unwritten)
             || voters.len() == 1
@@ -105,8 +105,8 @@ impl Raft {
 
     /// Advances the commit index to the newest entry that a quorum has stored.
     pub(crate) fn advance_commit(&mut self) {
-        let own = if self.counts_unwritten() { self.log.last() } else { self.hand_overs.persisted() };
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let own = if self.counts_unwritten() { self.log.last() } else { self.pending_writes.persisted() };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         let id = self.config.id;
         let matched = |voter: NodeId| match leading.progress.get(&voter) {
             Some(progress) => progress.matched,
@@ -114,7 +114,7 @@ impl Raft {
             // This voter was removed, so its progress is no longer tracked.
             None => Index(0),
         };
-        let mut held = self.configurations.held(self.committed, matched);
+        let mut held = self.configurations.quorum_index(self.committed, matched);
         if self.config.mutants.on(Mutant::JointOneHalf) {
             held = quorum::agreed(&self.configurations.newest().1.left(), matched);
         }
@@ -144,7 +144,7 @@ impl Raft {
     /// Sends each follower the entries that it lacks, as far as its state and window allow.
     pub(crate) fn broadcast(&mut self) {
         let Raft { config, hard_state, log, stand, committed, messages, snapshots_wanted, .. } = self;
-        let Stand::Leader(leading) = stand else { return };
+        let RoleState::Leader(leading) = stand else { return };
         let (term, committed) = (hard_state.term, *committed);
         if leading.round_wanted {
             leading.round_wanted = false;
@@ -207,7 +207,7 @@ impl Raft {
 
     fn progress_of(&mut self, peer: NodeId) -> Option<&mut Progress> {
         match &mut self.stand {
-            Stand::Leader(leading) => leading.progress.get_mut(&peer),
+            RoleState::Leader(leading) => leading.progress.get_mut(&peer),
             _ => None,
         }
     }
@@ -244,7 +244,7 @@ impl Raft {
     }
 
     pub(crate) fn heartbeat_answered(&mut self, from: NodeId, round: Round) {
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         let Some(progress) = leading.progress.get_mut(&from).filter(|_| round <= leading.round) else { return };
         progress.alive();
         if let Some(transfer) = &mut leading.transfer

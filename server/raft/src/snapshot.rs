@@ -14,7 +14,7 @@
 use crate::Raft;
 use crate::configuration::Configurations;
 use crate::progress::ReplicationState;
-use crate::stand::Stand;
+use crate::role::RoleState;
 use crate::types::{Index, NodeId, SnapshotMeta};
 
 impl Raft {
@@ -30,7 +30,7 @@ impl Raft {
         } else {
             self.log.reset(index, meta.term);
             self.configurations = Configurations::new(index, meta.configuration.clone());
-            self.hand_overs.replaced(self.committed, meta);
+            self.pending_writes.replaced(self.committed, meta);
             (self.committed, self.delivered, self.applied) = (index, index, index);
         }
         self.accept(leader, index);
@@ -38,7 +38,7 @@ impl Raft {
 
     /// Handles a joining follower's request for its initial state.
     pub(crate) fn snapshot_needed(&mut self, peer: NodeId) {
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         let Some(progress) = leading.progress.get_mut(&peer) else { return };
         if progress.state != ReplicationState::Snapshot {
             progress.await_snapshot();
@@ -51,7 +51,7 @@ impl Raft {
     /// snapshot. Probing at the compacted match index instead would cause an endless series of rejected snapshots.
     pub(crate) fn snapshot_done(&mut self, peer: NodeId) {
         let first = self.log.first();
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         let Some(progress) = leading.progress.get_mut(&peer) else { return };
         if progress.state == ReplicationState::Snapshot {
             // Pause until the follower sends an acknowledgement or a heartbeat response.
@@ -61,6 +61,6 @@ impl Raft {
 
     pub(crate) fn compact(&mut self, upto: Index) {
         // Entries that were not submitted to the disk yet must stay, even if they are applied.
-        self.log.compact(upto.min(self.applied).min(self.hand_overs.handed()));
+        self.log.compact(upto.min(self.applied).min(self.pending_writes.handed()));
     }
 }

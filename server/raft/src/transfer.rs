@@ -18,7 +18,7 @@
 
 use crate::Raft;
 use crate::message::Body;
-use crate::stand::Stand;
+use crate::role::RoleState;
 use crate::types::NodeId;
 
 /// The number of short election timeouts after one leader-down hint. Each role change uses one, so this is enough for
@@ -42,7 +42,7 @@ impl Raft {
     /// Returns the target of the leadership transfer in progress, if any.
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.stand {
-            Stand::Leader(leading) => leading.transfer.as_ref().map(|transfer| transfer.to),
+            RoleState::Leader(leading) => leading.transfer.as_ref().map(|transfer| transfer.to),
             _ => None,
         }
     }
@@ -50,7 +50,7 @@ impl Raft {
     /// Starts a leadership transfer. Has no effect unless this member leads and `to` is another, non-outgoing voter.
     pub(crate) fn transfer(&mut self, to: NodeId) {
         let can_lead = to != self.config.id && self.configuration().voters.contains(&to);
-        let Stand::Leader(leading) = &mut self.stand else { return };
+        let RoleState::Leader(leading) = &mut self.stand else { return };
         if can_lead && leading.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
             leading.transfer = Some(Transfer { to, ticks: 0, told: false });
         }
@@ -59,7 +59,7 @@ impl Raft {
     /// Steps down and tells `to` to campaign. Has no effect unless this member leads and `to` is another voter.
     pub(crate) fn resign(&mut self, to: NodeId) {
         let can_lead = to != self.config.id && self.configuration().voters.contains(&to);
-        if can_lead && matches!(self.stand, Stand::Leader(_)) {
+        if can_lead && matches!(self.stand, RoleState::Leader(_)) {
             self.send(to, Body::TimeoutNow);
             self.become_follower(self.hard_state.term);
         }
@@ -73,9 +73,9 @@ impl Raft {
     }
 
     pub(crate) fn suspect(&mut self, peer: NodeId) {
-        if self.config.pre_vote && matches!(self.stand, Stand::Follower(_)) && self.leader() == Some(peer) {
+        if self.config.pre_vote && matches!(self.stand, RoleState::Follower(_)) && self.leader() == Some(peer) {
             self.ticks.suspicion = SUSPICION_CAMPAIGNS;
-            self.take_stand(Stand::follower(None));
+            self.set_role(RoleState::follower(None));
         }
     }
 }

@@ -3,23 +3,23 @@
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 
 use crate::consensus::Consensus;
-use crate::env::space::Room;
-use crate::env::{Context, point};
+use crate::env::space::FreeSpace;
+use crate::env::{Context, failpoint};
 use crate::state::shared::Shared;
 
 /// The proposal is repeated after this many election timeouts without a result.
-const PATIENCE_ELECTIONS: u32 = 2;
+const RETRY_AFTER_ELECTIONS: u32 = 2;
 
 /// Publishes this member's name and client URLs. Resolves once they are applied or the member stops.
 pub async fn publish(context: &Context, shared: &Shared, consensus: &Consensus) {
     loop {
         tokio::select! {
             biased;
-            () = context.life.stopped() => return,
+            () = context.lifecycle.stopped() => return,
             () = consensus.leader_known() => {}
         }
         // A member with a full disk cannot apply the latest entries, but its name was published before those.
-        let is_current = consensus.read_barrier().await.is_ok() || context.space.room() == Room::None;
+        let is_current = consensus.read_barrier().await.is_ok() || context.space.room() == FreeSpace::None;
         if is_current && published(context, shared) {
             return;
         }
@@ -34,18 +34,18 @@ pub async fn publish(context: &Context, shared: &Shared, consensus: &Consensus) 
             }),
             ..Default::default()
         };
-        point!(context, "publish.before_propose");
+        failpoint!(context, "publish.before_propose");
         // Retry before the request timeout, so that one lost message does not delay serving clients for that long. The
         // request is idempotent.
         let is_known = tokio::select! {
             biased;
             answer = consensus.propose(request) => answer.is_ok(),
-            () = context.timer(PATIENCE_ELECTIONS * config.election_timeout) => false,
+            () = context.timer(RETRY_AFTER_ELECTIONS * config.election_timeout) => false,
         };
         if is_known {
             return;
         }
-        if context.life.outcome().is_some() {
+        if context.lifecycle.outcome().is_some() {
             return;
         }
         context.timer(config.heartbeat_interval).await;

@@ -25,9 +25,9 @@ use super::{Change, MembershipChange, rules};
 use crate::consensus::Consensus;
 use crate::consensus::input::Health;
 use crate::env::Context;
-use crate::env::life::Stopped;
+use crate::env::lifecycle::Stopped;
 use crate::error::RequestError;
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::state::MemberInfo;
 use crate::state::shared::Shared;
 
@@ -42,7 +42,7 @@ pub struct Membership {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
     pub(super) consensus: Arc<Consensus>,
-    pub(super) asks: Arc<Asks>,
+    pub(super) peer_rpcs: Arc<PeerRpcs>,
     pub(super) changes: Changes,
 }
 
@@ -52,13 +52,13 @@ impl Membership {
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
-        asks: &Arc<Asks>,
+        peer_rpcs: &Arc<PeerRpcs>,
     ) -> Arc<Membership> {
         Arc::new(Membership {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
-            asks: asks.clone(),
+            peer_rpcs: peer_rpcs.clone(),
             changes: Changes::default(),
         })
     }
@@ -146,7 +146,7 @@ impl Membership {
                 if standing.wait_for(leads).await.is_err() {
                     return Err(RequestError::Stopped);
                 }
-                let said = self.asks.change_membership(&self.context, leader, term, caller, change.clone()).await;
+                let said = self.peer_rpcs.change_membership(&self.context, leader, term, caller, change.clone()).await;
                 match said {
                     // The change may have been made. The Raft log will show whether it was.
                     Err(
@@ -170,7 +170,7 @@ impl Membership {
                 self.after_apply(None, deadline).await
             }
             said = asking => said,
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),
             () = self.context.timer(deadline.saturating_sub(self.context.now())) => {
                 let leads = self.consensus.standing().leader == Some(leader);
                 Err(if leads { RequestError::Timeout } else { RequestError::TimeoutLeaderFail })

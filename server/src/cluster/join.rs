@@ -5,7 +5,7 @@
 //! takes an ID only if the other members show that no process has taken part in Raft under that ID.
 //!
 //! Before a member takes part, its start is recorded by enough voters to form a quorum together with it
-//! ([`super::introduction`]). Each keeps that record until it has applied the member's name. A voter that responds with
+//! ([`super::first_start`]). Each keeps that record until it has applied the member's name. A voter that responds with
 //! neither the record nor the name is a *witness*. An ID is unused if the witnesses overlap every quorum.
 //!
 //! One response, the *judge*, determines which members exist and vote, and only its member list is compared with the
@@ -38,9 +38,9 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 
-use super::{founding, query};
+use super::{bootstrap, query};
 use crate::config::Config;
-use crate::env::{Env, Ids, address, point};
+use crate::env::{Env, Ids, address, failpoint};
 use crate::error::ServeError;
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
@@ -50,7 +50,7 @@ const ROUNDS: u32 = 5;
 /// A replacement is tried for more rounds, because it needs a leader and the lost member may have been the leader.
 const REPLACE_ROUNDS: u32 = 15;
 /// How long a bootstrapping member waits for each peer, which may not be running yet.
-const FOUNDING_PATIENCE: Duration = Duration::from_secs(2);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first round of a joining member ends after this time, because a query may be lost. Each later round waits this
 /// much longer, because a member may be slow.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,12 +141,12 @@ pub enum Others {
 
 /// Checks that this member may bootstrap. It may if no peer responds, if the peers' logs are all empty, or if enough
 /// voters of the running cluster confirm that it has never started.
-pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
+pub async fn may_bootstrap(config: &Config, env: &Env, ids: Ids) -> Result<Others, ServeError> {
     if config.mutants.on(Mutant::WipedDiskAccepted) {
         return Ok(Others::Silent);
     }
     let question = Query { cluster_id: ids.cluster, from: ids.member, question: Some(who_is_there()) };
-    let ask = async |url: &String| query::ask_within(env, url, &question, FOUNDING_PATIENCE).await.ok();
+    let ask = async |url: &String| query::ask_within(env, url, &question, BOOTSTRAP_TIMEOUT).await.ok();
     for round in 0..ROUNDS {
         if 0 < round {
             env.clock.sleep(ROUND_PAUSE).await;
@@ -172,7 +172,7 @@ pub async fn may_found(config: &Config, env: &Env, ids: Ids) -> Result<Others, S
 
 /// Builds the error for a removed bootstrap ID. The machine may still belong to the cluster under a later ID.
 fn founder_was_removed(config: &Config, judge: &QueryAnswer, answers: &[QueryAnswer]) -> ServeError {
-    let own = founding::own_urls(config).unwrap_or_default();
+    let own = bootstrap::own_urls(config).unwrap_or_default();
     match current(judge).find(|member| address::overlap(&member.peer_urls, own)).map(|member| member.id) {
         None => ServeError::Refused(super::REMOVED.into()),
         Some(id) if answers.iter().any(|answer| knows_start(answer, id)) => already_bootstrapped(id),
@@ -295,7 +295,7 @@ struct Survey {
 /// the start of this one is no longer in doubt.
 async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
     let question = &Query { cluster_id: 0, from: 0, question: Some(who_is_there()) };
-    point!(env, "membership.before_ask");
+    failpoint!(env, "membership.before_ask");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
         queries.push(async move { (query::ask_within(env, &url, question, timeout).await, url) });
@@ -303,11 +303,11 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
     let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
     let mut reason = "--initial-cluster names no other member".to_owned();
     while let Some((answer, url)) = queries.next().await {
-        point!(env, "membership.told");
+        failpoint!(env, "membership.told");
         match answer {
             Ok(answer) => {
                 confirmed_by.extend(answer.confirmed.then_some(url));
-                answers.push(in_our_words(config, env, answer).await);
+                answers.push(normalize_urls(config, env, answer).await);
             }
             Err(error) => {
                 tracing::warn!(url, %error, "failed to get cluster information");
@@ -326,7 +326,7 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
              ({reason}); check that the members in --initial-cluster run and can be reached"
         )))
     });
-    let own_urls = founding::own_urls(config).unwrap_or_default();
+    let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
     let mut lists = answers.iter().filter(|it| it.confirmed).map(|answer| initial_cluster(config, own_urls, answer));
     let newer_members = lists.find(|members| {
@@ -340,7 +340,7 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
 /// Asks the members at `urls`, one after the other, to add a successor for `old`. The request includes the old ID, so
 /// that a delayed duplicate cannot replace the successor.
 async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Result<(), String> {
-    let peer_urls = founding::own_urls(config).map_err(|error| error.to_string())?.to_vec();
+    let peer_urls = bootstrap::own_urls(config).map_err(|error| error.to_string())?.to_vec();
     let question = Some(Question::Replace(Replace { peer_urls }));
     let question = Query { cluster_id: old.cluster, from: old.member, question };
     let mut reason = String::new();
@@ -358,7 +358,7 @@ async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Resul
 
 /// Rewrites members' URLs to the spelling in the flags where both resolve to the same address, such as a host name and
 /// its IP address.
-async fn in_our_words(config: &Config, env: &Env, mut answer: QueryAnswer) -> QueryAnswer {
+async fn normalize_urls(config: &Config, env: &Env, mut answer: QueryAnswer) -> QueryAnswer {
     for member in &mut answer.members {
         let told = || config.initial_cluster.iter().map(|(_, told)| told);
         if told().any(|told| address::same(told, &member.peer_urls)) {

@@ -8,10 +8,10 @@
 //!
 //! - [`roster`]: the driver's view of the peers, including their URLs, their health, and which are rejected.
 //! - [`query`]: RPCs from a process that may not be a member yet, over [`crate::env::Network::query`].
-//! - [`founding`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
+//! - [`bootstrap`]: bootstrapping a cluster, and the meaning of the bootstrap flags once a member has data.
 //! - [`join`]: joining a cluster with an empty data directory.
 //! - [`force_new`]: the recovery with `--force-new-cluster`.
-//! - [`introduction`]: a new member reports its start and checks its ID.
+//! - [`first_start`]: a new member reports its start and checks its ID.
 //! - [`started`]: the other members record that start.
 //! - [`removal`]: how a member learns that it was removed.
 //! - [`attributes`], the cluster [`version`], its [`downgrade`] and the [`space_alarm`]: other replicated metadata.
@@ -29,11 +29,11 @@
 
 pub mod apply;
 pub mod attributes;
+pub mod bootstrap;
 pub mod change;
 pub mod downgrade;
+pub mod first_start;
 pub mod force_new;
-pub mod founding;
-pub mod introduction;
 pub mod join;
 mod propose;
 pub mod query;

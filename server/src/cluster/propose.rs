@@ -19,7 +19,7 @@ use super::rules::{self, Limits};
 use super::{Change, MembershipChange, for_raft};
 use crate::consensus::input::{Input, Proposal};
 use crate::consensus::waiters::Answer;
-use crate::env::point;
+use crate::env::failpoint;
 use crate::error::RequestError;
 use crate::state::auth::authorise_as_leader;
 
@@ -122,12 +122,12 @@ impl Membership {
                 reply,
             };
             let is_joint = proposal.changes.len() > 1 && matches!(told, Change::Promote(_));
-            point!(self.context, "membership.before_propose");
-            self.consensus.hand_in(Input::Change(proposal))?;
+            failpoint!(self.context, "membership.before_propose");
+            self.consensus.try_send_input(Input::Change(proposal))?;
             match index.await.map_err(|_| RequestError::Stopped)? {
                 Ok(index) => {
                     if is_joint {
-                        point!(self.context, "membership.joint.appended");
+                        failpoint!(self.context, "membership.joint.appended");
                     }
                     break index;
                 }
@@ -141,18 +141,22 @@ impl Membership {
             }
             self.pause().await?;
         };
-        point!(self.context, "membership.appended");
+        failpoint!(self.context, "membership.appended");
         tracing::info!(index = index.0, change = ?told, "proposed a change of membership");
         let left = deadline.saturating_sub(self.context.now());
         tokio::select! {
             biased;
             answer = applied => outcome_in_log(answer)?,
-            () = self.context.life.stopped() => return Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => return Err(RequestError::Stopped),
             () = self.context.timer(left) => {
-                return Err(if self.consensus.reign() == Some(term) { RequestError::Timeout } else { RequestError::TimeoutLeaderFail });
+                return Err(if self.consensus.leader_term() == Some(term) {
+                    RequestError::Timeout
+                } else {
+                    RequestError::TimeoutLeaderFail
+                });
             }
         };
-        point!(self.context, "membership.applied");
+        failpoint!(self.context, "membership.applied");
         self.after_apply(Some(index), deadline).await
     }
 
@@ -168,7 +172,7 @@ impl Membership {
         if *caller == Caller::Member {
             return Ok(());
         }
-        if self.consensus.reign() != Some(term) {
+        if self.consensus.leader_term() != Some(term) {
             return Err(RequestError::NotLeader);
         }
         self.shared.wait_applied(Index(self.consensus.raft_status().committed), deadline).await?;
@@ -192,7 +196,7 @@ impl Membership {
             if self.context.config.mutants.on(Mutant::PromoteUnready) {
                 health.persisted = Index(0); // Makes every learner appear to have caught up.
             }
-            if health.term != term || self.consensus.reign() != Some(term) {
+            if health.term != term || self.consensus.leader_term() != Some(term) {
                 return Err(RequestError::NotLeader);
             }
             self.shared.wait_applied(health.configuration_index, deadline).await?;

@@ -22,7 +22,7 @@ use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
 
 /// How long a response waits for a read barrier. After that, it is built from the local, unconfirmed state.
-const FRESHNESS_PATIENCE: Duration = Duration::from_secs(1);
+const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends a query to the member at `url`.
 pub async fn ask(network: &dyn Network, url: &str, query: &Query) -> Result<QueryAnswer, String> {
@@ -131,7 +131,7 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
         && tokio::select! {
             biased;
             read = membership.consensus.read_barrier() => read.is_ok(),
-            () = membership.context.timer(FRESHNESS_PATIENCE) => false,
+            () = membership.context.timer(FRESHNESS_TIMEOUT) => false,
         };
     if let Some(Question::Replace(Replace { peer_urls })) = query.question {
         // The response includes the replacement that was just applied, and no process can have started under the new ID
@@ -149,7 +149,7 @@ async fn respond(membership: &Arc<Membership>, query: Query, log: Log) -> Result
     let knows_nothing = log.has_gap || known.configuration.members().is_empty();
     let (end, counted) = if log.has_gap { Default::default() } else { (log.end, log.counted) };
     // Every entry that can still be committed is in the log of a confirmed leader.
-    let still_leads = confirmed && log.leads_in.is_some() && log.leads_in == membership.consensus.reign();
+    let still_leads = confirmed && log.leads_in.is_some() && log.leads_in == membership.consensus.leader_term();
     let was_added = is_listed || known.members.contains_key(&query.from) || known.removed.contains(&query.from);
     let version = known.version.map(|version| version.to_string()).unwrap_or_default();
     let (data_format, cluster_version, true_cluster_version) = match state.format() {
@@ -218,7 +218,7 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
         }
         expected => expected != *old,
     };
-    if is_repeated || !info.has_started() && !rules::can_be_missed(state.cluster(), *old) {
+    if is_repeated || !info.has_started() && !rules::has_quorum_without(state.cluster(), *old) {
         return Ok(false);
     }
     let id = member_id(&urls, "", Some(membership.context.env.clock.wall()));
@@ -249,7 +249,7 @@ mod tests {
         let record = |id, name: &str| pb::Member { id, name: name.into(), ..pb::Member::default() };
         let known = [(1, "a"), (2, "")].map(|(id, name)| MemberInfo::from_proto(record(id, name)));
         let names = [(1, "z".to_owned()), (2, "b".to_owned()), (3, "c".to_owned())].into();
-        assert_eq!(listed(&Cluster::founded(known.into()), &names), [record(1, "a"), record(2, "b")]);
+        assert_eq!(listed(&Cluster::bootstrap(known.into()), &names), [record(1, "a"), record(2, "b")]);
     }
 
     #[test]

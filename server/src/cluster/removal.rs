@@ -37,7 +37,7 @@ pub fn ask_if_removed(context: &Arc<Context>, url: String) {
         let asked = query::ask(&*context.env.network, &url, &query);
         let answer = tokio::select! {
             biased;
-            () = context.life.stopped() => return,
+            () = context.lifecycle.stopped() => return,
             answer = asked => answer,
         };
         if answer.is_ok_and(|answer| answer.cluster_id == context.ids.cluster && answer.removed) {
@@ -49,5 +49,5 @@ pub fn ask_if_removed(context: &Arc<Context>, url: String) {
 /// Stops this member, which was removed.
 pub(super) fn removed(context: &Context) {
     tracing::warn!(member = format!("{:x}", context.ids.member), "{REMOVED}");
-    context.life.stop(Err(REMOVED.to_owned()));
+    context.lifecycle.stop(Err(REMOVED.to_owned()));
 }

@@ -291,7 +291,7 @@ impl Roster {
     }
 
     /// Returns one peer URL, cycling through all of them as `turn` increases.
-    pub fn somebody(&self, turn: usize) -> Option<String> {
+    pub fn nth_peer_url(&self, turn: usize) -> Option<String> {
         let urls: Vec<&String> = self.peers.iter().flat_map(|peer| &peer.urls).collect();
         (!urls.is_empty()).then(|| urls[turn % urls.len()].clone())
     }

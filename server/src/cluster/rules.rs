@@ -48,7 +48,7 @@ pub fn check(cluster: &Cluster, health: &Health, limits: Limits, change: &Change
     }
     validate(cluster, change)?;
     addresses_are_free(cluster, change)?;
-    if matches!(change, Change::Replace(replacement) if !can_be_missed(cluster, replacement.old)) {
+    if matches!(change, Change::Replace(replacement) if !has_quorum_without(cluster, replacement.old)) {
         return Err(RequestError::NotEnoughStartedMembers);
     }
     // The request was made from an outdated view of the member, or by an older build that promotes every successor.
@@ -168,7 +168,7 @@ pub fn unpublished_voter(cluster: &Cluster, health: &Health, changes: &[MemberCh
 }
 
 /// Whether the other voters form a quorum without this member. They have to commit its replacement.
-pub fn can_be_missed(cluster: &Cluster, id: u64) -> bool {
+pub fn has_quorum_without(cluster: &Cluster, id: u64) -> bool {
     let others = cluster.voters().filter(|(voter, _)| *voter != id).count();
     cluster.voters().count() / 2 < others
 }
@@ -211,6 +211,6 @@ pub fn learner_is_ready(health: &Health, id: u64) -> Result<(), RequestError> {
 
 /// Whether to promote a learner automatically. It must also be in contact, because a dead learner can still appear to
 /// be caught up.
-pub fn may_promote_unasked(health: &Health, id: u64) -> bool {
+pub fn may_auto_promote(health: &Health, id: u64) -> bool {
     health.heard_for.contains_key(&NodeId(id)) && learner_is_ready(health, id).is_ok()
 }

@@ -13,8 +13,8 @@ use evenkeel_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 
 use crate::consensus::Consensus;
-use crate::env::space::Room;
-use crate::env::{Context, point};
+use crate::env::space::FreeSpace;
+use crate::env::{Context, failpoint};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
@@ -42,7 +42,7 @@ impl SpaceAlarm {
     /// client gets the error, unless raising it takes longer than an election timeout.
     pub async fn admit(self: &Arc<Self>, cost: Option<u64>) -> Result<(), RequestError> {
         match cost {
-            Some(_) if Room::Low <= self.context.space.room() && self.consensus.reign().is_some() => {
+            Some(_) if FreeSpace::Low <= self.context.space.room() && self.consensus.leader_term().is_some() => {
                 Err(RequestError::NoSpace)
             }
             Some(cost) if !self.has_room(cost) => {
@@ -107,7 +107,7 @@ impl SpaceAlarm {
             member_id: self.context.ids.member,
             alarm: pb::AlarmType::Nospace as i32,
         };
-        point!(self.context, "alarm.before_raise");
+        failpoint!(self.context, "alarm.before_raise");
         let propose =
             |alarm| self.consensus.propose(pb::InternalRaftRequest { alarm: Some(alarm), ..Default::default() });
         propose(alarm).await?;

@@ -2,7 +2,7 @@
 //!
 //! A member's name in the log is the lasting proof that its ID has been used. But a member votes and acknowledges
 //! entries before its name is committed, and often the name cannot be committed without that. So a new member first
-//! reports its start ([`super::introduction`]), and each recipient creates the empty file `started-ID` before it
+//! reports its start ([`super::first_start`]), and each recipient creates the empty file `started-ID` before it
 //! responds. The file is outside the Raft log: it needs no leader, and no leader can truncate it. It is removed once
 //! the name or the removal of the member is applied.
 //!

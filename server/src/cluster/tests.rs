@@ -33,7 +33,7 @@ fn cluster(members: &[(u64, char)]) -> Cluster {
         ..MemberInfo::default()
     };
     let known = members.iter().map(|&(id, kind)| (id, MemberInfo { peer_urls: url(id), ..info(kind) }));
-    Cluster::founded(known.collect())
+    Cluster::bootstrap(known.collect())
 }
 
 /// Member 1 leads, hears these members for so many seconds, and they hold so many of its 100 entries.
@@ -187,9 +187,9 @@ fn a_successor_must_have_the_role_of_the_member_that_it_replaces() {
 #[test]
 fn nobody_makes_a_voter_of_a_learner_that_has_died() {
     let there = health(&[(4, 0, 90), (5, 9, 89)]);
-    assert_eq!([4, 5, 6].map(|id| rules::may_promote_unasked(&there, id)), [true, false, false]);
+    assert_eq!([4, 5, 6].map(|id| rules::may_auto_promote(&there, id)), [true, false, false]);
     let dead = Health { heard_for: BTreeMap::new(), ..there };
-    assert!(!rules::may_promote_unasked(&dead, 4));
+    assert!(!rules::may_auto_promote(&dead, 4));
     assert_eq!(check(&cluster(&[(1, 'V'), (4, 'L')]), &dead, STRICT, &Change::Promote(4)), Ok(()), "when asked to");
 }
 

@@ -23,20 +23,20 @@ use futures_util::future::join_all;
 use tonic::Status;
 
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::{Context, Event};
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::release::{self, Version};
 use crate::state::shared::Shared;
-use crate::state::{format, level};
+use crate::state::{feature_gates, format};
 
 /// Reports the members' versions, and handles downgrades and changes of the data format.
 pub struct Versions {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
     pub(super) consensus: Arc<Consensus>,
-    pub(super) stored: Arc<Stored>,
-    pub(super) asks: Arc<Asks>,
+    pub(super) stored: Arc<Checkpoints>,
+    pub(super) peer_rpcs: Arc<PeerRpcs>,
 }
 
 impl Versions {
@@ -45,15 +45,15 @@ impl Versions {
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
-        stored: &Arc<Stored>,
-        asks: &Arc<Asks>,
+        stored: &Arc<Checkpoints>,
+        peer_rpcs: &Arc<PeerRpcs>,
     ) -> Arc<Versions> {
         Arc::new(Versions {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
             stored: stored.clone(),
-            asks: asks.clone(),
+            peer_rpcs: peer_rpcs.clone(),
         })
     }
 
@@ -80,7 +80,7 @@ impl Versions {
         let asked = ids.into_iter().map(async |id| {
             let told = match id == self.context.ids.member {
                 true => Ok(self.own(false)),
-                false => self.asks.versions(&self.context, NodeId(id), false).await,
+                false => self.peer_rpcs.versions(&self.context, NodeId(id), false).await,
             };
             (id, told.ok().and_then(|told| told.server.parse().ok()))
         });
@@ -91,7 +91,7 @@ impl Versions {
     pub async fn raise_format(&self, to: u32) -> Result<(), Status> {
         let others = self.shared.members().into_iter().filter(|member| member.id != self.context.ids.member);
         let objections = others.map(async |pb::Member { id, name, .. }| {
-            match self.asks.versions(&self.context, NodeId(id), true).await {
+            match self.peer_rpcs.versions(&self.context, NodeId(id), true).await {
                 Ok(told) => (told.data_format < to).then(|| format!("{id:x} ({name}) runs an older build: upgrade it")),
                 Err(_) => {
                     (!name.is_empty()).then(|| format!("{id:x} ({name}) does not answer: start it, or remove it"))
@@ -112,11 +112,11 @@ impl Versions {
 /// support.
 pub(crate) fn arrives(
     context: &Context,
-    stored: &Stored,
+    stored: &Checkpoints,
     index: Index,
     request: &pb::InternalRaftRequest,
 ) -> Result<(), String> {
-    stored.storage().applied(index, level::needed_by(request));
+    stored.storage().applied(index, feature_gates::needed_by(request));
     let decided = request.cluster_version_set.as_ref().and_then(|set| set.ver.parse().ok());
     release::follow(context.config.release, decided).map_err(|refused| refused.to_string())
 }

@@ -110,7 +110,7 @@ pub struct Health {
 }
 
 /// Replication progress: the commit index, and the sum of the other voters' match indexes.
-pub type Come = (Index, u64);
+pub type ReplicationProgress = (Index, u64);
 
 /// A request that the leader transfer leadership because replication has stalled.
 #[derive(Clone, Copy, Debug)]
@@ -120,5 +120,5 @@ pub struct Resignation {
     /// The term in which the stall was detected.
     pub term: u64,
     /// The replication progress when the stall was detected.
-    pub come: Come,
+    pub come: ReplicationProgress,
 }

@@ -1,14 +1,14 @@
 //! The member's interface to Raft: proposals, the linearizable read barrier, and the current leader.
 //!
 //! The rest of the server uses Raft only through [`Consensus`]. The Raft driver (`pipeline/driver.rs`) is on the other
-//! side: it consumes the [`input`]s and publishes the term, role and leader ([`standing`]). Start reading at
+//! side: it consumes the [`input`]s and publishes the term, role and leader ([`soft_state`]). Start reading at
 //! [`Consensus::submit`]. The [`waiters`] module explains how a request survives a leader change.
 //!
 //! Imports `state` and `env`.
 
 pub mod input;
 pub mod readers;
-pub mod standing;
+pub mod soft_state;
 pub mod waiters;
 
 use std::pin::Pin;
@@ -26,12 +26,12 @@ use tokio::sync::{oneshot, watch};
 
 use crate::env::metrics::RequestKind;
 use crate::env::queue::{Limits, Receiver, Sender, queue};
-use crate::env::random::Drawn;
-use crate::env::{Context, point};
+use crate::env::random::RandomPurpose;
+use crate::env::{Context, failpoint};
 use crate::error::RequestError;
 use crate::release::Release;
 use crate::state::shared::Shared;
-use crate::state::{auth, level, quota};
+use crate::state::{auth, feature_gates, quota};
 
 use input::{Health, Input};
 use readers::{Newest, Readers};
@@ -79,7 +79,7 @@ impl Consensus {
         let (inputs, driver) = queue(Limits { items: limits.inputs, bytes: limits.input_bytes });
         // Request IDs must not collide with those of an earlier process incarnation, which may still be in the Raft
         // log.
-        let first_request = (context.ids.member << 48) | (Drawn::Requests.number(context.env.seed) >> 16);
+        let first_request = (context.ids.member << 48) | (RandomPurpose::Requests.number(context.env.seed) >> 16);
         let consensus = Consensus {
             context: context.clone(),
             shared: shared.clone(),
@@ -123,7 +123,7 @@ impl Consensus {
         let is_named = published.has_users() || matches!(caller, Caller::User(_, Proof::Certificate));
         let header = request.header.insert(auth::header(if is_named { caller } else { &Caller::Nobody }));
         header.id = id;
-        if level::PROPOSER <= Release::turned_on_by(published.cluster_version()) {
+        if feature_gates::PROPOSER <= Release::turned_on_by(published.cluster_version()) {
             header.requester_member_id = self.context.ids.member;
         }
         let len = request.encoded_len();
@@ -146,11 +146,11 @@ impl Consensus {
             return Err(RequestError::TooManyRequests);
         }
         let (id, data) = (request.id, request.data.as_ref().ok_or(RequestError::RequestTooLarge)?);
-        point!(self.context, "propose.before");
+        failpoint!(self.context, "propose.before");
         let (first_leader, began) = (self.standing().leader, self.context.now());
         let deadline = began + self.context.request_timeout();
         let awaited = self.await_until(id, deadline);
-        self.hand_in(Input::Propose { data: Data::clone(data), only_in_term, id })?;
+        self.try_send_input(Input::Propose { data: Data::clone(data), only_in_term, id })?;
         let mut outcome = awaited.await;
         if matches!(outcome, Err(RequestError::Timeout)) && deadline <= self.context.now() {
             let leader = self.standing().leader;
@@ -158,7 +158,7 @@ impl Consensus {
                 outcome = Err(RequestError::TimeoutLeaderFail);
             }
         }
-        point!(self.context, "propose.answered");
+        failpoint!(self.context, "propose.answered");
         let success = outcome.as_ref().is_ok_and(|reply| reply.result.is_ok());
         self.context.metrics.request_duration.observe(request.kind, success, self.context.since(began));
         if outcome.is_err() {
@@ -191,7 +191,7 @@ impl Consensus {
         if self.context.config.mutants.on(Mutant::ReadThroughLog) {
             return Box::pin(self.propose(pb::InternalRaftRequest::default())).await.map(|_| ());
         }
-        point!(self.context, "read.before_index");
+        failpoint!(self.context, "read.before_index");
         let newest = &self.readers[usize::from(for_leases)];
         let reader = match newest.join() {
             Some(reader) => reader,
@@ -210,7 +210,7 @@ impl Consensus {
             }
         };
         let index = reader.await?;
-        point!(self.context, "read.confirmed");
+        failpoint!(self.context, "read.confirmed");
         if index <= self.shared.applied_index() {
             return Ok(());
         }
@@ -222,7 +222,7 @@ impl Consensus {
     pub async fn health(&self) -> Result<Health, RequestError> {
         loop {
             let (reply, health) = oneshot::channel();
-            self.hand_in(Input::Health { reply })?;
+            self.try_send_input(Input::Health { reply })?;
             let health = health.await.map_err(|_| RequestError::Stopped)?;
             // This lasts for at most one election timeout.
             if !health.awaits_responses {
@@ -233,7 +233,7 @@ impl Consensus {
     }
 
     /// Queues an input for the driver. Fails if the queue is full or the driver has stopped.
-    pub fn hand_in(&self, input: Input) -> Result<(), RequestError> {
+    pub fn try_send_input(&self, input: Input) -> Result<(), RequestError> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(_) => RequestError::TooManyRequests,
             TrySendError::Closed(_) => RequestError::Stopped,

@@ -12,9 +12,9 @@ use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
 use super::log::WeakLog;
 use super::records::{self, Rebuild};
-use super::stored::Stored;
+use super::stored::Checkpoints;
 use crate::env::space::{self, lacks_room};
-use crate::env::{Ids, point};
+use crate::env::{Ids, failpoint};
 use crate::release::{Release, Version};
 use crate::state::State;
 
@@ -22,7 +22,7 @@ use crate::state::State;
 const RECORDS_PER_TURN: usize = 4_096;
 
 /// A state loaded from a checkpoint, with the WAL position at which replay starts.
-pub struct Found {
+pub struct Loaded {
     /// The state.
     pub state: State,
     /// The WAL position at which replay starts.
@@ -32,7 +32,7 @@ pub struct Found {
 }
 
 /// Loads the newest readable checkpoint. Returns `None` if there are no checkpoints.
-pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Result<Option<Found>, String> {
+pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Result<Option<Loaded>, String> {
     let found = newest_file(disk, identity).await.map_err(|e| e.to_string())?;
     for rejected in &found.rejected {
         tracing::error!(index = rejected.index.0, error = %rejected.error, "a checkpoint cannot be used");
@@ -59,7 +59,7 @@ pub async fn newest(disk: &dyn Disk, identity: Identity, mutants: Mutants) -> Re
         state.change_cluster(|cluster| cluster.configuration.outgoing.clear());
     }
     mutants.bites(Mutant::RevDecrease, || state.store.overlook_tombstones());
-    Ok(Some(Found { state, start, storage }))
+    Ok(Some(Loaded { state, start, storage }))
 }
 
 /// Whether checkpoints exist and all of them are corrupt.
@@ -68,13 +68,18 @@ pub async fn all_damaged(disk: &dyn Disk, identity: Identity) -> bool {
 }
 
 /// Writes the initial checkpoint at bootstrap. After this, the data directory counts as initialized.
-pub async fn found(disk: &Arc<dyn Disk>, ids: Ids, state: &State, start: LogStart) -> Result<(), CheckpointError> {
+pub async fn write_initial(
+    disk: &Arc<dyn Disk>,
+    ids: Ids,
+    state: &State,
+    start: LogStart,
+) -> Result<(), CheckpointError> {
     let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
     sealed.publish().await.map(|_| ())
 }
 
 /// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.
-pub async fn write(stored: &Stored, state: &State) -> Result<Option<LogStart>, CheckpointError> {
+pub async fn write(stored: &Checkpoints, state: &State) -> Result<Option<LogStart>, CheckpointError> {
     // Hold the lock throughout, so that pruning cannot remove a newer checkpoint or one that is being written.
     let mut newest = stored.newest.lock().await;
     // A joining member's initial checkpoint is empty. It lacks even the cluster's bootstrap state, which arrives as a
@@ -86,31 +91,31 @@ pub async fn write(stored: &Stored, state: &State) -> Result<Option<LogStart>, C
     // The checkpoint must include everything that the cluster version enables. Data of a higher storage version is kept
     // until a migration removes it.
     let level = stored.storage().level().max(state.cluster().level());
-    point!(stored.context, "checkpoint.before_write");
+    failpoint!(stored.context, "checkpoint.before_write");
     let (sealed, start) = seal(stored, &newest, state, level).await?;
-    point!(stored.context, "checkpoint.before_rename");
+    failpoint!(stored.context, "checkpoint.before_rename");
     sealed.publish().await.map_err(space::in_doubt)?;
-    point!(stored.context, "checkpoint.written");
+    failpoint!(stored.context, "checkpoint.written");
     published(stored, &mut newest, start, level).await?;
-    point!(stored.context, "checkpoint.pruned");
+    failpoint!(stored.context, "checkpoint.pruned");
     Ok(Some(start))
 }
 
 /// Replaces checkpoint `newest`, which may be at the same index, with a checkpoint of `state` whose storage version is
 /// the cluster version. The storage version changes atomically with the rename.
-pub(crate) async fn migrate(stored: &Stored, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
+pub(crate) async fn migrate(stored: &Checkpoints, newest: &mut Index, state: &State) -> Result<(), CheckpointError> {
     let level = state.cluster().level();
-    point!(stored.context, "storage.migrate.before_checkpoint");
+    failpoint!(stored.context, "storage.migrate.before_checkpoint");
     let (sealed, start) = seal(stored, newest, state, level).await?;
-    point!(stored.context, "storage.migrate.before_commit");
+    failpoint!(stored.context, "storage.migrate.before_commit");
     sealed.publish().await.map_err(space::in_doubt)?;
-    point!(stored.context, "storage.migrate.after_commit");
+    failpoint!(stored.context, "storage.migrate.after_commit");
     published(stored, newest, start, level).await
 }
 
 /// Writes a checkpoint of the current state, even if one exists at the same index, and releases the WAL segments that
 /// only the old checkpoint needed.
-pub(crate) async fn renew(stored: &Stored, log: &WeakLog) -> Result<(), CheckpointError> {
+pub(crate) async fn renew(stored: &Checkpoints, log: &WeakLog) -> Result<(), CheckpointError> {
     let mut newest = stored.newest.lock().await;
     let (state, unused) = stored.shared.checkpoint_state();
     if Index(state.store.applied().0) < *newest {
@@ -127,7 +132,7 @@ pub(crate) async fn renew(stored: &Stored, log: &WeakLog) -> Result<(), Checkpoi
 
 /// Writes and syncs a checkpoint file, but does not publish it yet.
 async fn seal(
-    stored: &Stored,
+    stored: &Checkpoints,
     newest: &Index,
     state: &State,
     level: Release,
@@ -148,7 +153,7 @@ async fn seal(
 }
 
 /// Implements the `DefragSkipsCi` mutant: rewrites the newest checkpoint with the current state but the old log index.
-pub(crate) async fn rewrite(stored: &Stored) -> Result<(), String> {
+pub(crate) async fn rewrite(stored: &Checkpoints) -> Result<(), String> {
     let _newest = stored.newest.lock().await;
     let identity = Identity { cluster_id: stored.context.ids.cluster, member_id: stored.context.ids.member };
     let found = newest_file(&*stored.context.env.disk, identity).await.map_err(|e| e.to_string())?;
@@ -172,7 +177,7 @@ pub(crate) async fn rewrite(stored: &Stored) -> Result<(), String> {
 
 /// Records a published checkpoint and removes the older ones.
 async fn published(
-    stored: &Stored,
+    stored: &Checkpoints,
     newest: &mut Index,
     start: LogStart,
     level: Release,

@@ -27,10 +27,10 @@ use tokio::task::JoinHandle;
 
 use super::checkpoint;
 use super::log::{Log, WeakLog};
-use super::stored::Stored;
-use crate::env::bulky::Bulky;
-use crate::env::space::{Room, lacks_room};
-use crate::env::{Event, point};
+use super::stored::Checkpoints;
+use crate::env::blocking_drop::BlockingDrop;
+use crate::env::space::{FreeSpace, lacks_room};
+use crate::env::{Event, failpoint};
 use crate::state::State;
 
 /// A checkpoint requested to free segments is taken after `snapshot_count` divided by this many entries.
@@ -82,7 +82,7 @@ impl Checkpointer {
 
     /// Called by the apply task after each batch of entries, with the batch's payload size. Starts a checkpoint if one
     /// is due.
-    pub fn applied(&mut self, stored: &Arc<Stored>, index: Index, bytes: u64) {
+    pub fn applied(&mut self, stored: &Arc<Checkpoints>, index: Index, bytes: u64) {
         self.bytes += bytes;
         let config = &stored.context.config;
         let (behind, versions) = (index.0.saturating_sub(self.last.0), stored.shared.published().versions());
@@ -94,7 +94,7 @@ impl Checkpointer {
         let soon = self.last.0.saturating_add(config.snapshot_count / EARLIER_MAX).max(self.last.0 + 1) <= index.0;
         let wanted = soon && stored.wanted.load(Ordering::Relaxed);
         // When space is low, few entries are written, and any of them may be a compaction that frees space.
-        let is_low = Room::Low <= stored.context.space.room();
+        let is_low = FreeSpace::Low <= stored.context.space.room();
         let pressed = is_low && self.last < index;
         // A checkpoint whose purpose is to free segments waits until the compacted versions have been swept.
         let is_due =
@@ -157,14 +157,14 @@ impl Count {
     }
 }
 
-async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut unused: BTreeSet<u32>) {
+async fn take(stored: Arc<Checkpoints>, log: WeakLog, mut state: BlockingDrop<State>, mut unused: BTreeSet<u32>) {
     misname(&stored, &mut state).await;
     loop {
         let (index, mut was_swept) = save(&stored, &log, state, unused).await;
         // While the WAL is almost out of space, keep checkpointing: the next entry may be a compaction that frees
         // space, and no other entry may follow it for a long time.
         loop {
-            if stored.context.space.room() < Room::Low {
+            if stored.context.space.room() < FreeSpace::Low {
                 return;
             }
             stored.context.timer(ROOM_INTERVAL).await;
@@ -190,7 +190,12 @@ async fn take(stored: Arc<Stored>, log: WeakLog, mut state: Bulky<State>, mut un
 
 /// Writes a checkpoint of `state`, retrying with a newer state while the disk is full. Returns the checkpoint's index
 /// and whether its state was swept.
-async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unused: BTreeSet<u32>) -> (Index, bool) {
+async fn save(
+    stored: &Checkpoints,
+    log: &WeakLog,
+    mut state: BlockingDrop<State>,
+    mut unused: BTreeSet<u32>,
+) -> (Index, bool) {
     let mut written = checkpoint::write(stored, &state).await;
     while written.as_ref().is_err_and(lacks_room) {
         drop(state);
@@ -209,7 +214,7 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unuse
             let index = start.index;
             stored.context.observe(Event::Checkpoint { index, storage: stored.storage().level() });
             tracing::info!(snapshot_index = index.0, "saved snapshot to disk");
-            point!(stored.context, "checkpoint.before_release");
+            failpoint!(stored.context, "checkpoint.before_release");
             log.release(start, unused).await;
         }
         Err(error) => stored.context.fail(format!("a checkpoint could not be written: {error}")),
@@ -218,7 +223,7 @@ async fn save(stored: &Stored, log: &WeakLog, mut state: Bulky<State>, mut unuse
 }
 
 /// Implements the `CiAhead` mutant: labels the checkpoint with a later applied index than that of its contents.
-async fn misname(stored: &Stored, state: &mut State) {
+async fn misname(stored: &Checkpoints, state: &mut State) {
     if stored.context.config.mutants.has(Mutant::CiAhead) {
         let _ = stored.context.env.disk.sync_dir("").await;
         let (index, term) = stored.shared.view().applied();

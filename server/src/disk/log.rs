@@ -8,7 +8,7 @@ use evenkeel_raft::{Entry, Index, MissingEntries};
 use evenkeel_storage::{LogStart, Place};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::env::life::Stopped;
+use crate::env::lifecycle::Stopped;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 
@@ -22,11 +22,11 @@ pub enum LogWork {
         received: Option<Box<ReceivedSnapshot>>,
     },
     /// Durably store values that do not belong to a Raft entry, as value records.
-    Carry {
+    StoreValues {
         /// The values.
         values: Vec<Bytes>,
         /// Whether to wait for space on a full disk. If not, the reply is dropped when the disk is full.
-        patient: bool,
+        retry_when_full: bool,
         /// Receives the values' locations and a pin that keeps them live.
         reply: oneshot::Sender<(Vec<Place>, Pin)>,
     },
@@ -39,7 +39,7 @@ pub enum LogWork {
     },
     /// A checkpoint does not fit on the disk. Give up some of the space reserved for future segments, because the
     /// checkpoint will free more than it takes.
-    GiveRoom,
+    YieldSpace,
     /// The checkpoint no longer needs that space. [`LogWork::Release`] implies this.
     ReclaimRoom,
     /// The leader has revealed that entries are missing from the WAL. That must be remembered across a restart.
@@ -73,10 +73,10 @@ impl Log {
     }
 
     /// Makes values durable and returns their locations, which stay valid while the pin exists. Returns `None` if the
-    /// member is stopping, or if the disk is full and `patient` is false.
-    pub async fn store(&self, values: Vec<Bytes>, patient: bool) -> Option<(Vec<Place>, Pin)> {
+    /// member is stopping, or if the disk is full and `retry_when_full` is false.
+    pub async fn store(&self, values: Vec<Bytes>, retry_when_full: bool) -> Option<(Vec<Place>, Pin)> {
         let (reply, answer) = oneshot::channel();
-        self.0.send(LogWork::Carry { values, patient, reply }).await.ok()?;
+        self.0.send(LogWork::StoreValues { values, retry_when_full, reply }).await.ok()?;
         answer.await.ok()
     }
 
@@ -109,9 +109,9 @@ impl WeakLog {
         last.await.ok()
     }
 
-    /// Requests disk space for a checkpoint. See [`LogWork::GiveRoom`].
+    /// Requests disk space for a checkpoint. See [`LogWork::YieldSpace`].
     pub async fn give_room(&self) {
-        self.send(LogWork::GiveRoom).await;
+        self.send(LogWork::YieldSpace).await;
     }
 
     /// See [`LogWork::ReclaimRoom`].

@@ -20,7 +20,7 @@ use evenkeel_raft::Index;
 use evenkeel_storage::checkpoint::CheckpointError;
 
 use super::checkpoint;
-use super::stored::Stored;
+use super::stored::Checkpoints;
 use crate::env::Event;
 use crate::env::space::lacks_room;
 use crate::release::Release;
@@ -36,14 +36,14 @@ enum Refused {
 }
 
 /// Keeps the storage version in line with the cluster version until the member stops.
-pub async fn keep(stored: Arc<Stored>) {
+pub async fn run(stored: Arc<Checkpoints>) {
     let mut changes = stored.shared.published().cluster_changes();
     changes.mark_changed();
     loop {
         let settled = stored.storage().level() == stored.shared.state().cluster().level();
         tokio::select! {
             biased;
-            () = stored.context.life.stopped() => return,
+            () = stored.context.lifecycle.stopped() => return,
             changed = changes.changed() => if changed.is_err() { return },
             () = stored.context.timer(RETRY), if !settled => {}
         }
@@ -57,9 +57,9 @@ pub async fn keep(stored: Arc<Stored>) {
 }
 
 /// Migrates if necessary. If newer WAL entries prevent it, forces a checkpoint and tries once more.
-async fn look(stored: &Stored) -> Result<(), CheckpointError> {
+async fn look(stored: &Checkpoints) -> Result<(), CheckpointError> {
     for _ in 0..2 {
-        let state = stored.shared.for_long(stored.shared.state());
+        let state = stored.shared.drop_off_thread(stored.shared.state());
         match migrate(stored).await {
             Ok(()) => return Ok(()),
             Err(Refused::Disk(error)) => return Err(error),
@@ -82,9 +82,9 @@ async fn look(stored: &Stored) -> Result<(), CheckpointError> {
 }
 
 /// Makes one attempt to migrate.
-async fn migrate(stored: &Stored) -> Result<(), Refused> {
+async fn migrate(stored: &Checkpoints) -> Result<(), Refused> {
     let mut newest = stored.newest.lock().await;
-    let state = stored.shared.for_long(stored.shared.state());
+    let state = stored.shared.drop_off_thread(stored.shared.state());
     let (from, target) = (stored.storage().level(), state.cluster().level());
     // The newest checkpoint is ahead of the state if it belongs to a Raft snapshot that is not installed yet.
     if from == target || Index(state.store.applied().0) < *newest {

@@ -2,7 +2,7 @@
 //!
 //! Start reading at [`checkpoint`], which writes the state as a stream of [`records`] when the [`checkpointer`]
 //! schedules it. [`stored`] tracks the newest checkpoint, and [`migrate`] changes its storage version. [`log`] is the
-//! handle to the WAL task, and [`collect`] garbage-collects WAL segments. [`backup`] reads and writes etcd's snapshot
+//! handle to the WAL task, and [`gc`] garbage-collects WAL segments. [`backup`] reads and writes etcd's snapshot
 //! file format.
 //!
 //! Imports `state` and `env`.
@@ -10,7 +10,7 @@
 pub mod backup;
 pub mod checkpoint;
 pub mod checkpointer;
-pub mod collect;
+pub mod gc;
 pub mod log;
 pub mod migrate;
 pub mod records;

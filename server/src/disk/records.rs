@@ -14,7 +14,7 @@ use prost::Message;
 
 use crate::release::{Release, Version};
 use crate::state::auth::stored;
-use crate::state::{Cluster, State, level};
+use crate::state::{Cluster, State, feature_gates};
 
 const CLUSTER: u8 = 1;
 const HEADER: u8 = 2;
@@ -77,7 +77,7 @@ impl Record<'_> {
         match &self.part {
             Part::Cluster(state) => {
                 let mut meta = state.cluster().to_proto();
-                if level::STORAGE_VERSION <= self.level {
+                if feature_gates::STORAGE_VERSION <= self.level {
                     meta.storage_version = self.level.cluster().to_owned();
                 }
                 meta.state_hash = Bytes::copy_from_slice(&state.hash().to_le_bytes());
@@ -92,7 +92,7 @@ impl Record<'_> {
                 stored::to_proto(auth).encode(out).expect("a vector has room");
                 AUTH
             }
-            Part::Lease(lease) if level::LEASE_TIME <= self.level => {
+            Part::Lease(lease) if feature_gates::LEASE_TIME <= self.level => {
                 codec::encode_lease(lease, out);
                 LEASE
             }

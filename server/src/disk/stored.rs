@@ -10,7 +10,7 @@ use crate::release::Release;
 use crate::state::shared::Shared;
 
 /// The checkpoints of one member.
-pub struct Stored {
+pub struct Checkpoints {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
     /// The index of the newest durable checkpoint. The lock is held while a checkpoint is being written.
@@ -20,11 +20,11 @@ pub struct Stored {
     level: StorageLevel,
 }
 
-impl Stored {
+impl Checkpoints {
     /// Creates the tracker for a member that has just loaded its state from a checkpoint at storage version `level`.
-    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, level: Release) -> Arc<Stored> {
+    pub fn new(context: &Arc<Context>, shared: &Arc<Shared>, level: Release) -> Arc<Checkpoints> {
         let newest = shared.applied_index();
-        Arc::new(Stored {
+        Arc::new(Checkpoints {
             context: context.clone(),
             shared: shared.clone(),
             newest: tokio::sync::Mutex::new(newest),
@@ -94,7 +94,7 @@ impl StorageLevel {
 
     /// The storage version as a string, or `None` for 3.5, which does not record one.
     pub fn version(&self) -> Option<&'static str> {
-        Some(self.level()).filter(|level| crate::state::level::STORAGE_VERSION <= *level).map(Release::cluster)
+        Some(self.level()).filter(|level| crate::state::feature_gates::STORAGE_VERSION <= *level).map(Release::cluster)
     }
 
     /// Records that the applied entry at `index` requires version `needs`.

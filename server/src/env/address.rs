@@ -14,7 +14,7 @@ use super::Env;
 use crate::config::{Config, DEFAULT_PEER_URL};
 
 /// The timeout for resolving a host name.
-const RESOLVER_PATIENCE: Duration = Duration::from_secs(5);
+const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Scheme, host and port of an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ pub async fn are_known(env: &Env, urls: &[String]) -> bool {
 }
 
 /// The advertised peer URLs, or none if they are the default.
-pub fn told(config: &Config) -> &[String] {
+pub fn advertised_peer_urls(config: &Config) -> &[String] {
     let urls = &config.initial_advertise_peer_urls;
     if *urls == [DEFAULT_PEER_URL] { &[] } else { urls }
 }
@@ -122,7 +122,7 @@ async fn places(env: &Env, urls: &[String]) -> Vec<Reached> {
             Host::Name(name) => tokio::select! {
                 biased;
                 numbers = env.network.resolve(name) => numbers,
-                () = env.clock.sleep(RESOLVER_PATIENCE) => Vec::new(),
+                () = env.clock.sleep(RESOLVER_TIMEOUT) => Vec::new(),
             },
         };
         places.push(((scheme, port), numbers.into_iter().map(|number| number.to_canonical()).collect()));

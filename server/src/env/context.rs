@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures_core::future::BoxFuture;
 
-use super::damage::Damage;
-use super::life::{Life, Stopped};
+use super::corruption::Corruption;
+use super::lifecycle::{Lifecycle, Stopped};
 use super::metrics::Metrics;
 use super::space::Space;
 use super::{Env, Event};
@@ -35,11 +35,11 @@ pub struct Context {
     /// The Prometheus metrics.
     pub metrics: Metrics,
     /// The lifecycle phase: starting, ready, draining or stopped.
-    pub life: Life,
+    pub lifecycle: Lifecycle,
     /// Whether the disk has free space.
     pub space: Space,
     /// Known corruption of this member's data.
-    pub damage: Damage,
+    pub damage: Corruption,
 }
 
 impl Context {
@@ -51,9 +51,9 @@ impl Context {
             config,
             env,
             metrics,
-            life: Life::default(),
+            lifecycle: Lifecycle::default(),
             space: Space::default(),
-            damage: Damage::default(),
+            damage: Corruption::default(),
         })
     }
 
@@ -81,7 +81,7 @@ impl Context {
     pub async fn sleep(&self, time: Duration) -> Result<(), Stopped> {
         tokio::select! {
             biased;
-            () = self.life.stopped() => Err(Stopped),
+            () = self.lifecycle.stopped() => Err(Stopped),
             () = self.timer(time) => Ok(()),
         }
     }
@@ -94,10 +94,10 @@ impl Context {
     /// Stops the member after a fatal error, such as a disk or state that cannot be trusted.
     pub fn fail(&self, reason: String) {
         // Log first, because a task that sees the stop may exit the process.
-        if self.life.outcome().is_none() {
+        if self.lifecycle.outcome().is_none() {
             tracing::error!(%reason, "stopping the member after a fatal error");
         }
-        if self.life.stop(Err(reason.clone())) {
+        if self.lifecycle.stop(Err(reason.clone())) {
             self.observe(Event::Fatal { reason: &reason });
         }
     }

@@ -44,7 +44,7 @@ const TELL_REFUSED: Duration = Duration::from_secs(60);
 
 /// The class of the connections on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Guests {
+pub enum ConnectionClass {
     /// Users of the store.
     Clients,
     /// Probes and scrapes.
@@ -54,7 +54,7 @@ pub enum Guests {
 }
 
 /// A permit for one connection, held for the lifetime of the connection.
-pub type Seat = OwnedSemaphorePermit;
+pub type ConnectionPermit = OwnedSemaphorePermit;
 
 /// How the open-file limit is divided.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ impl Shares {
 
 /// The connection permits of the process.
 #[derive(Debug)]
-pub struct Files {
+pub struct FdBudget {
     limit: usize,
     /// The total number of client permits, used or not.
     clients_max: AtomicUsize,
@@ -106,9 +106,9 @@ impl Told {
 }
 
 /// A single instance, because the open-file limit applies to the whole process.
-static OF_THIS_PROCESS: LazyLock<Arc<Files>> = LazyLock::new(|| {
+static OF_THIS_PROCESS: LazyLock<Arc<FdBudget>> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    Arc::new(Files::new(usize::try_from(limit).unwrap_or(usize::MAX)))
+    Arc::new(FdBudget::new(usize::try_from(limit).unwrap_or(usize::MAX)))
 });
 
 /// Raises the soft open-file limit to the hard limit. The usual soft limit of 1,024 exists for programs that use
@@ -131,15 +131,15 @@ pub fn raise_limit() {
 }
 
 /// The connection permits of this process.
-pub fn of_this_process() -> Arc<Files> {
+pub fn of_this_process() -> Arc<FdBudget> {
     Arc::clone(&OF_THIS_PROCESS)
 }
 
-impl Files {
+impl FdBudget {
     /// Divides an open-file limit into shares.
-    pub fn new(limit: usize) -> Files {
+    pub fn new(limit: usize) -> FdBudget {
         let Shares { clients, operators, members } = Shares::of(limit);
-        Files {
+        FdBudget {
             limit,
             clients_max: clients.into(),
             waited: 0.into(),
@@ -166,29 +166,29 @@ impl Files {
         counted.reached.inc_by(self.waited.load(Ordering::Relaxed).saturating_sub(counted.reached.get()));
     }
 
-    fn own(&self, guests: Guests) -> &Arc<Semaphore> {
+    fn own(&self, guests: ConnectionClass) -> &Arc<Semaphore> {
         match guests {
-            Guests::Clients => &self.clients,
-            Guests::Operators => &self.operators,
-            Guests::Members => &self.members,
+            ConnectionClass::Clients => &self.clients,
+            ConnectionClass::Operators => &self.operators,
+            ConnectionClass::Members => &self.members,
         }
     }
 
     /// Takes a permit if one is free.
-    pub fn free_seat(&self, guests: Guests) -> Option<Seat> {
-        let take = |seats: &Arc<Semaphore>| Arc::clone(seats).try_acquire_owned().ok();
+    pub fn free_permit(&self, guests: ConnectionClass) -> Option<ConnectionPermit> {
+        let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
         take(self.own(guests)).or_else(|| take(&self.clients))
     }
 
     /// Waits for a permit. Waiters are served in order of arrival.
-    pub async fn seat(&self, guests: Guests) -> Seat {
-        let take = |seats: &Arc<Semaphore>| Arc::clone(seats).acquire_owned();
-        let seat = tokio::select! {
+    pub async fn permit(&self, guests: ConnectionClass) -> ConnectionPermit {
+        let take = |permits: &Arc<Semaphore>| Arc::clone(permits).acquire_owned();
+        let permit = tokio::select! {
             biased;
-            seat = take(self.own(guests)) => seat,
-            seat = take(&self.clients), if guests != Guests::Clients => seat,
+            permit = take(self.own(guests)) => permit,
+            permit = take(&self.clients), if guests != ConnectionClass::Clients => permit,
         };
-        seat.expect("the semaphore is never closed")
+        permit.expect("the semaphore is never closed")
     }
 
     /// Waits for a permit to make a peer RPC by URL.
@@ -197,7 +197,7 @@ impl Files {
     }
 
     /// Records that a connection has to wait for a permit, and logs a rate-limited warning.
-    pub fn tell_full(&self, guests: Guests) {
+    pub fn tell_full(&self, guests: ConnectionClass) {
         self.waited.fetch_add(1, Ordering::Relaxed);
         if self.told_full.is_due(TELL_FULL) {
             let limit = self.limit;
@@ -272,22 +272,22 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_on_any_number_of_ports_leave_the_others_their_seats() {
-        let files = Files::new(400);
+    async fn clients_on_any_number_of_ports_leave_the_others_their_permits() {
+        let files = FdBudget::new(400);
         let mut taken = Vec::new();
-        while let Some(seat) = files.free_seat(Guests::Clients) {
-            taken.push(seat);
+        while let Some(permit) = files.free_permit(ConnectionClass::Clients) {
+            taken.push(permit);
         }
         assert_eq!(taken.len(), 160);
-        for (guests, seats) in [(Guests::Operators, 16), (Guests::Members, 64)] {
-            let held: Vec<_> = std::iter::from_fn(|| files.free_seat(guests)).collect();
-            assert_eq!(held.len(), seats, "{guests:?}");
+        for (guests, permits) in [(ConnectionClass::Operators, 16), (ConnectionClass::Members, 64)] {
+            let held: Vec<_> = std::iter::from_fn(|| files.free_permit(guests)).collect();
+            assert_eq!(held.len(), permits, "{guests:?}");
             taken.extend(held);
         }
         // A waiter gets the next permit that becomes free.
-        let waiting = files.seat(Guests::Clients);
+        let waiting = files.permit(ConnectionClass::Clients);
         let freed = async { drop(taken.swap_remove(0)) };
-        let (_seat, ()) = tokio::join!(biased; waiting, freed);
+        let (_permit, ()) = tokio::join!(biased; waiting, freed);
     }
 
     #[test]

@@ -12,7 +12,7 @@ const YIELDS: usize = 100;
 /// Acquires a lock that may be held for seconds while a slow entry is applied. Such a long wait must not take a thread
 /// away from the Raft driver, which sends heartbeats. `block_in_place` is only the last resort, however, because
 /// short-lived threads leave memory behind in the allocator.
-pub fn taken<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl Fn() -> LockResult<G>) -> G {
+pub fn acquire<G>(clock: &dyn Clock, look: impl Fn() -> TryLockResult<G>, wait: impl Fn() -> LockResult<G>) -> G {
     for turn in 0..SPINS + YIELDS {
         match look() {
             Ok(guard) => return guard,

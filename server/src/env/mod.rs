@@ -4,34 +4,34 @@
 //! trait here, because Cargo selects their implementation (the dependency named `tokio`).
 //!
 //! Start with [`Context`], which every component has. It holds the environment, the [`metrics`] and the member's
-//! lifecycle ([`life`]).
+//! lifecycle ([`lifecycle`]).
 //!
 //! This module imports no other folder except `config`.
 
 pub mod address;
+pub mod blocking_drop;
 pub mod budget;
-pub mod bulky;
 #[cfg(not(madsim))]
 pub mod clock;
 mod context;
-pub mod damage;
+pub mod corruption;
+#[cfg(not(madsim))]
+pub mod emfile_retry_disk;
 mod event;
+pub mod failpoints;
 #[cfg(not(madsim))]
 pub mod files;
-pub mod life;
+pub mod lifecycle;
 pub mod lock;
 pub mod metrics;
 mod network;
-pub mod pace;
-#[cfg(not(madsim))]
-pub mod patient_disk;
-pub mod points;
-pub mod pulse;
+pub mod poll_on_wake;
 pub mod queue;
 pub(crate) mod random;
+pub mod rate_limiter;
 pub mod secrets;
-pub mod seldom;
 pub mod space;
+pub mod task_probe;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -42,8 +42,8 @@ use evenkeel_storage::Disk;
 
 pub use context::{Context, Ids};
 pub use event::{Event, Nobody, Observer};
+pub(crate) use failpoints::failpoint;
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
-pub(crate) use points::point;
 
 /// Everything that a member can access outside its own memory.
 #[derive(Clone)]

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 
 /// The purpose of a stream of random numbers.
 #[derive(Clone, Copy, Debug)]
-pub enum Drawn {
+pub enum RandomPurpose {
     /// The first request ID.
     Requests,
     /// The first read index context.
@@ -28,15 +28,17 @@ pub enum Drawn {
 /// A named algorithm, so that a seed produces the same run with future releases of `rand`.
 pub type Generator = rand_xoshiro::SplitMix64;
 
-impl Drawn {
+impl RandomPurpose {
     /// The generator for this purpose.
     pub fn generator(self, seed: u64) -> Generator {
         Generator::seed_from_u64(match self {
-            Drawn::Requests | Drawn::Progress => seed,
-            Drawn::Reads => seed ^ 0x7265_6164,
-            Drawn::Asks => seed ^ 0x6173_6b73,
-            Drawn::FirstTick => seed ^ 0x7068_6173,
-            Drawn::Leases => Drawn::Requests.generator(seed).random_iter().nth(1).expect("the iterator is infinite"),
+            RandomPurpose::Requests | RandomPurpose::Progress => seed,
+            RandomPurpose::Reads => seed ^ 0x7265_6164,
+            RandomPurpose::Asks => seed ^ 0x6173_6b73,
+            RandomPurpose::FirstTick => seed ^ 0x7068_6173,
+            RandomPurpose::Leases => {
+                RandomPurpose::Requests.generator(seed).random_iter().nth(1).expect("the iterator is infinite")
+            }
         })
     }
 

@@ -5,10 +5,10 @@
 //!
 //! | State | Behavior of the member |
 //! |---|---|
-//! | [`Room::Short`] | continues, but transfers its leadership and does not campaign (`pipeline/driver/space.rs`) |
-//! | [`Room::Low`] | the same; if it leads because no member has space, it rejects writes that grow the store |
-//! | [`Room::None`] | neither stores nor applies entries; still votes and serves serializable reads |
-//! | [`Room::Enough`] | catches up automatically |
+//! | [`FreeSpace::Short`] | continues, but transfers its leadership and does not campaign (`pipeline/driver/space.rs`) |
+//! | [`FreeSpace::Low`] | the same; if it leads because no member has space, it rejects writes that grow the store |
+//! | [`FreeSpace::None`] | neither stores nor applies entries; still votes and serves serializable reads |
+//! | [`FreeSpace::Enough`] | catches up automatically |
 //!
 //! A store that has filled its own disk can therefore still be compacted, which frees space. While a follower lacks
 //! space, and until it has caught up, it forwards its clients' other requests to the leader (`service/relay.rs`).
@@ -25,7 +25,7 @@ use super::Clock;
 
 /// How much disk space is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum FreeSpace {
     /// No shortage is known.
     #[default]
     Enough,
@@ -39,7 +39,7 @@ pub enum Room {
 
 #[derive(Default)]
 struct Known {
-    log: Room,
+    log: FreeSpace,
     /// A checkpoint did not fit.
     checkpoint: bool,
 }
@@ -48,7 +48,7 @@ struct Known {
 #[derive(Default)]
 pub struct Space {
     known: Mutex<Known>,
-    room: watch::Sender<Room>,
+    room: watch::Sender<FreeSpace>,
     refuses: AtomicBool,
     /// The disk was full, so this member may be missing entries from that time.
     behind: AtomicBool,
@@ -56,7 +56,7 @@ pub struct Space {
 
 impl Space {
     /// The current state.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> FreeSpace {
         *self.room.borrow()
     }
 
@@ -67,12 +67,12 @@ impl Space {
 
     /// Records that the member has caught up, unless its disk is full again.
     pub(crate) fn has_caught_up(&self) {
-        self.behind.store(self.room() != Room::Enough, Ordering::Relaxed);
+        self.behind.store(self.room() != FreeSpace::Enough, Ordering::Relaxed);
     }
 
     /// Whether writes are rejected, on this member or in the whole cluster, because they could not be stored.
     pub fn refuses_writes(&self) -> bool {
-        self.refuses.load(Ordering::Relaxed) || self.room() == Room::None
+        self.refuses.load(Ordering::Relaxed) || self.room() == FreeSpace::None
     }
 
     /// Sets whether writes are rejected, and returns the previous value.
@@ -82,25 +82,25 @@ impl Space {
 
     /// Resolves when the WAL accepts no more entries.
     pub async fn ended(&self) {
-        let _ = self.room.subscribe().wait_for(|room| *room == Room::None).await.is_ok();
+        let _ = self.room.subscribe().wait_for(|room| *room == FreeSpace::None).await.is_ok();
     }
 
-    /// Resolves when the WAL has accepted no entries for the duration `patience`.
-    pub(crate) async fn ended_for(&self, clock: &dyn Clock, patience: Duration) {
+    /// Resolves when the WAL has accepted no entries for the duration `timeout`.
+    pub(crate) async fn ended_for(&self, clock: &dyn Clock, timeout: Duration) {
         let mut room = self.room.subscribe();
         loop {
-            let _ = room.wait_for(|room| *room == Room::None).await.is_ok();
+            let _ = room.wait_for(|room| *room == FreeSpace::None).await.is_ok();
             tokio::select! {
                 biased;
-                _ = async { room.wait_for(|room| *room != Room::None).await.is_ok() } => {}
-                () = clock.sleep(patience) => return,
+                _ = async { room.wait_for(|room| *room != FreeSpace::None).await.is_ok() } => {}
+                () = clock.sleep(timeout) => return,
             }
         }
     }
 
     /// Records the state that the WAL task found. `reason` describes a shortage. Returns true if the WAL's state
     /// changed.
-    pub(crate) fn log_has(&self, room: Room, reason: impl FnOnce() -> String) -> bool {
+    pub(crate) fn log_has(&self, room: FreeSpace, reason: impl FnOnce() -> String) -> bool {
         self.learn(|known| std::mem::replace(&mut known.log, room) != room, reason)
     }
 
@@ -115,7 +115,7 @@ impl Space {
     fn learn<T>(&self, learn: impl FnOnce(&mut Known) -> T, reason: impl FnOnce() -> String) -> T {
         let mut known = self.known.lock().expect("not poisoned");
         let learned = learn(&mut known);
-        let now = known.log.max(if known.checkpoint { Room::Short } else { Room::Enough });
+        let now = known.log.max(if known.checkpoint { FreeSpace::Short } else { FreeSpace::Enough });
         let before = self.room();
         if before == now {
             return learned;
@@ -123,14 +123,14 @@ impl Space {
         self.behind.store(true, Ordering::Relaxed);
         self.room.send_replace(now);
         match now {
-            Room::Enough => tracing::info!("the disk has free space again; this member resumes normal operation"),
-            Room::Short | Room::Low if before == Room::None => {
+            FreeSpace::Enough => tracing::info!("the disk has free space again; this member resumes normal operation"),
+            FreeSpace::Short | FreeSpace::Low if before == FreeSpace::None => {
                 tracing::warn!("the WAL accepts entries again, but the disk is still full");
             }
-            Room::Low if before == Room::Short => {}
-            Room::Short if before == Room::Low => {}
-            Room::Short | Room::Low => tracing::error!(reason = reason(), "{FULL}"),
-            Room::None => tracing::error!(reason = reason(), "{ENDED}"),
+            FreeSpace::Low if before == FreeSpace::Short => {}
+            FreeSpace::Short if before == FreeSpace::Low => {}
+            FreeSpace::Short | FreeSpace::Low => tracing::error!(reason = reason(), "{FULL}"),
+            FreeSpace::None => tracing::error!(reason = reason(), "{ENDED}"),
         }
         learned
     }
@@ -170,15 +170,15 @@ mod tests {
     fn there_is_room_again_when_both_log_and_checkpoint_have_some() {
         let space = Space::default();
         let reason = || "no space".to_owned();
-        space.log_has(Room::Short, reason);
+        space.log_has(FreeSpace::Short, reason);
         space.checkpoint_lacks(Some(&full()));
-        assert_eq!(space.room(), Room::Short);
-        space.log_has(Room::None, reason);
-        assert_eq!(space.room(), Room::None);
-        space.log_has(Room::Enough, reason);
-        assert_eq!(space.room(), Room::Short, "the checkpoint still waits");
+        assert_eq!(space.room(), FreeSpace::Short);
+        space.log_has(FreeSpace::None, reason);
+        assert_eq!(space.room(), FreeSpace::None);
+        space.log_has(FreeSpace::Enough, reason);
+        assert_eq!(space.room(), FreeSpace::Short, "the checkpoint still waits");
         space.checkpoint_lacks(None);
-        assert_eq!(space.room(), Room::Enough);
+        assert_eq!(space.room(), FreeSpace::Enough);
     }
 
     #[test]

@@ -41,7 +41,7 @@ impl Integrity {
 
     pub(super) async fn keep_comparing(&self, log: &WeakLog) {
         let config = &self.context.config;
-        self.context.life.ready().await;
+        self.context.lifecycle.ready().await;
         let mut periodic = pin!(self.after(config.checks.every));
         let mut compaction = pin!(self.after(config.checks.after_compaction));
         let (mut listens_at, mut compacted) = (self.context.now(), self.shared.view().compacted());
@@ -121,7 +121,7 @@ impl Integrity {
         let question = peer::Versions { compare: Some(peer::DataHash { index, hash }), ..Default::default() };
         let others = state.cluster().members.keys().copied().filter(|id| *id != own);
         let ask =
-            |id| async move { (id, self.asks.ask(&self.context, NodeId(id), Question::Versions(question)).await) };
+            |id| async move { (id, self.peer_rpcs.ask(&self.context, NodeId(id), Question::Versions(question)).await) };
         let mut answers: FuturesUnordered<_> = others.map(ask).collect();
         let voters = state.cluster().voters().map(|(id, _)| id).collect();
         drop(state);
@@ -178,7 +178,7 @@ impl Integrity {
 
     fn name_the_damaged(&self, poll: &Poll) {
         let members = self.shared.members();
-        for id in poll.hashes.keys().filter(|id| **id != poll.own && !poll.is_sound(**id)) {
+        for id in poll.hashes.keys().filter(|id| **id != poll.own && !poll.is_healthy(**id)) {
             let name = members.iter().find(|member| member.id == *id).map(|member| member.name.as_str());
             tracing::error!(
                 remote_peer_id = format!("{id:x}"),

@@ -10,7 +10,7 @@
 //!
 //! Each member decides only about itself. A corrupt leader therefore cannot mark healthy members as corrupt, and the
 //! Raft log needs no entries that older releases would not understand. The rest of the server reads the result from
-//! [`crate::env::damage`].
+//! [`crate::env::corruption`].
 //!
 //! Imports `cluster` and everything below it.
 
@@ -30,10 +30,10 @@ use tokio::sync::{Mutex, Notify, watch};
 use crate::consensus::Consensus;
 use crate::disk::checkpoint;
 use crate::disk::log::WeakLog;
-use crate::disk::stored::Stored;
-use crate::env::space::{Room, lacks_room};
+use crate::disk::stored::Checkpoints;
+use crate::env::space::{FreeSpace, lacks_room};
 use crate::env::{Context, Event};
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 
 /// The corruption checks and repairs of one member.
@@ -41,8 +41,8 @@ pub struct Integrity {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    stored: Arc<Stored>,
-    asks: Arc<Asks>,
+    stored: Arc<Checkpoints>,
+    peer_rpcs: Arc<PeerRpcs>,
     /// Notified when another member reports a different hash.
     doubted: Notify,
     /// The point at which this member's data was last found to differ.
@@ -57,15 +57,15 @@ impl Integrity {
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
-        stored: &Arc<Stored>,
-        asks: &Arc<Asks>,
+        stored: &Arc<Checkpoints>,
+        peer_rpcs: &Arc<PeerRpcs>,
     ) -> Arc<Integrity> {
         Arc::new(Integrity {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
             stored: stored.clone(),
-            asks: asks.clone(),
+            peer_rpcs: peer_rpcs.clone(),
             doubted: Notify::new(),
             differed: Default::default(),
             fetches: Mutex::default(),
@@ -76,8 +76,8 @@ impl Integrity {
     pub async fn run(self: Arc<Self>, log: WeakLog) {
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => {}
-            () = self.keep_mending(&log) => {}
+            () = self.context.lifecycle.stopped() => {}
+            () = self.run_value_repair(&log) => {}
             () = self.keep_comparing(&log) => {}
             () = self.keep_scrubbing() => {}
         }
@@ -87,7 +87,7 @@ impl Integrity {
     /// written before. Returns false if this must be retried.
     async fn make_durable(&self, log: &WeakLog) -> bool {
         // Each attempt may use up a WAL segment.
-        if self.context.space.room() != Room::Enough || self.consensus.read_barrier().await.is_err() {
+        if self.context.space.room() != FreeSpace::Enough || self.consensus.read_barrier().await.is_err() {
             return false;
         }
         let Some(last) = log.leave_segment().await else { return false };

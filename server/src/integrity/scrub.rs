@@ -11,7 +11,7 @@ use evenkeel_storage::{Purpose, ValueError};
 
 use super::Integrity;
 use crate::env::block_in_place;
-use crate::env::pace::Pace;
+use crate::env::rate_limiter::RateLimiter;
 use crate::state::shared::Move;
 use crate::state::values::{is_damage, values_of};
 
@@ -25,7 +25,7 @@ const PAGE_BYTES: usize = 4_096;
 impl Integrity {
     pub(super) async fn keep_scrubbing(&self) {
         let checks = self.context.config.checks;
-        self.context.life.ready().await;
+        self.context.lifecycle.ready().await;
         if checks.at_start {
             self.unreadable(None, 0).await;
         }
@@ -45,7 +45,8 @@ impl Integrity {
     /// Returns the first `most` unreadable values with their errors. Checks the given `segments` at full speed, or all
     /// segments at the scrub's rate limit if `segments` is `None`.
     pub(super) async fn unreadable(&self, segments: Option<&BTreeSet<u32>>, most: usize) -> Vec<(Move, ValueError)> {
-        let (store, pace, mut found) = (self.shared.for_long(self.shared.view()), Pace::default(), Vec::new());
+        let (store, pace, mut found) =
+            (self.shared.drop_off_thread(self.shared.view()), RateLimiter::default(), Vec::new());
         let mut values = values_of(&store).peekable();
         while values.peek().is_some() {
             let (mut batch, mut bytes) = (Vec::new(), 0);

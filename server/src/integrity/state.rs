@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::Integrity;
 use super::verdict::Poll;
 use crate::consensus::input::Input;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 
 /// The maximum number of snapshot repairs per process. Repeated corruption needs an operator's attention, and each
@@ -33,8 +33,8 @@ impl Integrity {
     pub(super) async fn replace_state(&self, poll: &Poll) -> bool {
         let Ok(mut fetches) = self.fetches.try_lock() else { return false };
         let (config, damage) = (&self.context.config, &self.context.damage);
-        let may = config.checks.repair && fetches.whole < STATES_MAX && self.context.space.room() == Room::Enough;
-        let Some(leader) = self.consensus.standing().leader.filter(|leader| may && poll.is_sound(leader.0)) else {
+        let may = config.checks.repair && fetches.whole < STATES_MAX && self.context.space.room() == FreeSpace::Enough;
+        let Some(leader) = self.consensus.standing().leader.filter(|leader| may && poll.is_healthy(leader.0)) else {
             return false;
         };
         let (before, (reply, paused)) = (self.shared.recent_hashes().states(), oneshot::channel());
@@ -42,18 +42,18 @@ impl Integrity {
         let Ok(Index(index)) = paused.await else { return false };
         tracing::warn!(%leader, index, "requesting a Raft snapshot from the leader to repair this member");
         let (is_done, mut unanswered) = (|| before != self.shared.recent_hashes().states(), 0);
-        let patience = self.context.request_timeout() * (1 << fetches.stalled.min(DOUBLINGS_MAX));
+        let timeout = self.context.request_timeout() * (1 << fetches.stalled.min(DOUBLINGS_MAX));
         let (mut farthest, mut moved) = (0, self.context.now());
         damage.take_state_bytes();
         while !is_done() && unanswered < UNANSWERED_MAX && self.consensus.standing().leader == Some(leader) {
             let bytes = damage.take_state_bytes();
             if farthest < bytes {
                 (farthest, moved) = (bytes, self.context.now());
-            } else if patience < self.context.since(moved) {
+            } else if timeout < self.context.since(moved) {
                 fetches.stalled += 1;
                 tracing::warn!(
                     %leader,
-                    ?patience,
+                    patience = ?timeout,
                     "the Raft snapshot for the repair has stalled and will be requested again; see the leader's logs"
                 );
                 break;
@@ -61,7 +61,7 @@ impl Integrity {
             // Repeat the request. It does not affect a transfer in progress, and it restarts one that has failed.
             if damage.awaits_state() {
                 let said =
-                    self.asks.ask(&self.context, leader, Question::StateWanted(peer::StateWanted { index })).await;
+                    self.peer_rpcs.ask(&self.context, leader, Question::StateWanted(peer::StateWanted { index })).await;
                 unanswered = if said.is_ok() { 0 } else { unanswered + 1 };
             }
             self.context.timer(config.election_timeout).await;
@@ -84,7 +84,7 @@ impl Integrity {
         if self.context.damage.exists() {
             return Err(RequestError::MemberDamaged);
         }
-        self.consensus.reign().ok_or(RequestError::NotLeader)?;
-        self.consensus.hand_in(Input::SendState(to)).map(|()| peer::StateComes {})
+        self.consensus.leader_term().ok_or(RequestError::NotLeader)?;
+        self.consensus.try_send_input(Input::SendState(to)).map(|()| peer::StateComes {})
     }
 }

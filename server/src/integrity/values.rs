@@ -18,7 +18,7 @@ use super::Integrity;
 use super::verdict::Poll;
 use crate::disk::log::WeakLog;
 use crate::env::Event;
-use crate::env::damage::Values;
+use crate::env::corruption::Values;
 use crate::state::shared::Move;
 
 /// The limits of one request: the number of values, and the bytes of keys and values (a single value may exceed this).
@@ -36,7 +36,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const REFUSED_MAX: Duration = Duration::from_secs(2);
 
 impl Integrity {
-    pub(super) async fn keep_mending(&self, log: &WeakLog) {
+    pub(super) async fn run_value_repair(&self, log: &WeakLog) {
         loop {
             self.shared.values().suspected().await;
             self.until_whole(log).await;
@@ -94,7 +94,7 @@ impl Integrity {
 
     /// Stops serving data if another voter is healthy, so that clients switch to it. Returns whether there is one.
     fn withhold(&self, poll: &Poll) -> bool {
-        let elsewhere = poll.voters.iter().any(|id| poll.is_sound(*id));
+        let elsewhere = poll.voters.iter().any(|id| poll.is_healthy(*id));
         let before = self.context.damage.values();
         self.context.damage.set_values(if elsewhere { Values::Withheld } else { Values::Damaged });
         if elsewhere && before != Values::Withheld {
@@ -118,7 +118,8 @@ impl Integrity {
                 let question = Question::ValuesWanted(peer::ValuesWanted {
                     versions: open[..count].iter().map(version).collect(),
                 });
-                let Ok(Said::ValuesGiven(given)) = self.asks.ask(&self.context, NodeId(*id), question).await else {
+                let Ok(Said::ValuesGiven(given)) = self.peer_rpcs.ask(&self.context, NodeId(*id), question).await
+                else {
                     break;
                 };
                 let (mut given, mut moves, mut values) = (given.values.into_iter(), Vec::new(), Vec::new());

@@ -68,7 +68,7 @@ impl Poll {
     }
 
     /// Whether `id` is another member that has the majority's hash and reports no corruption.
-    pub(super) fn is_sound(&self, id: u64) -> bool {
+    pub(super) fn is_healthy(&self, id: u64) -> bool {
         self.damaged.get(&id) == Some(&false) && self.majority().is_some_and(|hash| self.hashes.get(&id) == Some(&hash))
     }
 }
@@ -118,7 +118,7 @@ mod tests {
     fn data_are_taken_only_from_a_whole_member_of_the_majority() {
         let mut five = poll("abbbc");
         five.damaged.insert(2, true);
-        assert_eq!([0, 1, 2, 3, 4].map(|id| five.is_sound(id)), [false, true, false, true, false]);
-        assert!(!poll("ab-").is_sound(1));
+        assert_eq!([0, 1, 2, 3, 4].map(|id| five.is_healthy(id)), [false, true, false, true, false]);
+        assert!(!poll("ab-").is_healthy(1));
     }
 }

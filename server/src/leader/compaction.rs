@@ -12,10 +12,10 @@ use std::sync::Arc;
 use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 
-use super::reign::Reign;
+use super::leader_term::LeaderTerm;
 use crate::config::Keep;
 use crate::consensus::Consensus;
-use crate::env::{Context, Event, point};
+use crate::env::{Context, Event, failpoint};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
@@ -30,15 +30,15 @@ pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Cons
         let Ok(()) = context.sleep(plan.pause()).await else { return };
         let (newest, compacted) = history(&shared);
         plan.note(context.now(), newest.0);
-        let Some(reign) = Reign::current(&consensus) else { continue };
+        let Some(leader_term) = LeaderTerm::current(&consensus) else { continue };
         let Some(revision) = plan.due(context.now(), compacted.0) else { continue };
         tracing::info!(revision, ?keep, "starting auto {} compaction", keep.mode());
         let began = context.now();
         let outcome = tokio::select! {
             biased;
-            outcome = compact(&context, &reign, keep, revision) => outcome,
-            () = reign.ended() => Err(RequestError::LeaderChanged),
-            () = context.life.stopped() => return,
+            outcome = compact(&context, &leader_term, keep, revision) => outcome,
+            () = leader_term.ended() => Err(RequestError::LeaderChanged),
+            () = context.lifecycle.stopped() => return,
         };
         match outcome {
             // `Compacted` means that a client or another leader has already compacted this far.
@@ -61,11 +61,11 @@ fn history(shared: &Shared) -> (Revision, Revision) {
     (state.store.revision(), state.store.compacted())
 }
 
-async fn compact(context: &Context, reign: &Reign, keep: Keep, revision: i64) -> Result<(), RequestError> {
+async fn compact(context: &Context, leader_term: &LeaderTerm, keep: Keep, revision: i64) -> Result<(), RequestError> {
     context.observe(Event::Compacting { revision, keep });
     let compaction = Some(pb::CompactionRequest { revision, physical: false });
     let request = pb::InternalRaftRequest { compaction, ..Default::default() };
-    point!(context, "compaction.before_propose");
-    let reply = reign.propose(request).await?;
+    failpoint!(context, "compaction.before_propose");
+    let reply = leader_term.propose(request).await?;
     reply.result.map(|_| ()).map_err(RequestError::from)
 }

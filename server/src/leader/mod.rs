@@ -1,15 +1,15 @@
 //! Background tasks that run on the leader for the duration of its term.
 //!
-//! [`Duties::begin`] starts [`lease`] expiry, cluster version monitoring (`version`) and learner promotion (`promote`).
-//! Each task acts through a [`Reign`], which ties it to one term. Automatic [`compaction`] samples revisions on every
-//! member but compacts only on the leader. [`transfer`] implements leadership transfer.
+//! [`LeaderTasks::begin`] starts [`lease`] expiry, cluster version monitoring (`version`) and learner promotion
+//! (`promote`). Each task acts through a [`LeaderTerm`], which ties it to one term. Automatic [`compaction`] samples
+//! revisions on every member but compacts only on the leader. [`transfer`] implements leadership transfer.
 //!
 //! Imports `cluster`, `peers`, `disk`, `consensus`, `state` and `env`.
 
 pub mod compaction;
+pub mod leader_term;
 pub mod lease;
 mod promote;
-pub mod reign;
 pub mod transfer;
 mod version;
 
@@ -20,11 +20,11 @@ use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::state::shared::Shared;
+use leader_term::LeaderTerm;
 use lease::Leases;
-use reign::Reign;
 
 /// The tasks that start and stop with each of this member's terms as leader.
-pub struct Duties {
+pub struct LeaderTasks {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
@@ -33,7 +33,7 @@ pub struct Duties {
     versions: Arc<Versions>,
 }
 
-impl Duties {
+impl LeaderTasks {
     /// Creates the member's leader tasks without starting them.
     pub fn new(
         context: &Arc<Context>,
@@ -42,8 +42,8 @@ impl Duties {
         leases: &Arc<Leases>,
         membership: &Arc<Membership>,
         versions: &Arc<Versions>,
-    ) -> Arc<Duties> {
-        Arc::new(Duties {
+    ) -> Arc<LeaderTasks> {
+        Arc::new(LeaderTasks {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
@@ -55,12 +55,12 @@ impl Duties {
 
     /// Starts the tasks when this member becomes the leader. They exit when it loses leadership.
     pub fn begin(self: &Arc<Self>) {
-        let reign = Reign::current(&self.consensus).expect("the driver has published that it leads");
-        self.leases.reign_began(&reign);
-        self.spawn("lease", lease::expiry::run(self.leases.clone(), reign.clone()));
-        self.spawn("version", version::agree(self.clone(), reign.clone()));
-        self.spawn("downgrade", version::complete(self.clone(), reign.clone()));
-        self.spawn("promotion", promote::learners(self.clone(), reign));
+        let leader_term = LeaderTerm::current(&self.consensus).expect("the driver has published that it leads");
+        self.leases.leader_term_began(&leader_term);
+        self.spawn("lease", lease::expiry::run(self.leases.clone(), leader_term.clone()));
+        self.spawn("version", version::agree(self.clone(), leader_term.clone()));
+        self.spawn("downgrade", version::complete(self.clone(), leader_term.clone()));
+        self.spawn("promotion", promote::learners(self.clone(), leader_term));
     }
 
     /// Clears the lease deadlines when this member is not the leader.

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
-use crate::env::{Context, point};
+use crate::env::{Context, failpoint};
 use crate::error::RequestError;
 use crate::peers::contacts::Contacts;
 use crate::state::shared::Shared;
@@ -56,7 +56,7 @@ impl LeaderTransfer {
 
     /// Transfers leadership from this member to another voter. Resolves when that voter is the leader.
     pub async fn transfer_to(&self, to: NodeId) -> Result<(), RequestError> {
-        if self.consensus.reign().is_none() {
+        if self.consensus.leader_term().is_none() {
             return Err(RequestError::NotLeader);
         }
         let can_vote = self.shared.state().cluster().is_voter(to.0);
@@ -72,7 +72,7 @@ impl LeaderTransfer {
     /// Transfers leadership before shutdown, if this member is the leader and a transferee is available. A transfer
     /// that times out is retried with the best transferee at that time.
     pub async fn transfer_before_stop(&self) {
-        while self.consensus.reign().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
+        while self.consensus.leader_term().is_some() && !self.context.config.mutants.on(Mutant::NoHandover) {
             match self.transfer(None).await {
                 Ok(()) => {}
                 Err(error @ RequestError::TimeoutLeaderTransfer) => {
@@ -89,19 +89,19 @@ impl LeaderTransfer {
 
     /// Transfers leadership to `to`, or to the [`successor`], and waits until it leads.
     async fn transfer(&self, to: Option<NodeId>) -> Result<(), RequestError> {
-        let reign = self.consensus.reign();
+        let leader_term = self.consensus.leader_term();
         let mut standing = self.consensus.follow_standing();
         let (began, chosen) = oneshot::channel();
-        point!(self.context, "transfer.before");
-        self.consensus.hand_in(Input::Transfer { to, began })?;
+        failpoint!(self.context, "transfer.before");
+        self.consensus.try_send_input(Input::Transfer { to, began })?;
         let Ok(Some(to)) = chosen.await else {
-            return Err(if self.consensus.reign().is_some() {
+            return Err(if self.consensus.leader_term().is_some() {
                 RequestError::BadLeaderTransferee
             } else {
                 RequestError::NotLeader
             });
         };
-        point!(self.context, "transfer.begun");
+        failpoint!(self.context, "transfer.begun");
         let (own, since) = (NodeId(self.context.ids.member), self.context.now());
         tracing::info!(
             local_member_id = %own,
@@ -113,14 +113,15 @@ impl LeaderTransfer {
             // If the transfer ends and this member is still the leader in the same term, the transfer was aborted.
             let mut transferring = self.consensus.transferring().subscribe();
             let _ = transferring.wait_for(|now| *now != Some(to)).await;
-            if self.consensus.reign() != reign {
+            if self.consensus.leader_term() != leader_term {
                 std::future::pending().await
             }
         };
-        let decided = |now: &Standing| now.leader == Some(to) || (now.leader.is_some() && reign < Some(now.term.0));
+        let decided =
+            |now: &Standing| now.leader == Some(to) || (now.leader.is_some() && leader_term < Some(now.term.0));
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),
             // A member other than the transferee may have won the election.
             led_by = async { standing.wait_for(decided).await.map(|standing| standing.leader) } => match led_by {
                 Ok(leader) if leader == Some(to) => Ok(()),

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 use evenkeel_raft::Mutant;
 
-use super::Duties;
-use super::reign::Reign;
-use crate::env::point;
+use super::LeaderTasks;
+use super::leader_term::LeaderTerm;
+use crate::env::failpoint;
 use crate::release::{Release, Version};
 
 /// Returns the new cluster version, if it should change. `lowest` is the lowest server version among the members, or
@@ -31,32 +31,36 @@ fn decide(agreed: Option<Version>, downgrade: Option<Version>, lowest: Option<Ve
 }
 
 /// Updates the cluster version for as long as this member is the leader.
-pub async fn agree(duties: Arc<Duties>, reign: Reign) {
-    let mut changes = duties.shared.published().cluster_changes();
+pub async fn agree(leader_tasks: Arc<LeaderTasks>, leader_term: LeaderTerm) {
+    let mut changes = leader_tasks.shared.published().cluster_changes();
     // Apply the entries of earlier terms first, so that the decision is not based on stale state.
-    while let Err(error) = duties.consensus.read_barrier().await {
+    while let Err(error) = leader_tasks.consensus.read_barrier().await {
         tracing::debug!(%error, "the new leader cannot check the cluster version yet");
         tokio::select! {
             biased;
-            () = duties.context.life.stopped() => return,
-            () = reign.ended() => return,
-            () = duties.context.timer(duties.context.config.heartbeat_interval) => {}
+            () = leader_tasks.context.lifecycle.stopped() => return,
+            () = leader_term.ended() => return,
+            () = leader_tasks.context.timer(leader_tasks.context.config.heartbeat_interval) => {}
         }
     }
-    while reign.lasts() {
+    while leader_term.lasts() {
         changes.borrow_and_update();
-        let decided = match open(&duties) {
+        let decided = match open(&leader_tasks) {
             true => {
-                let mut releases = duties.versions.releases().await;
-                if duties.context.config.mutants.on(Mutant::VersionWithoutAll) {
+                let mut releases = leader_tasks.versions.releases().await;
+                if leader_tasks.context.config.mutants.on(Mutant::VersionWithoutAll) {
                     releases.retain(|_, release| release.is_some());
                 }
-                decide(duties.shared.published().cluster_version(), duties.shared.downgrade(), lowest(&releases))
+                decide(
+                    leader_tasks.shared.published().cluster_version(),
+                    leader_tasks.shared.downgrade(),
+                    lowest(&releases),
+                )
             }
             false => None,
         };
         if let Some(version) = decided {
-            match duties.shared.published().cluster_version() {
+            match leader_tasks.shared.published().cluster_version() {
                 None => tracing::info!(cluster_version = %version, "setting up initial cluster version"),
                 Some(from) => tracing::info!(%from, to = %version, "updating cluster version"),
             }
@@ -65,49 +69,49 @@ pub async fn agree(duties: Arc<Duties>, reign: Reign) {
                 cluster_version_set: Some(membershippb::ClusterVersionSetRequest { ver }),
                 ..Default::default()
             };
-            point!(duties.context, "version.before_propose");
-            if let Err(error) = reign.propose(request).await {
+            failpoint!(leader_tasks.context, "version.before_propose");
+            if let Err(error) = leader_term.propose(request).await {
                 tracing::warn!(%error, cluster_version = %version, "failed to update cluster version");
             }
         }
-        let open = open(&duties);
+        let open = open(&leader_tasks);
         tokio::select! {
             biased;
-            () = duties.context.life.stopped() => return,
-            () = reign.ended() => return,
+            () = leader_tasks.context.lifecycle.stopped() => return,
+            () = leader_term.ended() => return,
             changed = changes.changed() => if changed.is_err() { return },
-            () = duties.context.timer(duties.context.config.limits.version_look), if open => {}
+            () = leader_tasks.context.timer(leader_tasks.context.config.limits.version_look), if open => {}
         }
     }
 }
 
 /// Whether the cluster version may need to change. It cannot increase beyond this member's own version.
-fn open(duties: &Duties) -> bool {
-    match (duties.shared.published().cluster_version(), duties.shared.downgrade()) {
+fn open(leader_tasks: &LeaderTasks) -> bool {
+    match (leader_tasks.shared.published().cluster_version(), leader_tasks.shared.downgrade()) {
         (None, _) => true,
         (Some(agreed), Some(target)) => target < agreed,
-        (Some(agreed), None) => agreed < duties.context.config.release.version(),
+        (Some(agreed), None) => agreed < leader_tasks.context.config.release.version(),
     }
 }
 
 /// Ends a downgrade when every member runs its target.
-pub async fn complete(duties: Arc<Duties>, reign: Reign) {
-    let mut changes = duties.shared.published().cluster_changes();
+pub async fn complete(leader_tasks: Arc<LeaderTasks>, leader_term: LeaderTerm) {
+    let mut changes = leader_tasks.shared.published().cluster_changes();
     loop {
         changes.borrow_and_update();
-        let enabled = duties.shared.downgrade().is_some();
+        let enabled = leader_tasks.shared.downgrade().is_some();
         tokio::select! {
             biased;
-            () = duties.context.life.stopped() => return,
-            () = reign.ended() => return,
+            () = leader_tasks.context.lifecycle.stopped() => return,
+            () = leader_term.ended() => return,
             changed = changes.changed(), if !enabled => match changed {
                 Ok(()) => continue,
                 Err(_) => return,
             },
-            () = duties.context.timer(duties.context.config.downgrade_check_time), if enabled => {}
+            () = leader_tasks.context.timer(leader_tasks.context.config.downgrade_check_time), if enabled => {}
         }
-        let Some(target) = duties.shared.downgrade() else { continue };
-        let releases = duties.versions.releases().await;
+        let Some(target) = leader_tasks.shared.downgrade() else { continue };
+        let releases = leader_tasks.versions.releases().await;
         let differs = releases.iter().find(|(_, release)| **release != Some(target));
         if let Some((id, release)) = differs {
             let current = release.map_or_else(|| "unknown".to_owned(), |release| release.to_string());
@@ -120,7 +124,7 @@ pub async fn complete(duties: Arc<Duties>, reign: Reign) {
             continue;
         }
         tracing::info!(cluster_version = %target, "the cluster has been downgraded");
-        if let Err(error) = duties.versions.set_downgrade(None, Some(reign.term())).await {
+        if let Err(error) = leader_tasks.versions.set_downgrade(None, Some(leader_term.term())).await {
             tracing::warn!(%error, "failed to cancel downgrade");
         }
     }

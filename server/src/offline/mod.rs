@@ -13,7 +13,7 @@ use evenkeel_storage::wal::{Dump, Identity, Salvage, Survey};
 use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, guard};
 
 use crate::cluster::apply::logged;
-use crate::disk::checkpoint::{self, Found};
+use crate::disk::checkpoint::{self, Loaded};
 use crate::env::Ids;
 use crate::integrity::wal::{has_other_voters, refusal};
 use crate::state::replay::replay;
@@ -30,7 +30,7 @@ pub struct Directory {
     /// The cluster ID and member ID of its owner.
     pub ids: Ids,
     /// The newest intact checkpoint.
-    pub checkpoint: Found,
+    pub checkpoint: Loaded,
     /// The WAL from the checkpoint onward, or the error if not even its first segment can be read.
     pub wal: Result<Survey, WalError>,
 }
@@ -130,7 +130,7 @@ impl Directory {
         guard::install(&*self.disk).await.map_err(|error| format!("{}: {error}", guard::GUARD))?;
         let written = salvage.write(&self.disk, Options::new(self.identity()), self.values_end()).await;
         let start = written.map_err(|error| error.to_string())?;
-        checkpoint::found(&self.disk, self.ids, &self.checkpoint.state, start)
+        checkpoint::write_initial(&self.disk, self.ids, &self.checkpoint.state, start)
             .await
             .map_err(|error| error.to_string())?;
         Ok(Some(accepted))

@@ -18,23 +18,23 @@ use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
 use tokio::sync::mpsc;
 
 use super::Parts;
-use super::places::Places;
+use super::locations::PayloadLocations;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::{self, removal, version};
 use crate::consensus::Consensus;
 use crate::consensus::waiters::{Answer, Reply};
 use crate::disk::checkpointer::Checkpointer;
 use crate::disk::log::{Log, size_bytes};
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::metrics::RequestKind;
-use crate::env::{Context, Event, block_in_place, point};
+use crate::env::{Context, Event, block_in_place, failpoint};
 use crate::leader::lease::Leases;
 use crate::state::entry::{self, Effect, may_take_long};
 use crate::state::format::Unreadable;
 use crate::state::lookup::{self, Absent, Memory};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::{Shared, Writer};
-use crate::state::{State, auth, format, from_wire, level};
+use crate::state::{State, auth, feature_gates, format, from_wire};
 use crate::watch::hub::Hub;
 
 mod ahead;
@@ -71,11 +71,11 @@ pub struct Applier {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    stored: Arc<Stored>,
+    stored: Arc<Checkpoints>,
     hub: Arc<Hub>,
     space_alarm: Arc<SpaceAlarm>,
     leases: Arc<Leases>,
-    places: Arc<Places>,
+    places: Arc<PayloadLocations>,
     writer: Writer,
     works: mpsc::Receiver<ApplyWork>,
     checkpointer: Checkpointer,
@@ -102,7 +102,7 @@ impl Applier {
     pub fn new(
         parts: &Parts<'_>,
         writer: Writer,
-        places: &Arc<Places>,
+        places: &Arc<PayloadLocations>,
         works: mpsc::Receiver<ApplyWork>,
         log: &Log,
     ) -> Applier {
@@ -140,7 +140,7 @@ impl Applier {
     }
 
     async fn apply_all(&mut self, entries: Vec<Entry>) -> Result<(), String> {
-        point!(self.context, "apply.before_batch");
+        failpoint!(self.context, "apply.before_batch");
         if self.context.config.mutants.on(Mutant::BenignYield) {
             tokio::task::yield_now().await;
         }
@@ -159,10 +159,10 @@ impl Applier {
                     self.apply_unseen(entry.index, entry.term, |_| {});
                 }
                 Payload::Config(config) => {
-                    point!(self.context, "apply.before_config");
+                    failpoint!(self.context, "apply.before_config");
                     self.places.take(entry.index);
                     answers.extend(self.configure(entry.index, entry.term, &config)?);
-                    point!(self.context, "apply.configured");
+                    failpoint!(self.context, "apply.configured");
                 }
                 Payload::Data(data) => {
                     let Some(place) = self.place(entry.index).await else { return Ok(()) };
@@ -191,14 +191,14 @@ impl Applier {
                 }
             }
         }
-        point!(self.context, "apply.batch_applied");
+        failpoint!(self.context, "apply.batch_applied");
         if let Some(index) = last {
             self.tell(&mut answers, index);
             self.space_alarm.applied();
             self.sweep();
             self.checkpointer.applied(&self.stored, index, bytes);
         }
-        point!(self.context, "apply.answered");
+        failpoint!(self.context, "apply.answered");
         Ok(())
     }
 
@@ -234,7 +234,7 @@ impl Applier {
             }
             tokio::select! {
                 biased;
-                () = self.context.life.stopped() => return None,
+                () = self.context.lifecycle.stopped() => return None,
                 () = self.places.filled() => {}
             }
         }
@@ -246,7 +246,7 @@ impl Applier {
             change(state);
             state.store.note_applied(index.0, term.0);
             // The first entry of every term is applied here.
-            let use_remaining = level::LEASE_TIME <= state.cluster().level();
+            let use_remaining = feature_gates::LEASE_TIME <= state.cluster().level();
             block_in_place(&*self.context.env.clock, MANY_LEASES < state.store.lease_count(), || {
                 self.leases.deadlines().caught_up(term.0, &state.store, use_remaining, self.leases.now());
             });
@@ -285,7 +285,8 @@ impl Applier {
     /// Applies one request. If a required value is not in memory, this fails and leaves the state unchanged.
     fn apply_one(&self, arrived: &Arrived, memory: &Memory<'_>) -> Result<Answer, Absent> {
         let &Arrived { index, term, id, is_awaited, ref request, ref command, began } = arrived;
-        let planted = entry::Planted { mutants: self.context.config.mutants, release: self.context.config.release };
+        let planted =
+            entry::MutantInputs { mutants: self.context.config.mutants, release: self.context.config.release };
         let mut changes = None;
         let change = |state: &mut State| -> Result<_, Absent> {
             let uncompacted = request.compaction.map(|_| state.store.clone());
@@ -300,7 +301,7 @@ impl Applier {
                 }
                 Effect::Users => {
                     let revision = state.store.revision().0;
-                    auth::tell(request);
+                    auth::log_change(request);
                     self.context.observe(Event::UsersChanged { index, revision, request });
                     Ok(Reply::done(revision))
                 }

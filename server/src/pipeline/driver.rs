@@ -16,36 +16,36 @@ use tokio::sync::{mpsc, watch};
 
 use super::apply::ApplyWork;
 use super::first_ticks::{self, FirstTicks};
+use super::locations::PayloadLocations;
 use super::parking::{Parked, Parking};
-use super::places::Places;
 use super::reads::Reads;
 use super::retention::{self, Retention};
 use super::{AnswerPeer, Parts};
 use crate::cluster::change::Membership;
-use crate::cluster::introduction::Introduction;
+use crate::cluster::first_start::FirstStart;
 use crate::cluster::removal;
 use crate::cluster::roster::Roster;
 use crate::consensus::Consensus;
 use crate::consensus::input::{Input, Proposal};
 use crate::disk::log::Log;
+use crate::env::poll_on_wake::PollOnWake;
 use crate::env::queue::{Limits, Receiver};
-use crate::env::random::Drawn;
-use crate::env::seldom::Seldom;
+use crate::env::random::RandomPurpose;
 use crate::env::{Context, Event, Inbound};
 use crate::error::RequestError;
-use crate::leader::Duties;
-use crate::peers::ask::Asks;
+use crate::leader::LeaderTasks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::peers::snapshot::receive;
 use crate::peers::snapshot::send::Transfers;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 
-mod following;
 mod inbound;
 mod leadership;
 mod loss;
 mod ready;
 mod repair;
+mod replication_stall;
 mod report;
 mod space;
 
@@ -72,9 +72,9 @@ pub struct Driver {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    asks: Arc<Asks>,
+    peer_rpcs: Arc<PeerRpcs>,
     membership: Arc<Membership>,
-    duties: Arc<Duties>,
+    leader_tasks: Arc<LeaderTasks>,
     transfers: Arc<Transfers>,
     answer: AnswerPeer,
     raft: Raft,
@@ -91,7 +91,7 @@ pub struct Driver {
     last_term: u64,
     ticked: Duration,
     roster: Roster,
-    introduction: Introduction,
+    introduction: FirstStart,
     /// The index of the last entry passed to the WAL task.
     handed: Index,
     /// The newest durable write. `told` is the newest one that was reported to the core.
@@ -109,22 +109,28 @@ pub struct Driver {
     repair: repair::Repair,
     /// The term of the newest applied entry.
     applied_term: Term,
-    scarcity: space::Scarcity,
-    following: following::Following,
+    disk_full: space::DiskFullState,
+    following: replication_stall::ReplicationStall,
     loss: loss::Loss,
-    places: Arc<Places>,
+    places: Arc<PayloadLocations>,
     /// The last log position that was logged because there was no quorum.
     reported: Option<Position>,
 }
 
 impl Driver {
     /// A driver for `raft`.
-    pub fn new(parts: &Parts<'_>, raft: Raft, places: &Arc<Places>, queues: Queues, answer: AnswerPeer) -> Driver {
+    pub fn new(
+        parts: &Parts<'_>,
+        raft: Raft,
+        places: &Arc<PayloadLocations>,
+        queues: Queues,
+        answer: AnswerPeer,
+    ) -> Driver {
         let Parts { context, shared, consensus, .. } = *parts;
         let Queues { inputs, inbox, log, apply, persisted } = queues;
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
         let last_term = raft.standing().term.0;
-        let reads_base = Drawn::Reads.number(context.env.seed);
+        let reads_base = RandomPurpose::Reads.number(context.env.seed);
         let handed = raft.last_index();
         let limits = context.config.limits;
         Driver {
@@ -138,19 +144,19 @@ impl Driver {
             released: shared.applied_index(),
             repair: repair::Repair::None,
             applied_term: Term(0),
-            scarcity: space::Scarcity::default(),
-            following: following::Following::default(),
+            disk_full: space::DiskFullState::default(),
+            following: replication_stall::ReplicationStall::default(),
             loss: loss::Loss::at_start(raft.missing_entries()),
             places: places.clone(),
             reported: None,
-            introduction: Introduction::begin(context, shared, consensus, &raft),
+            introduction: FirstStart::begin(context, shared, consensus, &raft),
             raft,
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
-            asks: parts.asks.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
             membership: parts.membership.clone(),
-            duties: parts.duties.clone(),
+            leader_tasks: parts.leader_tasks.clone(),
             transfers: Transfers::new(context, shared, consensus),
             answer,
             inputs,
@@ -174,13 +180,13 @@ impl Driver {
         let apply = self.apply.clone();
         let tick = self.context.config.heartbeat_interval;
         let clock = Arc::clone(&self.context.env.clock);
-        let mut next_tick = Seldom::boxed(clock.sleep(first_ticks::first(self.context.env.seed, tick)));
+        let mut next_tick = PollOnWake::boxed(clock.sleep(first_ticks::first(self.context.env.seed, tick)));
         let network = Arc::clone(&self.context.env.network);
         let members = self.raft.configuration();
         let members = members.voters.len() + members.learners.len();
         let mut first_ticks = FirstTicks::new(&self.context.config, Arc::clone(&clock), members);
         let context = self.context.clone();
-        let mut stopped = Seldom::new(async move { context.life.stopped().await });
+        let mut stopped = PollOnWake::new(async move { context.lifecycle.stopped().await });
         self.consensus.publish_standing(self.raft.standing());
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
         loop {
@@ -188,7 +194,7 @@ impl Driver {
                 biased;
                 () = &mut stopped => return,
                 () = &mut next_tick => {
-                    next_tick = Seldom::boxed(clock.sleep(tick));
+                    next_tick = PollOnWake::boxed(clock.sleep(tick));
                     self.tick();
                 }
                 ticks = first_ticks.due(|| network.active_peers()), if !first_ticks.are_over() => {
@@ -222,7 +228,7 @@ impl Driver {
             self.forget(index);
             self.roster.refresh(&self.raft, &self.context, self.shared.published(), false);
             self.take_more();
-            if self.discharge().await.is_err() {
+            if self.process_ready().await.is_err() {
                 return;
             }
             self.watch_transfer();
@@ -297,8 +303,8 @@ impl Driver {
         if self.raft.standing().leader.is_some() && self.raft.transferring().is_none() {
             self.unpark(); // Covers a leader that was lost and found again within one loop iteration.
         }
-        let patience = READ_RETRY.max(self.context.config.election_timeout);
-        if let Some(context) = self.reads.retry(now, patience) {
+        let timeout = READ_RETRY.max(self.context.config.election_timeout);
+        if let Some(context) = self.reads.retry(now, timeout) {
             self.context.metrics.slow_read_indexes.inc();
             self.raft.step(RaftInput::Read { context });
         }
@@ -371,7 +377,7 @@ impl Driver {
         let alone = !members.is_empty() && members.iter().all(|id| id.0 == self.context.ids.member);
         if !alone && 2 * timeout <= silent && silent.is_multiple_of(timeout) {
             let turn = (silent / timeout) as usize;
-            if let Some(url) = self.roster.somebody(turn) {
+            if let Some(url) = self.roster.nth_peer_url(turn) {
                 removal::ask_if_removed(&self.context, url);
             }
         }

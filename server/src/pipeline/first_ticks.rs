@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::env::Clock;
-use crate::env::random::Drawn;
+use crate::env::random::RandomPurpose;
 
 /// How often the connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,7 +27,7 @@ const PEERS_MIN: usize = 2;
 
 /// The delay of the first tick, which is between one and two intervals.
 pub fn first(seed: u64, tick: Duration) -> Duration {
-    let drawn = Drawn::FirstTick.number(seed);
+    let drawn = RandomPurpose::FirstTick.number(seed);
     tick + Duration::from_nanos(((u128::from(drawn) * tick.as_nanos()) >> 64) as u64)
 }
 

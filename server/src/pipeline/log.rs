@@ -14,21 +14,21 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Parts;
 use super::apply::ApplyWork;
-use super::places::Places;
+use super::locations::PayloadLocations;
 use crate::config::limits::Limits;
 use crate::disk::checkpoint;
 use crate::disk::log::{LogWork, size_bytes};
-use crate::disk::stored::Stored;
-use crate::env::seldom::Seldom;
-use crate::env::{Context, Event, point, space};
+use crate::disk::stored::Checkpoints;
+use crate::env::poll_on_wake::PollOnWake;
+use crate::env::{Context, Event, failpoint, space};
 use crate::peers::message;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
-mod room;
+mod disk_full;
 
-use room::{Held, Turn};
+use disk_full::{Held, Turn};
 
 /// The delay between a commit and the update of the WAL's end file. Until the update, the only member of a cluster
 /// cannot distinguish corruption of its last batch from a torn write. Under load, this costs one fsync per interval.
@@ -38,8 +38,8 @@ const END_FILE_DELAY: Duration = Duration::from_millis(200);
 pub struct LogTask {
     context: Arc<Context>,
     shared: Arc<Shared>,
-    stored: Arc<Stored>,
-    places: Arc<Places>,
+    stored: Arc<Checkpoints>,
+    places: Arc<PayloadLocations>,
     wal: Wal,
     works: mpsc::Receiver<LogWork>,
     /// Tells the driver the newest durable write.
@@ -50,7 +50,7 @@ pub struct LogTask {
     /// The index and term of an installed snapshot that is not recorded in the WAL yet.
     marker: Option<(Index, Term)>,
     /// Runs while the end file lags behind the WAL.
-    end_file_timer: Option<Seldom<()>>,
+    end_file_timer: Option<PollOnWake<()>>,
 }
 
 /// The reason why a work item was not completed.
@@ -72,7 +72,7 @@ impl LogTask {
     pub fn new(
         parts: &Parts<'_>,
         wal: Wal,
-        places: &Arc<Places>,
+        places: &Arc<PayloadLocations>,
         works: mpsc::Receiver<LogWork>,
         persisted: watch::Sender<WriteSeq>,
         apply: mpsc::Sender<ApplyWork>,
@@ -93,7 +93,7 @@ impl LogTask {
     }
 
     /// Runs until the member stops or the disk fails. A failed write or fsync is fatal and is not retried, because the
-    /// disk's contents are unknown afterwards. A full disk is not such a failure; see `log/room.rs`.
+    /// disk's contents are unknown afterwards. A full disk is not such a failure; see `log/disk_full.rs`.
     pub async fn run(mut self) {
         loop {
             let outcome = match self.turn().await {
@@ -122,7 +122,7 @@ impl LogTask {
             }
             self.tell_of_room();
             if self.end_file_timer.is_none() && self.wal.end_file_lags() {
-                self.end_file_timer = Some(Seldom::boxed(self.context.timer(END_FILE_DELAY)));
+                self.end_file_timer = Some(PollOnWake::boxed(self.context.timer(END_FILE_DELAY)));
             }
         }
     }
@@ -152,12 +152,12 @@ impl LogTask {
                 self.commit(writes).await
             }
             LogWork::Write { write, received: Some(received) } => self.install(write, received).await,
-            LogWork::Carry { values, patient, reply } => self.carry(values, patient, reply).await,
+            LogWork::StoreValues { values, retry_when_full, reply } => self.carry(values, retry_when_full, reply).await,
             LogWork::Release { start, unused } => {
-                point!(self.context, "wal.before_release");
+                failpoint!(self.context, "wal.before_release");
                 let released =
                     self.wal.release(Release { keep_from: start.index.next(), start, unused: &unused }).await;
-                point!(self.context, "wal.released");
+                failpoint!(self.context, "wal.released");
                 self.held.look_at(self.context.now());
                 released?;
                 Ok(())
@@ -178,8 +178,8 @@ impl LogTask {
                 self.held.look_at(self.context.now());
                 Ok(())
             }
-            LogWork::GiveRoom => {
-                self.held.look_at(self.context.now() + room::GIVEN_FOR);
+            LogWork::YieldSpace => {
+                self.held.look_at(self.context.now() + disk_full::GIVEN_FOR);
                 self.wal.give_room().await?;
                 Ok(())
             }
@@ -201,14 +201,14 @@ impl LogTask {
             self.marker = None;
         }
         self.finished(writes);
-        point!(self.context, "wal.told");
+        failpoint!(self.context, "wal.told");
         Ok(())
     }
 
     /// Makes a batch durable, and reports its locations and size to the apply task, the observer and the metrics.
     async fn store(&mut self, batch: Batch<'_>) -> Result<(), WalError> {
         let env = &self.context.env;
-        point!(env, "wal.before_write");
+        failpoint!(env, "wal.before_write");
         let began = env.clock.monotonic();
         let early = self.context.config.mutants.on(Mutant::SingleNodeAck);
         let committed = match early {
@@ -227,7 +227,7 @@ impl LogTask {
                 snapshot: batch.snapshot,
             });
         }
-        point!(env, "wal.synced");
+        failpoint!(env, "wal.synced");
         if !early {
             self.places.put(batch.entries.iter().map(|e| e.index), &committed.places);
         }
@@ -250,16 +250,16 @@ impl LogTask {
         if write.hard_state.is_some() {
             let batch = Batch { hard_state: write.hard_state, ..Batch::default() };
             if let Err(error) = self.wal.commit(batch).await {
-                return Err(room::held(error, LogWork::Write { write, received: Some(received) }));
+                return Err(disk_full::held(error, LogWork::Write { write, received: Some(received) }));
             }
-            point!(self.context, "snapshot.term_written");
+            failpoint!(self.context, "snapshot.term_written");
         }
         let swapped = self.context.config.mutants.on(Mutant::SnapWalOrder);
         if swapped {
             let batch = Batch { snapshot: Some(marker), ..Batch::default() };
             self.wal.commit(batch).await?;
         }
-        point!(self.context, "snapshot.before_install");
+        failpoint!(self.context, "snapshot.before_install");
         let start = match checkpoint::write(&self.stored, &received.state).await {
             Ok(start) => start,
             Err(error) if space::lacks_room(&error) => {
@@ -268,11 +268,11 @@ impl LogTask {
             }
             Err(error) => return Err(Halt::Failed(format!("a received snapshot could not be stored: {error}"))),
         };
-        point!(self.context, "snapshot.installed");
+        failpoint!(self.context, "snapshot.installed");
         if self.apply.send(ApplyWork::Install { received, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
-        point!(self.context, "snapshot.handed_over");
+        failpoint!(self.context, "snapshot.handed_over");
         self.marker = (!swapped).then_some(marker);
         self.commit(vec![write]).await
     }
@@ -280,19 +280,19 @@ impl LogTask {
     async fn carry(
         &mut self,
         values: Vec<Bytes>,
-        patient: bool,
+        retry_when_full: bool,
         reply: oneshot::Sender<(Vec<Place>, Pin)>,
     ) -> Result<(), Halt> {
-        point!(self.context, "wal.before_carry");
+        failpoint!(self.context, "wal.before_carry");
         if reply.is_closed() {
             return Ok(()); // The caller gave up while this was waiting for space.
         }
         let committed = match self.wal.commit(Batch { carries: &values, ..Batch::default() }).await {
             Ok(committed) => committed,
-            Err(WalError::NoRoom { .. }) if !patient => return Ok(()),
-            Err(error) => return Err(room::held(error, LogWork::Carry { values, patient, reply })),
+            Err(WalError::NoRoom { .. }) if !retry_when_full => return Ok(()),
+            Err(error) => return Err(disk_full::held(error, LogWork::StoreValues { values, retry_when_full, reply })),
         };
-        point!(self.context, "wal.carried");
+        failpoint!(self.context, "wal.carried");
         // Pin the values now, because the next work item may free unused segments.
         let pin = self.shared.values().pin(&committed.carry_places);
         let _ = reply.send((committed.carry_places, pin));
@@ -302,7 +302,7 @@ impl LogTask {
 
 /// Implements the `SingleNodeAck` mutant: publishes the locations before the fsync, so that a sole voter applies
 /// entries that are not durable.
-async fn write_planted(wal: &mut Wal, places: &Places, batch: Batch<'_>) -> Result<Committed, WalError> {
+async fn write_planted(wal: &mut Wal, places: &PayloadLocations, batch: Batch<'_>) -> Result<Committed, WalError> {
     let committed = wal.write_planted(batch).await?;
     places.put(batch.entries.iter().map(|e| e.index), &committed.places);
     wal.sync_planted().await?;

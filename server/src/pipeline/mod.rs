@@ -10,9 +10,9 @@
 mod apply;
 mod driver;
 mod first_ticks;
+mod locations;
 mod log;
 mod parking;
-mod places;
 mod reads;
 mod retention;
 
@@ -29,19 +29,19 @@ use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
 use crate::disk::log::{Log, WeakLog};
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::Context;
-use crate::env::pulse::Pulse;
 use crate::env::queue::{Limits, Receiver, queue};
-use crate::leader::Duties;
+use crate::env::task_probe::TaskProbe;
+use crate::leader::LeaderTasks;
 use crate::leader::lease::Leases;
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::{Shared, Writer};
 use crate::watch::hub::Hub;
 use apply::Applier;
 use driver::{Driver, Queues};
+use locations::PayloadLocations;
 use log::LogTask;
-use places::Places;
 
 /// The shared components that the tasks use. Each task clones the handles that it needs.
 pub struct Parts<'a> {
@@ -52,11 +52,11 @@ pub struct Parts<'a> {
     /// The interface to Raft.
     pub consensus: &'a Arc<Consensus>,
     /// The checkpoints.
-    pub stored: &'a Arc<Stored>,
+    pub stored: &'a Arc<Checkpoints>,
     /// The watch hub.
     pub hub: &'a Arc<Hub>,
     /// Peer RPCs.
-    pub asks: &'a Arc<Asks>,
+    pub peer_rpcs: &'a Arc<PeerRpcs>,
     /// Membership changes.
     pub membership: &'a Arc<Membership>,
     /// Enforcement of the space quota.
@@ -64,7 +64,7 @@ pub struct Parts<'a> {
     /// Lease timekeeping.
     pub leases: &'a Arc<Leases>,
     /// The tasks that run while this member is the leader.
-    pub duties: &'a Arc<Duties>,
+    pub leader_tasks: &'a Arc<LeaderTasks>,
 }
 
 /// The resources that the tasks own exclusively.
@@ -91,7 +91,7 @@ pub struct Pipeline {
     /// The tasks and their names.
     pub tasks: [(&'static str, BoxFuture<'static, ()>); 3],
     /// The tasks' liveness signals.
-    pub pulses: [Arc<Pulse>; 3],
+    pub task_probes: [Arc<TaskProbe>; 3],
     /// The handle to the WAL task.
     pub log: WeakLog,
 }
@@ -105,24 +105,25 @@ impl Pipeline {
         let (log, log_works) = mpsc::channel(limits.log_queue);
         let (apply, apply_works) = mpsc::channel(limits.apply_queue);
         let (has_persisted, persisted) = watch::channel(Default::default());
-        let pulses = [Pulse::steady("driver"), Pulse::of_queue("log", &log), Pulse::of_queue("apply", &apply)];
+        let task_probes =
+            [TaskProbe::steady("driver"), TaskProbe::of_queue("log", &log), TaskProbe::of_queue("apply", &apply)];
         let log = Log::new(log);
         let weak_log = log.downgrade();
-        let (places, applied) = (Arc::new(Places::default()), parts.shared.applied_index());
+        let (places, applied) = (Arc::new(PayloadLocations::default()), parts.shared.applied_index());
         places.restore(found.into_iter().filter(|(index, _)| applied < *index));
         env.network.start(NodeId(ids.member), ids.cluster, to_driver);
 
         let log_task = LogTask::new(parts, wal, &places, log_works, has_persisted, apply.clone());
         let applier = Applier::new(parts, writer, &places, apply_works, &log);
         let driver = Driver::new(parts, raft, &places, Queues { inputs, inbox, log, apply, persisted }, answer);
-        let [driver_pulse, log_pulse, apply_pulse] = pulses.clone();
+        let [driver_pulse, log_pulse, apply_pulse] = task_probes.clone();
         Pipeline {
             tasks: [
                 ("log", Box::pin(log_pulse.follow(log_task.run()))),
                 ("apply", Box::pin(apply_pulse.follow(applier.run()))),
                 ("driver", Box::pin(driver_pulse.follow(driver.run()))),
             ],
-            pulses,
+            task_probes,
             log: weak_log,
         }
     }

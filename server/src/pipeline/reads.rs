@@ -100,11 +100,11 @@ impl Reads {
         self.dropped = false;
     }
 
-    /// Runs with every tick. If the batch was dropped or has had no response for `patience`, returns a new context for
+    /// Runs with every tick. If the batch was dropped or has had no response for `timeout`, returns a new context for
     /// it.
-    pub fn retry(&mut self, now: Duration, patience: Duration) -> Option<ReadContext> {
+    pub fn retry(&mut self, now: Duration, timeout: Duration) -> Option<ReadContext> {
         match self.in_flight {
-            Some((_, since)) if now < since + patience => return None,
+            Some((_, since)) if now < since + timeout => return None,
             Some(_) => {
                 self.in_flight = None;
                 self.waiting.append(&mut self.asked);

@@ -17,7 +17,7 @@ use std::time::Duration;
 use evenkeel_raft::{Index, NodeId, Raft};
 
 /// Entries are no longer retained for a receiver that has its snapshot but makes no progress for this long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The limits on the in-memory Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -80,7 +80,7 @@ impl Retention {
                 *since = now;
             }
             let needs_more = !accepted || progress.matched < upto || progress.matched < alone();
-            needs_more && now < *since + PATIENCE
+            needs_more && now < *since + PROGRESS_TIMEOUT
         });
         // The leader is about to probe such a receiver at the first retained entry. Dropping that entry would force
         // another snapshot, and under steady writes this would repeat forever.

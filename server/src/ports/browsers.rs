@@ -9,14 +9,14 @@ use super::handshake::Transport;
 use crate::config::Config;
 
 /// The allowed hosts and origins. `None` allows all.
-pub struct Browsers {
+pub struct BrowserPolicy {
     hosts: Option<Vec<String>>,
     origins: Option<Vec<String>>,
 }
 
-impl Browsers {
-    pub fn of(config: &Config) -> Browsers {
-        Browsers { hosts: config.host_whitelist.clone(), origins: config.cors.clone() }
+impl BrowserPolicy {
+    pub fn of(config: &Config) -> BrowserPolicy {
+        BrowserPolicy { hosts: config.host_whitelist.clone(), origins: config.cors.clone() }
     }
 
     /// Returns the CORS headers for the response, or the reason why the request is rejected.

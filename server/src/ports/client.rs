@@ -9,8 +9,8 @@ use hyper::{Request, Response, StatusCode};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::browsers::Browsers;
-use super::connection::{Pages, Site};
+use super::browsers::BrowserPolicy;
+use super::connection::{HttpHandler, ListenerConfig};
 use super::http::Surface;
 use super::listen::{self, Traffic, plain};
 use super::socket::Port;
@@ -19,7 +19,7 @@ use crate::config::Config;
 use crate::env::Env;
 use crate::env::budget::Budget;
 use crate::env::clock::RealClock;
-use crate::env::files::Guests;
+use crate::env::files::ConnectionClass;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
 
@@ -33,7 +33,7 @@ pub struct Listeners {
     clients: Vec<Port>,
     http: Vec<Port>,
     metrics: Vec<Port>,
-    browsers: Arc<Browsers>,
+    browsers: Arc<BrowserPolicy>,
     tls: Option<Tls>,
     stop: watch::Sender<bool>,
     serving: JoinSet<()>,
@@ -48,7 +48,7 @@ pub async fn bind(config: &Config, _: &Env) -> Result<Listeners, BindError> {
     Ok(Listeners {
         clients: take(&config.listen_client_urls, "listen-client-urls")?,
         http: take(&config.listen_client_http_urls, "listen-client-http-urls")?,
-        browsers: Arc::new(Browsers::of(config)),
+        browsers: Arc::new(BrowserPolicy::of(config)),
         metrics: take(&config.listen_metrics_urls, "listen-metrics-urls")?,
         tls,
         stop: watch::Sender::new(false),
@@ -60,12 +60,18 @@ impl Listeners {
     /// Starts serving health checks and metrics on the metrics ports, before the member is ready for clients.
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().show_process();
-        self.tls.iter().for_each(|tls| tls.show_in(inspect.metrics(), "client"));
-        let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
+        self.tls.iter().for_each(|tls| tls.register_metrics(inspect.metrics(), "client"));
+        let mut site = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
         site.budget = Budget::new(METRICS_BUDGET_BYTES, None);
         let site = Arc::new(site);
         for port in std::mem::take(&mut self.metrics) {
-            self.serving.spawn(listen::serve(port, site.clone(), Guests::Operators, None, self.stop.subscribe()));
+            self.serving.spawn(listen::serve(
+                port,
+                site.clone(),
+                ConnectionClass::Operators,
+                None,
+                self.stop.subscribe(),
+            ));
         }
     }
 
@@ -75,8 +81,9 @@ impl Listeners {
         let traffic =
             Traffic { sent: metrics.client_sent_bytes.clone(), received: metrics.client_received_bytes.clone() };
         evenkeel_http2::Error::NAMES.iter().for_each(|name| _ = metrics.connections_closed.with_label_values(&[name]));
-        let web: Arc<dyn Pages> = Arc::new(Web { inspect: Arc::clone(&inspect), browsers: self.browsers });
-        let (mut calls, mut pages) = (Site::for_clients(services.clone()), Site::for_clients(services));
+        let web: Arc<dyn HttpHandler> = Arc::new(Web { inspect: Arc::clone(&inspect), browsers: self.browsers });
+        let (mut calls, mut pages) =
+            (ListenerConfig::for_clients(services.clone()), ListenerConfig::for_clients(services));
         calls.pages = self.http.is_empty().then(|| web.clone());
         (pages.router, pages.pages, pages.budget) = (None, Some(web), calls.budget.clone());
         for (ports, site, traffic) in
@@ -86,7 +93,7 @@ impl Listeners {
                 self.serving.spawn(listen::serve(
                     port,
                     site.clone(),
-                    Guests::Clients,
+                    ConnectionClass::Clients,
                     traffic.clone(),
                     self.stop.subscribe(),
                 ));
@@ -107,10 +114,10 @@ fn refuse(status: StatusCode, why: String) -> BoxFuture<'static, Response<String
 /// The plain HTTP endpoints of the client port.
 struct Web {
     inspect: Arc<dyn Inspect>,
-    browsers: Arc<Browsers>,
+    browsers: Arc<BrowserPolicy>,
 }
 
-impl Pages for Web {
+impl HttpHandler for Web {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.inspect);
         match self.browsers.admit(&request) {
@@ -127,7 +134,7 @@ impl Pages for Web {
 /// The health and metrics endpoints of the metrics port.
 struct Probes(Arc<dyn Inspect>);
 
-impl Pages for Probes {
+impl HttpHandler for Probes {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.0);
         Box::pin(async move { plain(request, Some(&*inspect), Surface::Metrics).await })

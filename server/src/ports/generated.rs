@@ -16,11 +16,11 @@ use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 
-use super::connection::{Visitor, request_of};
+use super::connection::{ClientInfo, request_of};
 use crate::env::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 use crate::error::RequestError;
-use crate::service::Outlet;
-use crate::service::call::{Encoded, Piece, Requests, Route, Work, apart, malformed_request};
+use crate::service::ResponseAllowance;
+use crate::service::call::{Encoded, Piece, Requests, Route, Work, malformed_request, spawn_call};
 
 /// The memory that a snapshot download's task holds in addition to the chunk being sent.
 const SNAPSHOT_BYTES: usize = 4 << 20;
@@ -33,15 +33,16 @@ pub trait Generated: Service<Request<Body>, Future = Responding> + Send + 'stati
 impl<S: Service<Request<Body>, Future = Responding> + Send + 'static> Generated for S {}
 
 /// Routes a call with a single request. It runs in its own task, because it may hash or copy the entire store.
-pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -> Route {
-    let Some(head) = request_of(headers, visitor) else { return malformed() };
+pub fn unary(mut server: impl Generated, headers: &Headers, client_info: &ClientInfo) -> Route {
+    let Some(head) = request_of(headers, client_info) else { return malformed() };
     // A health watch is exempt from the concurrency limit, because it never ends and sends very little.
-    let outlet = (head.uri().path() != "/grpc.health.v1.Health/Watch").then(|| visitor.asker.outlet.clone());
+    let allowance =
+        (head.uri().path() != "/grpc.health.v1.Health/Watch").then(|| client_info.call_info.allowance.clone());
     let is_snapshot = head.uri().path() == "/etcdserverpb.Maintenance/Snapshot";
     Route::Unary(Box::new(move |message| {
         let work = call(&mut |request| server.call(request), head, Box::pin(stream::iter([Ok(message)])));
-        match outlet {
-            Some(outlet) => in_turn(outlet, work, is_snapshot),
+        match allowance {
+            Some(allowance) => in_turn(allowance, work, is_snapshot),
             None => work,
         }
     }))
@@ -49,22 +50,22 @@ pub fn unary(mut server: impl Generated, headers: &Headers, visitor: &Visitor) -
 
 /// Runs `work` under the concurrency limit for infrequent calls. The permit is held until the last response has been
 /// consumed.
-fn in_turn(outlet: Arc<Outlet>, work: Work, is_snapshot: bool) -> Work {
+fn in_turn(allowance: Arc<ResponseAllowance>, work: Work, is_snapshot: bool) -> Work {
     let begun = async move {
-        let turn = match outlet.rare_turn().await {
+        let turn = match allowance.rare_turn().await {
             Ok(turn) => turn,
             Err(error) => return stream::iter([Piece::Failed(error.into())]).boxed(),
         };
         let mut snapshot = None;
         let work = work.map(move |piece| match piece {
             Piece::Message(message) if is_snapshot => {
-                snapshot.get_or_insert_with(|| outlet.account.charge(SNAPSHOT_BYTES));
+                snapshot.get_or_insert_with(|| allowance.account.charge(SNAPSHOT_BYTES));
                 Piece::Message(message)
             }
-            Piece::Message(message) if message.memory.bytes() == 0 => charged(message, &outlet.account),
+            Piece::Message(message) if message.memory.bytes() == 0 => charged(message, &allowance.account),
             other => other,
         });
-        apart(work.boxed())
+        spawn_call(work.boxed())
             .inspect(move |_| {
                 let _kept = &turn;
             })

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
 use super::tls::Tls;
-use crate::env::files::Guests;
+use crate::env::files::ConnectionClass;
 use crate::service::Origin;
 
 /// The TLS handshake timeout, which is the same as etcd's.
@@ -49,14 +49,14 @@ pub struct Handshake {
 struct Rules {
     tls: Option<Tls>,
     takes_plain: bool,
-    guests: Guests,
+    guests: ConnectionClass,
     /// The start of the current logging interval, and the number of rejected connections since then.
     refused: Mutex<(Instant, u32)>,
 }
 
 impl Handshakes {
     /// Creates the state for a port with no handshakes in progress.
-    pub fn new(port: &Port, guests: Guests) -> Handshakes {
+    pub fn new(port: &Port, guests: ConnectionClass) -> Handshakes {
         let rules = Rules {
             tls: port.tls.clone(),
             takes_plain: port.takes_plain,
@@ -69,8 +69,9 @@ impl Handshakes {
 
     /// Waits for a handshake permit, and then calls `spawn` to start the connection's task.
     pub async fn begin(&mut self, spawn: impl FnOnce(Handshake) -> AbortHandle) -> AbortHandle {
-        let room =
-            Arc::new(self.making_room(self.room.clone().acquire_owned()).await.expect("the semaphore is never closed"));
+        let room = Arc::new(
+            self.acquire_or_evict(self.room.clone().acquire_owned()).await.expect("the semaphore is never closed"),
+        );
         let alive = Arc::downgrade(&room);
         let task = spawn(Handshake { rules: self.rules.clone(), _room: room });
         if self.rules.tls.is_some() {
@@ -82,7 +83,7 @@ impl Handshakes {
 
     /// Waits for a resource that handshakes also hold. If it is not available, aborts the oldest handshake once that
     /// handshake's grace period has passed.
-    pub async fn making_room<T>(&mut self, wanted: impl Future<Output = T>) -> T {
+    pub async fn acquire_or_evict<T>(&mut self, wanted: impl Future<Output = T>) -> T {
         // Unconstrained, so that an exhausted tokio task budget is not mistaken for an unavailable resource.
         let mut wanted = std::pin::pin!(tokio::task::unconstrained(wanted));
         while let Some((began, ..)) = self.under_way.front() {
@@ -155,7 +156,7 @@ impl Rules {
         }
         *count += 1;
         if *count <= LOGGED_PER_SECOND {
-            let endpoint = if self.guests == Guests::Members { "peer" } else { "client" };
+            let endpoint = if self.guests == ConnectionClass::Members { "peer" } else { "client" };
             let remote_addr = from.map(tracing::field::display);
             tracing::warn!(remote_addr, %error, "rejected connection on {endpoint} endpoint");
         }

@@ -8,7 +8,7 @@ use evenkeel_proto::etcdserverpb::{AlarmMember, AlarmType};
 use serde_json::json;
 
 use crate::env::metrics::facts::Facts;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::release::EVENKEEL;
 use crate::service::inspect::Inspect;
 
@@ -146,7 +146,7 @@ async fn health(inspect: &dyn Inspect, query: &Query<'_>) -> Reply {
         format!("ALARM {alarm}")
     } else if facts.damaged && !serializable && !query.excludes(alarm_name(AlarmType::Corrupt as i32)) {
         format!("CORRUPT DATA: {DAMAGED}")
-    } else if facts.room != Room::Enough && !query.excludes(alarm_name(AlarmType::Nospace as i32)) {
+    } else if facts.room != FreeSpace::Enough && !query.excludes(alarm_name(AlarmType::Nospace as i32)) {
         format!("DISK FULL: {DISK_FULL}")
     } else if !serializable && facts.leader == 0 {
         "RAFT NO LEADER".to_owned()
@@ -207,7 +207,7 @@ impl Check {
             Check::NonLearner if inspect.facts().is_learner => Err("not supported for learner".into()),
             // The member serves all requests until its WAL runs out of space, so it stays ready until then. If the
             // disks of all members are full, some member must still be reachable.
-            Check::DiskSpace if inspect.facts().room == Room::None => Err(DISK_FULL.into()),
+            Check::DiskSpace if inspect.facts().room == FreeSpace::None => Err(DISK_FULL.into()),
             Check::DataCorruption | Check::NonLearner | Check::DiskSpace => Ok(()),
             Check::SerializableRead => inspect.read(true).await,
             Check::LinearizableRead => inspect.read(false).await,
@@ -241,7 +241,7 @@ impl Checks {
         let mut report = String::new();
         let mut healthy = true;
         for check in self.checks.iter().copied() {
-            let full = check == Check::DiskSpace && inspect.facts().room != Room::Enough;
+            let full = check == Check::DiskSpace && inspect.facts().room != FreeSpace::Enough;
             let wanted = match self.only {
                 Some(only) => only == check,
                 None => !query.excludes(check.name()) && (full || check != Check::DiskSpace),

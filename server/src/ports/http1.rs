@@ -21,7 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{GRACE, Site};
+use super::connection::{GRACE, ListenerConfig};
 use super::socket::Stream;
 use crate::env::budget::{Account, Reservation};
 
@@ -49,7 +49,7 @@ pub(super) async fn first_line(io: &mut Stream) -> Option<BytesMut> {
 
 /// Returns whether a connection that starts with `input` should be served as HTTP/1. A line of text without an HTTP
 /// version is treated as an invalid HTTP/2 preface.
-pub(super) fn is_spoken(input: &[u8]) -> bool {
+pub(super) fn is_http1(input: &[u8]) -> bool {
     let line = input.split(u8::is_ascii_control).next().unwrap_or_default();
     let names_version = line.windows(5).any(|word| word == b"HTTP/") && !PREFACE.starts_with(line);
     names_version || line.is_empty() || FIRST_LINE_BYTES_MAX <= line.len()
@@ -84,7 +84,7 @@ pub(super) async fn serve(
     io: Stream,
     input: BytesMut,
     known: Extensions,
-    site: Arc<Site>,
+    site: Arc<ListenerConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
     let (has_asked, head_bytes) = (AtomicBool::new(false), Arc::new(AtomicUsize::new(0)));
@@ -125,7 +125,7 @@ mod tests {
     /// connection closed, and the number of responses.
     async fn end_of(said: &[(u64, &[u8])]) -> (u64, usize) {
         let ((mut client, server), (_running, stop)) = (tokio::io::duplex(1 << 16), watch::channel(false));
-        let (site, began) = (Arc::new(Site::new(Arc::new(StillClock::default()), None)), Instant::now());
+        let (site, began) = (Arc::new(ListenerConfig::new(Arc::new(StillClock::default()), None)), Instant::now());
         tokio::spawn(serve(Box::new(server), BytesMut::new(), Extensions::new(), site, stop));
         for (pause, bytes) in said {
             sleep(Duration::from_secs(*pause)).await;

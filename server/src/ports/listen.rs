@@ -1,9 +1,9 @@
 //! The accept loop, shared by the client, metrics and peer ports. It distinguishes HTTP/1 from HTTP/2 (with prior
 //! knowledge) by the first bytes, runs one task per connection, and shuts all connections down gracefully on request.
 //!
-//! Each connection holds a permit (`Seat`), so that enough file descriptors remain for data files and peers (see
-//! [`crate::env::files`]). When no permit is free, each port holds one accepted connection until a permit is released,
-//! and further connections wait in the kernel's listen backlog.
+//! Each connection holds a permit (`ConnectionPermit`), so that enough file descriptors remain for data files and peers
+//! (see [`crate::env::files`]). When no permit is free, each port holds one accepted connection until a permit is
+//! released, and further connections wait in the kernel's listen backlog.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,12 +21,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::connection::{self, Site};
+use super::connection::{self, ListenerConfig};
 use super::handshake::{Handshake, Handshakes, Transport};
 use super::http::{self, Surface};
 use super::http1;
 use super::socket::{Port, Stream};
-use crate::env::files::{self, Guests, Seat};
+use crate::env::files::{self, ConnectionClass, ConnectionPermit};
 use crate::service::Origin;
 use crate::service::inspect::Inspect;
 
@@ -63,13 +63,13 @@ pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface:
 /// closed.
 pub async fn serve(
     port: Port,
-    site: Arc<Site>,
-    guests: Guests,
+    site: Arc<ListenerConfig>,
+    guests: ConnectionClass,
     traffic: Option<Traffic>,
     mut stop: watch::Receiver<bool>,
 ) {
     let files = &files::of_this_process();
-    let (mut connections, mut strangers) = (JoinSet::new(), Strangers::default());
+    let (mut connections, mut unidentified_peers) = (JoinSet::new(), UnidentifiedPeers::default());
     let mut handshakes = Handshakes::new(&port, guests);
     loop {
         let accepted = tokio::select! {
@@ -86,29 +86,29 @@ pub async fn serve(
                 continue;
             }
         };
-        let seat = match files.free_seat(guests) {
-            Some(seat) => seat,
+        let permit = match files.free_permit(guests) {
+            Some(permit) => permit,
             None => {
                 files.tell_full(guests);
-                strangers.cut_one();
+                unidentified_peers.cut_one();
                 tokio::select! {
                     biased;
                     _ = stop.wait_for(|stop| *stop) => break,
-                    seat = handshakes.making_room(files.seat(guests)) => seat,
+                    permit = handshakes.acquire_or_evict(files.permit(guests)) => permit,
                 }
             }
         };
-        let io = Counted { stream, traffic: traffic.clone(), _seat: seat };
-        let stranger = (guests == Guests::Members).then(Stranger::default);
+        let io = Counted { stream, traffic: traffic.clone(), _permit: permit };
+        let unidentified = (guests == ConnectionClass::Members).then(UnidentifiedPeer::default);
         let mut known = Extensions::new();
         from.into_iter().for_each(|from| _ = known.insert(from));
-        stranger.iter().for_each(|stranger| _ = known.insert(stranger.clone()));
+        unidentified.iter().for_each(|unidentified| _ = known.insert(unidentified.clone()));
         let spawn = |handshake: Handshake| {
             let io = handshake.complete(Box::new(io), from);
             connections.spawn(serve_one(io, known, site.clone(), stop.clone()))
         };
         let connection = handshakes.begin(spawn).await;
-        strangers.add(stranger, connection);
+        unidentified_peers.add(unidentified, connection);
     }
     drop(port);
     while connections.join_next().await.is_some() {}
@@ -117,7 +117,7 @@ pub async fn serve(
 async fn serve_one(
     io: impl Future<Output = Option<(Stream, Origin, Transport)>>,
     mut known: Extensions,
-    site: Arc<Site>,
+    site: Arc<ListenerConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
     let begun = async {
@@ -132,7 +132,7 @@ async fn serve_one(
         begun = begun => begun,
     };
     let Some((input, io)) = begun else { return };
-    if http1::is_spoken(&input) {
+    if http1::is_http1(&input) {
         return http1::serve(io, input, known, site, stop).await;
     }
     // The connection yields on its own. Tokio's cooperative budget would needlessly delay hundreds of RPCs.
@@ -141,13 +141,13 @@ async fn serve_one(
 
 /// Records whether a connection on the peer port has identified itself as a member. Attached to each request.
 #[derive(Clone, Debug, Default)]
-pub struct Stranger {
+pub struct UnidentifiedPeer {
     is_member: Arc<AtomicBool>,
 }
 
-impl Stranger {
+impl UnidentifiedPeer {
     /// Marks the connection as a member's. Called when it opens a peer stream, which only members do.
-    pub fn is_member(&self) {
+    pub fn mark_as_member(&self) {
         self.is_member.store(true, Ordering::Relaxed);
     }
 }
@@ -155,19 +155,20 @@ impl Stranger {
 /// Unidentified connections on the peer port. The oldest is closed when another connection is waiting for a permit, so
 /// that clients that use the wrong port cannot lock members out.
 #[derive(Default)]
-struct Strangers(VecDeque<(Stranger, AbortHandle)>);
+struct UnidentifiedPeers(VecDeque<(UnidentifiedPeer, AbortHandle)>);
 
-impl Strangers {
-    fn add(&mut self, stranger: Option<Stranger>, connection: AbortHandle) {
-        let Some(stranger) = stranger else { return };
-        self.0
-            .retain(|(stranger, connection)| !connection.is_finished() && !stranger.is_member.load(Ordering::Relaxed));
-        self.0.push_back((stranger, connection));
+impl UnidentifiedPeers {
+    fn add(&mut self, unidentified: Option<UnidentifiedPeer>, connection: AbortHandle) {
+        let Some(unidentified) = unidentified else { return };
+        self.0.retain(|(unidentified, connection)| {
+            !connection.is_finished() && !unidentified.is_member.load(Ordering::Relaxed)
+        });
+        self.0.push_back((unidentified, connection));
     }
 
     fn cut_one(&mut self) {
-        while let Some((stranger, connection)) = self.0.pop_front() {
-            if !connection.is_finished() && !stranger.is_member.load(Ordering::Relaxed) {
+        while let Some((unidentified, connection)) = self.0.pop_front() {
+            if !connection.is_finished() && !unidentified.is_member.load(Ordering::Relaxed) {
                 return connection.abort();
             }
         }
@@ -179,7 +180,7 @@ struct Counted {
     stream: Stream,
     traffic: Option<Traffic>,
     /// The connection permit, which is released together with the file descriptor.
-    _seat: Seat,
+    _permit: ConnectionPermit,
 }
 
 impl Counted {

@@ -11,10 +11,10 @@ use evenkeel_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use evenkeel_proto::health::health_server::HealthServer;
 use tonic::Status;
 
-use super::connection::{Router, Visitor};
+use super::connection::{ClientInfo, Router};
 use super::generated;
 use crate::service::call::Route;
-use crate::service::{Services, short_way};
+use crate::service::{Services, fast_path};
 
 /// No method path is longer than this. Longer paths are truncated in error messages.
 const PATH_BYTES_MAX: usize = 256;
@@ -28,8 +28,8 @@ impl ClientRoutes {
 }
 
 impl Router for ClientRoutes {
-    fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route {
-        if let Some(route) = short_way::route(&self.0, path, visitor.asker.clone()) {
+    fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
+        if let Some(route) = fast_path::route(&self.0, path, client_info.call_info.clone()) {
             return route;
         }
         let path = String::from_utf8_lossy(&path[..path.len().min(PATH_BYTES_MAX)]);
@@ -42,7 +42,7 @@ impl Router for ClientRoutes {
                 generated::unary(
                     $server::new(self.0.$service.clone()).max_decoding_message_size(usize::MAX),
                     headers,
-                    visitor,
+                    client_info,
                 )
             };
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-use super::connection::{self, Site};
+use super::connection::{self, ListenerConfig};
 use crate::config::Config;
 use crate::env::{Accepted, Env, Network};
 use crate::service::inspect::Inspect;
@@ -36,7 +36,7 @@ impl Listeners {
 
     /// Serves clients until the member starts draining and all connections have closed.
     pub async fn serve(self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
-        let site = Arc::new(Site::for_clients(services));
+        let site = Arc::new(ListenerConfig::for_clients(services));
         let stop = watch::Sender::new(false);
         let ports: Option<Vec<_>> = self.clients.iter().map(|url| self.network.listen(url)).collect();
         let ports = ports.ok_or_else(|| io::Error::other("the simulated network did not provide the client ports"))?;

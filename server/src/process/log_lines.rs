@@ -4,7 +4,7 @@
 //! Evenkeel's events are logged from the configured level up, and those of libraries from `warn` up.
 //!
 //! Logging never blocks on the reader of the logs, however many lines there are (see `log_lines/output.rs`). Only
-//! process exit and a panic wait briefly for it: [`END_PATIENCE`] and `PANIC_PATIENCE`.
+//! process exit and a panic wait briefly for it: [`EXIT_FLUSH_TIMEOUT`] and `PANIC_FLUSH_TIMEOUT`.
 
 use std::io::{self, Write};
 use std::os::fd::{AsFd, OwnedFd};
@@ -20,8 +20,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use super::flags::{LogFormat, LogLevel, LogOutput, LogSettings};
 
 use line::{Fields, Line, now, short};
-use output::{Manner, Output};
-use rotation::Rotor;
+use output::{Output, SinkKind};
+use rotation::RotatingFile;
 
 mod journal;
 mod line;
@@ -29,9 +29,9 @@ mod output;
 mod rotation;
 
 /// How long the process waits at exit for unwritten lines.
-pub const END_PATIENCE: Duration = Duration::from_secs(1);
+pub const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a panicking thread waits for its message to be written, because the process may abort right afterwards.
-const PANIC_PATIENCE: Duration = Duration::from_millis(100);
+const PANIC_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The outputs of this process, once logging has started.
 static LOG: OnceLock<Log> = OnceLock::new();
@@ -92,19 +92,19 @@ fn print_to(mut outputs: Vec<Output>, text: &str) {
         Err(_) => drop(io::stderr().write_all(text.as_bytes())),
     }
     outputs.iter().for_each(|output| output.write(text));
-    settle(outputs.iter(), END_PATIENCE);
+    settle(outputs.iter(), EXIT_FLUSH_TIMEOUT);
 }
 
 /// Flushes the outputs, with a short timeout. Call it when the process exits.
 pub fn finish() {
     if let Some(log) = LOG.get() {
-        settle(log.everywhere(), END_PATIENCE);
+        settle(log.everywhere(), EXIT_FLUSH_TIMEOUT);
     }
 }
 
 #[allow(clippy::disallowed_methods, reason = "the reader of the logs runs in real time")]
-fn settle<'a>(outputs: impl Iterator<Item = &'a Output> + Clone, patience: Duration) {
-    let deadline = Instant::now() + patience;
+fn settle<'a>(outputs: impl Iterator<Item = &'a Output> + Clone, timeout: Duration) {
+    let deadline = Instant::now() + timeout;
     outputs.clone().for_each(Output::hurry);
     outputs.for_each(|output| output.settle(deadline.saturating_duration_since(Instant::now())));
 }
@@ -116,16 +116,16 @@ fn open(output: &LogOutput, format: LogFormat) -> io::Result<Output> {
         io::Error::new(error.kind(), format!("cannot log to {place}: {error}; check --log-outputs"))
     };
     let (file, manner): (OwnedFd, _) = match output {
-        LogOutput::Stderr => (io::stderr().as_fd().try_clone_to_owned()?, Manner::Plain),
-        LogOutput::Stdout => (io::stdout().as_fd().try_clone_to_owned()?, Manner::Plain),
-        LogOutput::Journal => (journal::connect().map_err(|error| why("systemd/journal", error))?, Manner::Journal),
+        LogOutput::Stderr => (io::stderr().as_fd().try_clone_to_owned()?, SinkKind::Plain),
+        LogOutput::Stdout => (io::stdout().as_fd().try_clone_to_owned()?, SinkKind::Plain),
+        LogOutput::Journal => (journal::connect().map_err(|error| why("systemd/journal", error))?, SinkKind::Journal),
         LogOutput::File(path, None) => {
             let file = std::fs::OpenOptions::new().create(true).append(true).open(path);
-            (file.map_err(|error| why(path, error))?.into(), Manner::Plain)
+            (file.map_err(|error| why(path, error))?.into(), SinkKind::Plain)
         }
         LogOutput::File(path, Some(rotation)) => {
-            let (directory, rotor) = Rotor::open(path, *rotation).map_err(|error| why(path, error))?;
-            (directory, Manner::Rotated(rotor))
+            let (directory, rotor) = RotatingFile::open(path, *rotation).map_err(|error| why(path, error))?;
+            (directory, SinkKind::Rotated(rotor))
         }
     };
     Output::new(file, manner, move |lines| {
@@ -158,7 +158,7 @@ impl Log {
         let line = Line { level: "panic", since_epoch: now(), caller: &caller, message: &message, fields: &fields };
         let text = line.render(self.format);
         self.everywhere().for_each(|output| output.write(&text));
-        settle(self.everywhere(), PANIC_PATIENCE);
+        settle(self.everywhere(), PANIC_FLUSH_TIMEOUT);
     }
 }
 

@@ -7,11 +7,11 @@ use evenkeel::config::url::Url;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::flags::discovery::Founders;
+use super::flags::discovery::InitialMembers;
 
 /// Applies etcd's rule: a member that listens on `0.0.0.0` and has the default advertised URL advertises the address of
 /// the interface with the default route instead.
-pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
+pub fn advertise_default_host(config: &mut Config, initial_members: &InitialMembers) {
     let usual = Config::default();
     if config.advertise_client_urls == usual.advertise_client_urls
         && let Some(url) = reachable(&config.listen_client_urls)
@@ -19,7 +19,7 @@ pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
         config.advertise_client_urls = vec![url];
     }
     // Keep localhost if `--initial-cluster` uses it, because the two must match.
-    let is_meant = matches!(founders, Founders::Named)
+    let is_meant = matches!(initial_members, InitialMembers::Named)
         && config
             .initial_cluster
             .iter()
@@ -29,7 +29,7 @@ pub fn advertise_default_host(config: &mut Config, founders: &Founders) {
         && let Some(url) = reachable(&config.listen_peer_urls)
     {
         config.initial_advertise_peer_urls = vec![url.clone()];
-        if matches!(founders, Founders::Alone) {
+        if matches!(initial_members, InitialMembers::Alone) {
             config.initial_cluster = vec![(config.name.clone(), vec![url])];
         }
     }

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use evenkeel::config::Config;
 use evenkeel::env::clock::RealClock;
-use evenkeel::env::patient_disk::PatientDisk;
-use evenkeel::env::pulse::Pulse;
+use evenkeel::env::emfile_retry_disk::EmfileRetryDisk;
 use evenkeel::env::secrets::RealSecrets;
+use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::env::{Env, files};
 use evenkeel::ports::peers::RealNetwork;
 use evenkeel::release::EVENKEEL;
@@ -32,13 +32,13 @@ use watchdog::Watchdog;
 mod allocator;
 mod cgroup;
 mod discovery;
+#[cfg(feature = "mutants")]
+mod failpoints;
 mod flags;
-mod judge;
 mod log_lines;
 mod machine;
 mod notify;
-#[cfg(feature = "mutants")]
-mod planted;
+mod stuck_detector;
 mod util;
 mod watchdog;
 
@@ -55,7 +55,7 @@ const SPARE_THREAD_IDLE: Duration = Duration::from_secs(2);
 /// The reason for a shutdown that is not a failure.
 enum End {
     /// The process received this signal.
-    Told(SignalKind),
+    Signaled(SignalKind),
     /// The member was removed from the cluster.
     Removed,
 }
@@ -85,7 +85,7 @@ pub fn main() -> ExitCode {
             }
             log_lines::finish();
             match end {
-                Ok(End::Told(signal)) => die_by(signal),
+                Ok(End::Signaled(signal)) => die_by(signal),
                 Ok(End::Removed) => ExitCode::SUCCESS,
                 Err(_) => ExitCode::FAILURE,
             }
@@ -166,14 +166,14 @@ fn unless_removed(reason: String) -> Result<End, String> {
 /// Serves until a signal arrives or the member stops.
 async fn serve(settings: &Settings) -> Result<End, String> {
     let mut config = settings.config.clone();
-    machine::advertise_default_host(&mut config, &settings.founders);
+    machine::advertise_default_host(&mut config, &settings.initial_members);
     let mut signals = Signals::new().map_err(|error| format!("cannot listen for signals: {error}"))?;
     let directory = member_directory(&config.data_dir)?;
     let secrets = Arc::new(RealSecrets::open(&config.auth)?);
     let network = Arc::new(RealNetwork::bind(&config).map_err(|error| error.to_string())?);
     let disk = Arc::new(open_disk(&directory, settings)?);
     let env = Env {
-        disk: Arc::new(PatientDisk::new(disk.clone())),
+        disk: Arc::new(EmfileRetryDisk::new(disk.clone())),
         network: network.clone(),
         clock: Arc::new(RealClock::new()),
         seed: getrandom::u64()
@@ -182,30 +182,30 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         observer: observer(),
     };
     let starting = async {
-        discovery::complete(&mut config, &settings.founders, &env).await?;
+        discovery::complete(&mut config, &settings.initial_members, &env).await?;
         announce(&config, settings);
         evenkeel::serve(config, env).await.map_err(|error| error.to_string())
     };
-    let start = Pulse::steady("start");
-    let watchdog = Watchdog::watch(start.clone(), disk, patience());
+    let start = TaskProbe::steady("start");
+    let watchdog = Watchdog::watch(start.clone(), disk, timeouts());
     let watchdog = watchdog.map_err(|error| format!("cannot start a thread: {error}"))?;
     let server = tokio::select! {
         biased;
         // Discovery and joining can take minutes. Exiting is safe, because the data on disk is always consistent.
         signal = signals.next() => {
             tracing::info!(signal = name_of(signal), "received signal before the member had started");
-            return Ok(End::Told(signal));
+            return Ok(End::Signaled(signal));
         }
         server = start.follow(starting) => server?,
     };
     watchdog.runs(&server);
     network.show(server.inspector().clone());
     let end = until_the_end(&server, &mut signals, &watchdog).await.or_else(unless_removed)?;
-    if let End::Told(signal) = &end {
+    if let End::Signaled(signal) = &end {
         tracing::info!(signal = name_of(*signal), "received signal; shutting down");
     }
-    let patience = server.drain_timeout() + STOP_TIMEOUT;
-    watchdog.stops(patience + log_lines::END_PATIENCE);
+    let timeout = server.drain_timeout() + STOP_TIMEOUT;
+    watchdog.stops(timeout + log_lines::EXIT_FLUSH_TIMEOUT);
     let stopping = async {
         server.stop().await;
         network.stop();
@@ -214,7 +214,7 @@ async fn serve(settings: &Settings) -> Result<End, String> {
         biased;
         () = stopping => tracing::info!("closed etcd server"),
         _ = signals.next() => tracing::warn!("received another signal; abandoning the graceful shutdown"),
-        () = tokio::time::sleep(patience) => tracing::warn!("graceful shutdown timed out; exiting anyway"),
+        () = tokio::time::sleep(timeout) => tracing::warn!("graceful shutdown timed out; exiting anyway"),
     }
     Ok(end)
 }
@@ -266,7 +266,7 @@ async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchd
     loop {
         tokio::select! {
             biased;
-            signal = signals.next() => return Ok(End::Told(signal)),
+            signal = signals.next() => return Ok(End::Signaled(signal)),
             ended = server.wait() => {
                 return Err(match ended {
                     Ok(()) => "the member stopped unexpectedly".into(),
@@ -282,7 +282,7 @@ async fn until_the_end(server: &Server, signals: &mut Signals, watchdog: &Watchd
 }
 
 #[cfg(feature = "mutants")]
-use planted::{observer, patience};
+use failpoints::{observer, timeouts};
 
 #[cfg(not(feature = "mutants"))]
 fn observer() -> Arc<dyn evenkeel::env::Observer> {
@@ -290,8 +290,8 @@ fn observer() -> Arc<dyn evenkeel::env::Observer> {
 }
 
 #[cfg(not(feature = "mutants"))]
-fn patience() -> judge::Patience {
-    judge::PATIENCE
+fn timeouts() -> stuck_detector::WatchdogTimeouts {
+    stuck_detector::WATCHDOG_TIMEOUTS
 }
 
 /// Returns the directory for the member's files. Fails, without changing anything, if etcd wrote the data directory or

@@ -1,6 +1,7 @@
 //! The watchdog: monitors the member from a separate thread that does not depend on the async runtime, and reports to
 //! the service manager. It sends `READY`, `STATUS`, `STOPPING`, timeout extensions for startup and shutdown, and the
-//! keepalive pings that `WatchdogSec=` requires. The pings stop when a task is stuck (see [`judge`](super::judge)).
+//! keepalive pings that `WatchdogSec=` requires. The pings stop when a task is stuck (see
+//! [`stuck_detector`](super::stuck_detector)).
 #![allow(clippy::disallowed_methods, reason = "a thread with real clocks, outside the member")]
 
 use std::fmt::Write;
@@ -9,14 +10,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use evenkeel::Server;
-use evenkeel::env::pulse::Pulse;
+use evenkeel::env::task_probe::TaskProbe;
 use evenkeel::service::Inspector;
 use evenkeel_raft::ready::Role;
 use evenkeel_storage::Disk;
 
-use super::judge::{Judge, Patience, Sight, Thread, Verdict};
 use super::notify::{self, Manager};
 use super::read_file;
+use super::stuck_detector::{StuckDetector, TaskSample, Thread, Verdict, WatchdogTimeouts};
 
 /// The interval at which the member's tasks are sampled.
 const LOOK: Duration = Duration::from_secs(1);
@@ -41,18 +42,18 @@ struct Shared {
 /// The member's lifecycle stage.
 #[derive(Clone)]
 enum Stage {
-    Starting(Arc<Pulse>),
+    Starting(Arc<TaskProbe>),
     /// Its tasks are running, but it may still be waiting for the other members.
-    Running(Arc<Inspector>, Vec<Arc<Pulse>>),
-    Serving(Arc<Inspector>, Vec<Arc<Pulse>>),
+    Running(Arc<Inspector>, Vec<Arc<TaskProbe>>),
+    Serving(Arc<Inspector>, Vec<Arc<TaskProbe>>),
     Stopping,
 }
 
 impl Watchdog {
     /// Starts the watchdog for a member that is booting from `disk`. `start` is the probe of the startup task.
-    pub fn watch(start: Arc<Pulse>, disk: Arc<dyn Disk>, patience: Patience) -> std::io::Result<Watchdog> {
+    pub fn watch(start: Arc<TaskProbe>, disk: Arc<dyn Disk>, timeouts: WatchdogTimeouts) -> std::io::Result<Watchdog> {
         let shared = Arc::new(Shared { stage: Mutex::new((Stage::Starting(start), true)), entered: Condvar::new() });
-        let watcher = Watcher::new(Arc::clone(&shared), disk, patience);
+        let watcher = Watcher::new(Arc::clone(&shared), disk, timeouts);
         let manager = watcher.manager.clone();
         std::thread::Builder::new().name("watchdog".to_owned()).spawn(move || watcher.run())?;
         Ok(Watchdog { shared, manager })
@@ -68,12 +69,12 @@ impl Watchdog {
         self.enter(Stage::Serving(Arc::clone(server.inspector()), server.pulses().to_vec()));
     }
 
-    /// Reports that the process will exit within `patience`. The calling thread sends the notification, because the
+    /// Reports that the process will exit within `timeout`. The calling thread sends the notification, because the
     /// process may exit before the watchdog thread runs again.
-    pub fn stops(&self, patience: Duration) {
+    pub fn stops(&self, timeout: Duration) {
         self.enter(Stage::Stopping);
         let Some(manager) = &self.manager else { return };
-        let lines = format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=shutting down\n", patience.as_micros());
+        let lines = format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=shutting down\n", timeout.as_micros());
         if let Err(error) = manager.tell(&lines) {
             tracing::warn!(%error, "cannot notify the service manager of the shutdown");
         }
@@ -92,10 +93,10 @@ impl Shared {
 }
 
 impl Stage {
-    fn pulses(&self) -> &[Arc<Pulse>] {
+    fn task_probes(&self) -> &[Arc<TaskProbe>] {
         match self {
             Stage::Starting(start) => std::slice::from_ref(start),
-            Stage::Running(_, pulses) | Stage::Serving(_, pulses) => pulses,
+            Stage::Running(_, task_probes) | Stage::Serving(_, task_probes) => task_probes,
             Stage::Stopping => &[],
         }
     }
@@ -144,8 +145,8 @@ enum Trouble {
 struct Watcher {
     shared: Arc<Shared>,
     disk: Arc<dyn Disk>,
-    patience: Patience,
-    judge: Judge,
+    timeouts: WatchdogTimeouts,
+    detector: StuckDetector,
     seen: Vec<Seen>,
     /// Whether the last disk probe has completed.
     asked: Option<Arc<AtomicBool>>,
@@ -167,7 +168,7 @@ struct Told {
 }
 
 impl Watcher {
-    fn new(shared: Arc<Shared>, disk: Arc<dyn Disk>, patience: Patience) -> Watcher {
+    fn new(shared: Arc<Shared>, disk: Arc<dyn Disk>, timeouts: WatchdogTimeouts) -> Watcher {
         let manager = std::env::var_os("NOTIFY_SOCKET").filter(|path| !path.is_empty()).and_then(|path| {
             let manager = Manager::at(&path);
             manager.inspect_err(|error| tracing::warn!(?path, %error, "cannot use NOTIFY_SOCKET")).ok().map(Arc::new)
@@ -185,8 +186,8 @@ impl Watcher {
         Watcher {
             shared,
             disk,
-            patience,
-            judge: Judge::new(patience, 0),
+            timeouts,
+            detector: StuckDetector::new(timeouts, 0),
             seen: Vec::new(),
             asked: None,
             trouble: None,
@@ -205,9 +206,9 @@ impl Watcher {
                 stage.0.clone()
             };
             let now = Instant::now();
-            if self.seen.len() != stage.pulses().len() {
-                self.seen = vec![Seen::default(); stage.pulses().len()];
-                self.judge = Judge::new(self.patience, stage.pulses().len());
+            if self.seen.len() != stage.task_probes().len() {
+                self.seen = vec![Seen::default(); stage.task_probes().len()];
+                self.detector = StuckDetector::new(self.timeouts, stage.task_probes().len());
             }
             // If the whole process was suspended, count only a small part of that time.
             let trouble = self.look(&stage, now.duration_since(last).min(2 * LOOK));
@@ -232,11 +233,11 @@ impl Watcher {
     }
 
     fn look(&mut self, stage: &Stage, elapsed: Duration) -> Option<Trouble> {
-        let sights: Vec<Sight> =
-            stage.pulses().iter().zip(&mut self.seen).map(|(pulse, seen)| sight(pulse, seen)).collect();
+        let sights: Vec<TaskSample> =
+            stage.task_probes().iter().zip(&mut self.seen).map(|(task_probe, seen)| sight(task_probe, seen)).collect();
         let disk_answers = self.asked.as_ref().is_none_or(|answered| answered.load(Ordering::Acquire));
         let is_toil = sights.iter().any(|sight| !sight.is_well) && stage.is_at_checkpoint();
-        let verdict = self.judge.look(elapsed, &sights, is_toil, disk_answers);
+        let verdict = self.detector.look(elapsed, &sights, is_toil, disk_answers);
         if verdict == Verdict::Well {
             self.asked = None;
             return None;
@@ -245,7 +246,7 @@ impl Watcher {
             self.asked = ask(&self.disk);
         }
         match verdict {
-            Verdict::Stuck(task) => Some(Trouble::Stuck(stage.pulses()[task].name())),
+            Verdict::Stuck(task) => Some(Trouble::Stuck(stage.task_probes()[task].name())),
             _ if !disk_answers => Some(Trouble::Disk),
             // A completed disk probe does not yet mean that the tasks make progress.
             _ => self.trouble.filter(|trouble| *trouble == Trouble::Disk),
@@ -303,8 +304,8 @@ fn report(trouble: Option<Trouble>) {
     }
 }
 
-fn sight(pulse: &Pulse, seen: &mut Seen) -> Sight {
-    let sign = pulse.look();
+fn sight(task_probe: &TaskProbe, seen: &mut Seen) -> TaskSample {
+    let sign = task_probe.look();
     let was = std::mem::replace(&mut seen.turns, sign.turns);
     let is_well = was != sign.turns || (sign.thread.is_none() && !sign.has_work);
     let thread = sign.thread.filter(|_| !is_well).map(|thread| {
@@ -318,7 +319,7 @@ fn sight(pulse: &Pulse, seen: &mut Seen) -> Sight {
             _ => Thread::Sleeps,
         }
     });
-    Sight { is_well, thread }
+    TaskSample { is_well, thread }
 }
 
 /// The kernel's state letter for a thread of this process, and the CPU time that it has used; see proc(5).

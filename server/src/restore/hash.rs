@@ -7,7 +7,7 @@ use evenkeel_storage::bbolt::Source;
 use crate::disk::backup::read::{self, Fault, Versions};
 use crate::error::RequestError;
 use crate::state::hash_kv::hash_kv;
-use crate::state::to_wire::{Fetch, Shown};
+use crate::state::to_wire::{Fetch, ValueRequest};
 
 /// Returns the hash up to `revision` (0 means the latest), the revision that was hashed, and the compact revision.
 pub async fn of_backup(file: &dyn Source, revision: i64) -> Result<(u32, i64, i64), String> {
@@ -42,8 +42,8 @@ impl Versions for Held {
 }
 
 impl Fetch for Held {
-    async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
-        let value = |Shown { at, .. }: &Shown<'_>| {
+    async fn fetch(&self, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
+        let value = |ValueRequest { at, .. }: &ValueRequest<'_>| {
             if at.is_empty() { Bytes::new() } else { self.values[at.offset as usize].clone() }
         };
         Ok(shown.iter().map(value).collect())

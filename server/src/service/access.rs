@@ -13,7 +13,7 @@ use evenkeel_auth::{Caller, Operation, Proof};
 
 use super::auth::freshness::Freshness;
 use super::auth::jwt;
-use super::{Asker, Parts};
+use super::{CallInfo, Dependencies};
 use crate::config::auth::Tokens;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -33,7 +33,7 @@ pub struct Origin {
 
 /// How recent the state must be against which a call is authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judged {
+pub(super) enum AuthConsistency {
     /// The call is served without a leader, so it may also be rejected without one.
     Locally,
     /// The call is rejected only by a state that includes every acknowledged change.
@@ -61,7 +61,7 @@ pub(super) struct Access {
 }
 
 impl Access {
-    pub(super) fn new(parts: &Parts<'_>) -> Access {
+    pub(super) fn new(parts: &Dependencies<'_>) -> Access {
         Access {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -71,9 +71,9 @@ impl Access {
     }
 
     /// Identifies the client of a call.
-    pub(super) fn client(&self, asker: &Asker) -> Client {
-        let certified = asker.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
-        let mut client = Client { caller: Caller::Nobody, token: asker.token().cloned(), certified };
+    pub(super) fn client(&self, call_info: &CallInfo) -> Client {
+        let certified = call_info.certified().filter(|_| self.context.config.auth.by_certificate).cloned();
+        let mut client = Client { caller: Caller::Nobody, token: call_info.token().cloned(), certified };
         self.identify(&mut client);
         client
     }
@@ -111,7 +111,7 @@ impl Access {
         &self,
         client: &mut Client,
         request: &impl Needs,
-        judged: Judged,
+        judged: AuthConsistency,
     ) -> Result<(), RequestError> {
         if self.concerns(client) || self.freshness.is_in_doubt() {
             Box::pin(self.allow(client, &request.needs(), judged)).await
@@ -125,7 +125,7 @@ impl Access {
         &self,
         client: &mut Client,
         operation: &Operation<'_>,
-        judged: Judged,
+        judged: AuthConsistency,
     ) -> Result<(), RequestError> {
         if *operation == Operation::Open {
             return Ok(());
@@ -143,9 +143,9 @@ impl Access {
         };
         let mut verdict = ask(client);
         let catches_up = match judged {
-            Judged::Locally => verdict.is_err() && self.consensus.standing().leader.is_some(),
-            Judged::Usually => verdict.is_err() || client.caller == Caller::BadToken,
-            Judged::Finally => true,
+            AuthConsistency::Locally => verdict.is_err() && self.consensus.standing().leader.is_some(),
+            AuthConsistency::Usually => verdict.is_err() || client.caller == Caller::BadToken,
+            AuthConsistency::Finally => true,
         };
         if catches_up {
             // Boxed, so that the barrier does not enlarge the future of every call.

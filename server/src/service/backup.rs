@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::Status;
 
-use super::Parts;
+use super::Dependencies;
 use super::rpc::Source;
 use crate::consensus::Consensus;
 use crate::disk::backup::save::Backup;
@@ -43,7 +43,7 @@ pub(super) struct Pieces {
 }
 
 impl Backups {
-    pub(super) fn new(parts: &Parts<'_>) -> Backups {
+    pub(super) fn new(parts: &Dependencies<'_>) -> Backups {
         let room = Arc::new(Semaphore::new(BACKUPS_MAX));
         Backups {
             context: parts.context.clone(),
@@ -60,7 +60,7 @@ impl Backups {
             let outcome = tokio::select! {
                 biased;
                 () = to.closed() => Err(RequestError::Canceled),
-                () = self.context.life.draining() => Err(RequestError::Stopped),
+                () = self.context.lifecycle.draining() => Err(RequestError::Stopped),
                 sent = self.send(&caller, &to) => sent,
             };
             drop(room);

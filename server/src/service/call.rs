@@ -81,7 +81,7 @@ pub fn malformed_request(why: impl std::fmt::Display) -> Piece {
 
 /// Runs `work` in its own task, so that it does not delay the other calls of its connection. The task produces at most
 /// one item in advance.
-pub fn apart(mut work: Work) -> Work {
+pub fn spawn_call(mut work: Work) -> Work {
     let (give, mut take) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Ok(room) = give.reserve().await {

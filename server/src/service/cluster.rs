@@ -8,9 +8,9 @@ use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
-use super::access::Judged;
+use super::access::AuthConsistency;
 use super::rpc::{self, Gate, Method};
-use super::{Parts, patience};
+use super::{Dependencies, queue_retry};
 use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::consensus::Consensus;
@@ -32,7 +32,7 @@ pub struct ClusterService {
 }
 
 impl ClusterService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> ClusterService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>) -> ClusterService {
         ClusterService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -44,7 +44,7 @@ impl ClusterService {
 
     async fn list(&self, request: pb::MemberListRequest) -> Result<pb::MemberListResponse, Status> {
         if request.linearizable {
-            patience::read_barrier(&self.context, &self.consensus).await?;
+            queue_retry::read_barrier(&self.context, &self.consensus).await?;
         }
         Ok(pb::MemberListResponse { header: self.header(), members: self.shared.members() })
     }
@@ -106,7 +106,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberList").judged(Judged::Locally);
+        let method = Method::unary(SERVICE, "MemberList").judged(AuthConsistency::Locally);
         rpc::unary(&self.gate, method, request, |request| self.list(request)).await
     }
 
@@ -114,7 +114,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberAdd").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "MemberAdd").judged(AuthConsistency::Finally);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.add(request, caller)).await
     }
 
@@ -122,7 +122,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberRemove").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "MemberRemove").judged(AuthConsistency::Finally);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.remove(request, caller)).await
     }
 
@@ -130,7 +130,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberUpdate").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "MemberUpdate").judged(AuthConsistency::Finally);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.update(request, caller)).await
     }
 
@@ -138,7 +138,7 @@ impl Cluster for ClusterService {
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        let method = Method::unary(SERVICE, "MemberPromote").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "MemberPromote").judged(AuthConsistency::Finally);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.promote(request, caller)).await
     }
 }

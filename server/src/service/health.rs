@@ -8,7 +8,7 @@ use evenkeel_proto::health::health_check_response::ServingStatus;
 use evenkeel_proto::health::health_server::Health;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Answers, Ending, Gate, Method, Source};
+use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
 
 const SERVICE: &str = "grpc.health.v1.Health";
 
@@ -52,7 +52,7 @@ impl Health for HealthService {
         .await
     }
 
-    type WatchStream = Answers<pb::HealthCheckResponse>;
+    type WatchStream = ResponseStream<pb::HealthCheckResponse>;
 
     async fn watch(&self, request: Request<pb::HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let method = Method::server_stream(SERVICE, "Watch");

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use evenkeel_raft::Standing;
 use futures_core::future::BoxFuture;
 
-use super::Parts;
+use super::Dependencies;
 use super::maintenance::database_bytes;
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::Context;
 use crate::env::metrics::Metrics;
 use crate::env::metrics::facts::Facts;
@@ -33,12 +33,12 @@ pub struct Inspector {
     pub(super) context: Arc<Context>,
     pub(super) shared: Arc<Shared>,
     pub(super) consensus: Arc<Consensus>,
-    pub(super) stored: Arc<Stored>,
+    pub(super) stored: Arc<Checkpoints>,
     pub(super) hub: Arc<Hub>,
 }
 
 impl Inspector {
-    pub(super) fn new(parts: &Parts<'_>) -> Inspector {
+    pub(super) fn new(parts: &Dependencies<'_>) -> Inspector {
         Inspector {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -118,6 +118,6 @@ impl Inspect for Inspector {
     }
 
     fn draining(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.context.life.draining())
+        Box::pin(self.context.lifecycle.draining())
     }
 }

@@ -12,19 +12,19 @@ use futures_util::TryStreamExt;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::access::Judged;
+use super::access::AuthConsistency;
 use super::call::Encoded;
 use super::long_reads::LongReads;
 use super::range_stream::RangeStream;
-use super::relay::{self, Relay, hand_on};
-use super::rpc::{self, Answers, Gate, Method};
-use super::{Asker, Parts, patience};
+use super::relay::{self, Relay, forward_to_leader};
+use super::rpc::{self, Gate, Method, ResponseStream};
+use super::{CallInfo, Dependencies, queue_retry};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::waiters::Reply;
 use crate::consensus::{Consensus, Prepared};
 use crate::env::budget::Reservation;
 use crate::env::metrics::RequestKind;
-use crate::env::{Context, point};
+use crate::env::{Context, failpoint};
 use crate::error::RequestError;
 use crate::release::Release;
 use crate::state::auth::needs::Needs;
@@ -47,9 +47,9 @@ pub(super) const TXN: Method = Method::unary(SERVICE, "Txn");
 
 pub(super) fn range_method(request: &pb::RangeRequest) -> Method {
     Method::unary(SERVICE, "Range").on_learners().judged(if request.serializable {
-        Judged::Locally
+        AuthConsistency::Locally
     } else {
-        Judged::Usually
+        AuthConsistency::Usually
     })
 }
 
@@ -81,7 +81,7 @@ pub struct KvService {
 }
 
 impl KvService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> KvService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> KvService {
         KvService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -97,7 +97,7 @@ impl KvService {
 
     /// Waits for a read barrier, unless the read is serializable.
     async fn barrier(&self, serializable: bool) -> Result<(), RequestError> {
-        if serializable { Ok(()) } else { patience::read_barrier(&self.context, &self.consensus).await }
+        if serializable { Ok(()) } else { queue_retry::read_barrier(&self.context, &self.consensus).await }
     }
 
     /// Returns a pinned copy of the store. With `is_held`, its values stay readable until the hold is dropped.
@@ -113,8 +113,8 @@ impl KvService {
         }
     }
 
-    fn demand(&self, asker: &Asker) -> Demand<'_> {
-        Demand::new(&self.context, &self.shared, asker.outlet.account.budget().largest())
+    fn demand(&self, call_info: &CallInfo) -> Demand<'_> {
+        Demand::new(&self.context, &self.shared, call_info.allowance.account.budget().largest())
     }
 
     /// Reserves memory for a call that may be forwarded to the leader, using a size estimate from the local store. That
@@ -128,13 +128,13 @@ impl KvService {
         if !relay::is_needed(&self.relay) {
             return Ok(Reservation::default());
         }
-        let asker = Asker::of(request);
+        let call_info = CallInfo::of(request);
         let bytes = {
-            let mut demand = self.demand(&asker);
+            let mut demand = self.demand(&call_info);
             estimate(demand.whole(), request.get_ref());
             demand.bytes()
         };
-        asker.outlet.rows(&self.context, bytes.min(asker.outlet.account.budget().largest())).await
+        call_info.allowance.rows(&self.context, bytes.min(call_info.allowance.account.budget().largest())).await
     }
 
     /// Records the duration of a read. Writes are timed as they pass through the Raft log.
@@ -152,18 +152,18 @@ impl KvService {
     /// The encoded messages of a `RangeStream`.
     pub(super) async fn open_range(
         &self,
-        asker: &Asker,
+        call_info: &CallInfo,
         request: pb::RangeRequest,
-    ) -> Result<Answers<Encoded>, Status> {
+    ) -> Result<ResponseStream<Encoded>, Status> {
         let method = Method::server_stream(SERVICE, "RangeStream")
             .since(Release::V3_7, "unknown method RangeStream for service etcdserverpb.KV");
-        let opened = rpc::streaming_for(&self.gate, method, asker, request, |request, client, _| async move {
+        let opened = rpc::streaming_for(&self.gate, method, call_info, request, |request, client, _| async move {
             let query = from_wire::range_query(&request).map_err(RequestError::from)?;
             RangeStream::check(&query)?;
             self.barrier(request.serializable).await?;
             self.context.metrics.ranges.inc();
             let asked = (client.caller, request);
-            Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, &asker.outlet, query, asked))
+            Ok(RangeStream::new(&self.context, &self.shared, &self.consensus, &call_info.allowance, query, asked))
         });
         opened.await
     }
@@ -171,7 +171,7 @@ impl KvService {
     /// Proposes a write and returns its result. `memory` is the reservation for the rows of the response.
     async fn write(&self, request: &Prepared, memory: Reservation) -> Result<Found, RequestError> {
         self.space_alarm.admit(request.cost).await?;
-        let Reply { result, revision, pin } = patience::propose(&self.context, &self.consensus, request).await?;
+        let Reply { result, revision, pin } = queue_retry::propose(&self.context, &self.consensus, request).await?;
         Ok(Found { response: result?, header: self.consensus.header(revision), values: Values::Pinned(pin), memory })
     }
 
@@ -180,7 +180,7 @@ impl KvService {
         &self,
         request: pb::PutRequest,
         caller: Caller,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> impl Future<Output = Result<Responded<pb::PutResponse>, Status>> {
         let request = Store::check_put(&from_wire::put(&request, &from_wire::unplaced)).map(|()| {
             self.consensus.prepare(&caller, pb::InternalRaftRequest { put: Some(request), ..Default::default() })
@@ -193,7 +193,7 @@ impl KvService {
                 found => found,
             };
             // Boxed, so that this case does not enlarge the future of every put.
-            Ok(Box::pin(self.built_for_write(found, asker)).await?)
+            Ok(Box::pin(self.built_for_write(found, call_info)).await?)
         }
     }
 
@@ -201,12 +201,12 @@ impl KvService {
         &self,
         request: pb::DeleteRangeRequest,
         caller: Caller,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> Result<Responded<pb::DeleteRangeResponse>, Status> {
         let delete = from_wire::delete_range(&request);
         Store::check_delete(&delete).map_err(RequestError::from)?;
-        let bytes = if delete.prev_kv { self.demand(asker).deleted(&delete.interval).bytes() } else { 0 };
-        let memory = asker.outlet.rows(&self.context, bytes).await?;
+        let bytes = if delete.prev_kv { self.demand(call_info).deleted(&delete.interval).bytes() } else { 0 };
+        let memory = call_info.allowance.rows(&self.context, bytes).await?;
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { delete_range: Some(request), ..Default::default() });
@@ -214,7 +214,7 @@ impl KvService {
             Found { response: Applied::DeleteRange { deleted, prev }, header, .. } if prev.is_empty() => {
                 Ok(Responded::Message(pb::DeleteRangeResponse { header: Some(header), deleted, prev_kvs: Vec::new() }))
             }
-            found => Ok(self.built_for_write(found, asker).await?),
+            found => Ok(self.built_for_write(found, call_info).await?),
         }
     }
 
@@ -222,15 +222,16 @@ impl KvService {
         &self,
         mut request: pb::TxnRequest,
         caller: Caller,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> Result<Responded<pb::TxnResponse>, Status> {
-        let txn = from_wire::asked_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
+        let txn = from_wire::validate_txn(&mut request, self.context.config.max_txn_ops).map_err(RequestError::from)?;
         // The read-only path and the warm-up are boxed, so that they do not enlarge the future of every update.
         if txn.is_read_only() {
-            return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, asker))).await;
+            return Box::pin(self.timed(RequestKind::ReadonlyTxn, self.read_txn(&request, &txn, &caller, call_info)))
+                .await;
         }
-        let bytes = self.demand(asker).txn(&txn).bytes();
-        let memory = asker.outlet.rows(&self.context, bytes).await?;
+        let bytes = self.demand(call_info).txn(&txn).bytes();
+        let memory = call_info.allowance.rows(&self.context, bytes).await?;
         if lookup::compares_values(&txn) {
             Box::pin(self.warm_up(&txn)).await;
         }
@@ -238,7 +239,11 @@ impl KvService {
         let request =
             self.consensus.prepare(&caller, pb::InternalRaftRequest { txn: Some(request), ..Default::default() });
         let found = self.write(&request, memory).await?;
-        Ok(if found.is_small() { self.small_txn(&found).await? } else { self.built_for_write(found, asker).await? })
+        Ok(if found.is_small() {
+            self.small_txn(&found).await?
+        } else {
+            self.built_for_write(found, call_info).await?
+        })
     }
 
     /// Serves a read-only transaction. If a value is freed or moved during the read, the read is retried once on the
@@ -248,16 +253,16 @@ impl KvService {
         request: &pb::TxnRequest,
         txn: &Txn,
         caller: &Caller,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> Result<Responded<pb::TxnResponse>, RequestError> {
         self.barrier(from_wire::is_serializable(request)).await?;
         let attempt = |must_pin| async move {
-            let found = self.look(Read::Txn(txn), (caller, request), asker, must_pin).await?;
+            let found = self.look(Read::Txn(txn), (caller, request), call_info, must_pin).await?;
             self.context.metrics.applied_command(&found.response);
             if found.is_small() {
                 self.small_txn(&found).await
             } else {
-                self.built(found, asker).await.map(Responded::Built)
+                self.built(found, call_info).await.map(Responded::Built)
             }
         };
         match attempt(false).await {
@@ -289,7 +294,7 @@ impl KvService {
         caller: Caller,
     ) -> Result<pb::CompactionResponse, Status> {
         let is_physical = request.physical;
-        point!(self.context, "compaction.before_propose");
+        failpoint!(self.context, "compaction.before_propose");
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { compaction: Some(request), ..Default::default() });
@@ -312,30 +317,31 @@ impl Kv for KvService {
                     }
                 })
                 .await?;
-            hand_on!(&self.relay, request);
+            forward_to_leader!(&self.relay, request);
         }
-        let (method, asker) = (range_method(request.get_ref()), Asker::of(&request));
-        let built =
-            rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_range(request, caller, &asker));
+        let (method, call_info) = (range_method(request.get_ref()), CallInfo::of(&request));
+        let built = rpc::unary_for(&self.gate, method, request, |request, caller| {
+            self.answer_range(request, caller, &call_info)
+        });
         Ok(built.await?.map(|built| self.decoded(Responded::Built(built))))
     }
 
-    type RangeStreamStream = Answers<pb::RangeStreamResponse>;
+    type RangeStreamStream = ResponseStream<pb::RangeStreamResponse>;
 
     async fn range_stream(
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let pieces = self.open_range(&Asker::of(&request), request.into_inner()).await?;
+        let pieces = self.open_range(&CallInfo::of(&request), request.into_inner()).await?;
         let decode = |piece: Encoded| pb::RangeStreamResponse::decode(piece.shared).expect("our own encoding");
         Ok(Response::new(Box::pin(pieces.map_ok(decode))))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        hand_on!(&self.relay, request);
-        let asker = &Asker::of(&request);
+        forward_to_leader!(&self.relay, request);
+        let call_info = &CallInfo::of(&request);
         let responded =
-            rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, asker));
+            rpc::unary_for(&self.gate, PUT, request, |request, caller| self.answer_put(request, caller, call_info));
         Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
 
@@ -350,11 +356,11 @@ impl Kv for KvService {
                 }
             })
             .await?;
-        hand_on!(&self.relay, request);
+        forward_to_leader!(&self.relay, request);
         drop(memory);
-        let asker = &Asker::of(&request);
+        let call_info = &CallInfo::of(&request);
         let responded = rpc::unary_for(&self.gate, DELETE_RANGE, request, |request, caller| {
-            self.answer_delete(request, caller, asker)
+            self.answer_delete(request, caller, call_info)
         });
         Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
@@ -367,11 +373,11 @@ impl Kv for KvService {
                 }
             })
             .await?;
-        hand_on!(&self.relay, request);
+        forward_to_leader!(&self.relay, request);
         drop(memory);
-        let asker = &Asker::of(&request);
+        let call_info = &CallInfo::of(&request);
         let responded =
-            rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, asker));
+            rpc::unary_for(&self.gate, TXN, request, |request, caller| self.answer_txn(request, caller, call_info));
         Ok(responded.await?.map(|responded| self.decoded(responded)))
     }
 
@@ -379,7 +385,7 @@ impl Kv for KvService {
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        hand_on!(&self.relay, request);
+        forward_to_leader!(&self.relay, request);
         let method = Method::unary(SERVICE, "Compact");
         rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_compact(request, caller)).await
     }

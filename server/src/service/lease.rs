@@ -19,17 +19,17 @@ use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::{Client, Judged};
-use super::relay::{Relay, hand_on};
-use super::rpc::{self, Answers, Ending, Gate, Method, Source};
-use super::{Asker, Parts, patience};
+use super::access::{AuthConsistency, Client};
+use super::relay::{Relay, forward_to_leader};
+use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
+use super::{CallInfo, Dependencies, queue_retry};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::env::Context;
-use crate::env::random::{Drawn, Generator};
+use crate::env::random::{Generator, RandomPurpose};
 use crate::error::RequestError;
 use crate::leader::lease::Leases;
-use crate::peers::ask::{Asks, LeaseTtl};
+use crate::peers::rpcs::{LeaseTtl, PeerRpcs};
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
@@ -57,7 +57,7 @@ pub struct LeaseService {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    asks: Arc<Asks>,
+    peer_rpcs: Arc<PeerRpcs>,
     space_alarm: Arc<SpaceAlarm>,
     leases: Arc<Leases>,
     gate: Arc<Gate>,
@@ -66,17 +66,17 @@ pub struct LeaseService {
 }
 
 impl LeaseService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> LeaseService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> LeaseService {
         LeaseService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
-            asks: parts.asks.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
             space_alarm: parts.space_alarm.clone(),
             leases: parts.leases.clone(),
             gate: gate.clone(),
             relay: relay.clone(),
-            ids: Arc::new(Mutex::new(Drawn::Leases.generator(parts.context.env.seed))),
+            ids: Arc::new(Mutex::new(RandomPurpose::Leases.generator(parts.context.env.seed))),
         }
     }
 
@@ -105,7 +105,7 @@ impl LeaseService {
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { lease_grant: Some(granted), ..Default::default() });
         self.space_alarm.admit(request.cost).await?;
-        let reply = patience::propose(&self.context, &self.consensus, &request).await?;
+        let reply = queue_retry::propose(&self.context, &self.consensus, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseGrantResponse {
             header: Some(self.consensus.header(reply.revision)),
@@ -123,25 +123,25 @@ impl LeaseService {
         let request = self
             .consensus
             .prepare(&caller, pb::InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
-        let reply = patience::propose(&self.context, &self.consensus, &request).await?;
+        let reply = queue_retry::propose(&self.context, &self.consensus, &request).await?;
         reply.result.map_err(RequestError::from)?;
         Ok(pb::LeaseRevokeResponse { header: Some(self.consensus.header(reply.revision)) })
     }
 
     pub(super) async fn keep_alive(
         &self,
-        asker: &Asker,
+        call_info: &CallInfo,
         requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + Unpin + 'static,
-    ) -> Result<Answers<pb::LeaseKeepAliveResponse>, Status> {
+    ) -> Result<ResponseStream<pb::LeaseKeepAliveResponse>, Status> {
         let method = Method::bidi_stream(SERVICE, "LeaseKeepAlive");
-        rpc::streaming_for(&self.gate, method, asker, StreamOfRequests, |_, client, ending| async move {
+        rpc::streaming_for(&self.gate, method, call_info, StreamOfRequests, |_, client, ending| async move {
             Ok(KeepAlive::new(self.clone(), rpc::counted(&self.gate, method, requests), client, ending))
         })
         .await
     }
 
     async fn renew(self: Arc<Self>, id: i64, mut client: Client) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        self.gate.access.admit(&mut client, &pb::LeaseKeepAliveRequest { id }, Judged::Usually).await?;
+        self.gate.access.admit(&mut client, &pb::LeaseKeepAliveRequest { id }, AuthConsistency::Usually).await?;
         // Filled before renewing: a lease revoked at revision 3 must not seem alive at revision 4.
         let header = self.header();
         let ttl = self.renew_at_leader(&client.caller, id).await?;
@@ -156,7 +156,7 @@ impl LeaseService {
         let lease = self.time_to_live_at_leader(&caller, request.id, request.keys).await?;
         if self.shared.published().has_users() && !lease.keys.is_empty() {
             // A leader of an older build does not check the keys, and more may have been attached since the check.
-            patience::read_barrier(&self.context, &self.consensus).await?;
+            queue_retry::read_barrier(&self.context, &self.consensus).await?;
             let shown = Operation::All(lease.keys.iter().map(|key| Operation::Read(Keys::one(key))).collect());
             let users = self.shared.published().auth().unwrap_or_default();
             users.authorise(&caller, &shown, &NoLeases).map_err(RequestError::from)?;
@@ -199,7 +199,7 @@ impl LeaseService {
         self.of_the_leader(|leader| async move {
             match leader {
                 None => self.leases.renew(caller, lease).await,
-                Some(leader) => self.asks.lease_renew(&self.context, leader, caller, lease).await,
+                Some(leader) => self.peer_rpcs.lease_renew(&self.context, leader, caller, lease).await,
             }
         })
         .await
@@ -210,7 +210,7 @@ impl LeaseService {
         self.of_the_leader(|leader| async move {
             match leader {
                 None => self.leases.time_to_live(caller, lease, keys).await,
-                Some(leader) => self.asks.lease_time_to_live(&self.context, leader, caller, lease, keys).await,
+                Some(leader) => self.peer_rpcs.lease_time_to_live(&self.context, leader, caller, lease, keys).await,
             }
         })
         .await
@@ -232,7 +232,7 @@ impl LeaseService {
             };
             match outcome {
                 Err(RequestError::NotLeader | RequestError::NoLeader | RequestError::LeaderChanged) => {}
-                Err(RequestError::TooManyRequests) => {} // A full queue: see `patience`.
+                Err(RequestError::TooManyRequests) => {} // A full queue: see `queue_retry`.
                 outcome => return outcome,
             }
             if deadline <= self.context.now() {
@@ -249,7 +249,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        hand_on!(&self.relay, request);
+        forward_to_leader!(&self.relay, request);
         rpc::unary_for(&self.gate, GRANT, request, |request, caller| self.grant(request, caller)).await
     }
 
@@ -257,17 +257,17 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        hand_on!(&self.relay, request);
+        forward_to_leader!(&self.relay, request);
         rpc::unary_for(&self.gate, REVOKE, request, |request, caller| self.revoke(request, caller)).await
     }
 
-    type LeaseKeepAliveStream = Answers<pb::LeaseKeepAliveResponse>;
+    type LeaseKeepAliveStream = ResponseStream<pb::LeaseKeepAliveResponse>;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        self.keep_alive(&Asker::of(&request), request.into_inner()).await.map(Response::new)
+        self.keep_alive(&CallInfo::of(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn lease_time_to_live(
@@ -283,7 +283,7 @@ impl Lease for LeaseService {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let method = Method::unary(SERVICE, "LeaseLeases").judged(Judged::Locally);
+        let method = Method::unary(SERVICE, "LeaseLeases").judged(AuthConsistency::Locally);
         let leases = self.shared.published().leases() as usize;
         rpc::unary_sized(&self.gate, method, request, |_| (leases, leases * LISTED_LEASE_BYTES), |_, _| self.list())
             .await

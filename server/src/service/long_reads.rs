@@ -29,7 +29,7 @@ pub(super) struct LongReads {
 }
 
 /// Permission to run a read. It holds a permit if the read is long.
-pub(super) struct Turn<'a> {
+pub(super) struct ReadPermit<'a> {
     context: &'a Context,
     long: Option<SemaphorePermit<'a>>,
 }
@@ -50,27 +50,27 @@ impl LongReads {
         }
     }
 
-    pub(super) fn range(&self, query: &RangeQuery, takes_parts: bool) -> impl Future<Output = Turn<'_>> {
+    pub(super) fn range(&self, query: &RangeQuery, takes_parts: bool) -> impl Future<Output = ReadPermit<'_>> {
         self.turn(self.is_long(query, takes_parts))
     }
 
-    pub(super) fn txn(&self, txn: &Txn) -> impl Future<Output = Turn<'_>> {
+    pub(super) fn txn(&self, txn: &Txn) -> impl Future<Output = ReadPermit<'_>> {
         self.turn(Work::default().is_long_with_txn(&self.shared.view(), txn))
     }
 
-    async fn turn(&self, is_long: bool) -> Turn<'_> {
+    async fn turn(&self, is_long: bool) -> ReadPermit<'_> {
         if !is_long {
-            return Turn { context: &self.context, long: None };
+            return ReadPermit { context: &self.context, long: None };
         }
         let counted = &self.context.metrics.limits.long_reads;
         counted.reached.inc_by(u64::from(self.turns.available_permits() == 0));
         let long = Some(self.turns.acquire().await.expect("it is never closed"));
         counted.used.inc();
-        Turn { context: &self.context, long }
+        ReadPermit { context: &self.context, long }
     }
 }
 
-impl Turn<'_> {
+impl ReadPermit<'_> {
     /// Whether this holds a permit. Other reads may be waiting for the permit, so its holder must not wait for a
     /// client.
     pub(super) fn is_long(&self) -> bool {
@@ -84,7 +84,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ReadPermit<'_> {
     fn drop(&mut self) {
         if self.long.is_some() {
             self.context.metrics.limits.long_reads.used.dec();

@@ -11,13 +11,13 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
-use super::access::Judged;
+use super::access::AuthConsistency;
 use super::backup::Backups;
-use super::rpc::{self, Answers, Gate, Method};
-use super::{Parts, patience};
+use super::rpc::{self, Gate, Method, ResponseStream};
+use super::{Dependencies, queue_retry};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::disk::{checkpoint, records};
 use crate::env::Context;
 use crate::error::RequestError;
@@ -40,7 +40,7 @@ pub struct MaintenanceService {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    stored: Arc<Stored>,
+    stored: Arc<Checkpoints>,
     versions: Arc<Versions>,
     transfer: Arc<LeaderTransfer>,
     gate: Arc<Gate>,
@@ -48,7 +48,7 @@ pub struct MaintenanceService {
 }
 
 impl MaintenanceService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> MaintenanceService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>) -> MaintenanceService {
         MaintenanceService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -97,7 +97,7 @@ impl MaintenanceService {
         let unknown = |_| Status::invalid_argument("evenkeel: unknown action; use GET, ACTIVATE or DEACTIVATE");
         let alarms = match AlarmAction::try_from(request.action).map_err(unknown)? {
             AlarmAction::Get => {
-                patience::read_barrier(&self.context, &self.consensus).await?;
+                queue_retry::read_barrier(&self.context, &self.consensus).await?;
                 // Return the alarms of all members, because etcd ignores the member ID here.
                 let of_kind = |alarm: &pb::AlarmMember| [NO_ALARM, alarm.alarm].contains(&request.alarm);
                 self.shared.alarms().into_iter().filter(of_kind).collect()
@@ -122,7 +122,7 @@ impl MaintenanceService {
         let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
         if named.alarm != NO_ALARM {
             let request = pb::InternalRaftRequest { alarm: Some(request), ..Default::default() };
-            patience::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request))
+            queue_retry::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request))
                 .await?
                 .result
                 .map_err(RequestError::from)?;
@@ -141,7 +141,7 @@ impl MaintenanceService {
     async fn answer_hash_kv(&self, request: pb::HashKvRequest) -> Result<pb::HashKvResponse, Status> {
         // Hashing yields to other tasks, so the hold keeps a compaction from freeing values that are still to be read.
         let (store, _hold) = self.shared.held_view();
-        let store = self.shared.for_long(store);
+        let store = self.shared.drop_off_thread(store);
         let found = match self.shared.hashes.at(Revision(request.revision)).await {
             Some(remembered) => remembered,
             None => hash_kv::hash_kv(&store, request.revision, &*self.shared).await?,
@@ -215,7 +215,7 @@ impl Maintenance for MaintenanceService {
     }
 
     async fn status(&self, request: Request<pb::StatusRequest>) -> Result<Response<pb::StatusResponse>, Status> {
-        let method = Method::unary(SERVICE, "Status").judged(Judged::Locally).on_learners();
+        let method = Method::unary(SERVICE, "Status").judged(AuthConsistency::Locally).on_learners();
         rpc::unary(&self.gate, method, request, |_| self.answer_status()).await
     }
 
@@ -224,7 +224,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        let method = Method::unary(SERVICE, "Defragment").judged(Judged::Locally);
+        let method = Method::unary(SERVICE, "Defragment").judged(AuthConsistency::Locally);
         rpc::unary(&self.gate, method, request, |_| async {
             if self.context.config.mutants.has(Mutant::DefragSkipsCi)
                 && let Err(error) = checkpoint::rewrite(&self.stored).await
@@ -237,19 +237,19 @@ impl Maintenance for MaintenanceService {
     }
 
     async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
-        let method = Method::unary(SERVICE, "Hash").judged(Judged::Locally);
+        let method = Method::unary(SERVICE, "Hash").judged(AuthConsistency::Locally);
         rpc::unary(&self.gate, method, request, |_| self.answer_hash()).await
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
-        let method = Method::unary(SERVICE, "HashKV").judged(Judged::Locally);
+        let method = Method::unary(SERVICE, "HashKV").judged(AuthConsistency::Locally);
         rpc::unary(&self.gate, method, request, |request| self.answer_hash_kv(request)).await
     }
 
-    type SnapshotStream = Answers<pb::SnapshotResponse>;
+    type SnapshotStream = ResponseStream<pb::SnapshotResponse>;
 
     async fn snapshot(&self, request: Request<pb::SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        let method = Method::server_stream(SERVICE, "Snapshot").judged(Judged::Locally).on_learners();
+        let method = Method::server_stream(SERVICE, "Snapshot").judged(AuthConsistency::Locally).on_learners();
         rpc::streaming(&self.gate, method, request, |_, client, _| self.backups.clone().begin(client.caller)).await
     }
 
@@ -257,7 +257,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        let method = Method::unary(SERVICE, "MoveLeader").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "MoveLeader").judged(AuthConsistency::Finally);
         rpc::unary(&self.gate, method, request, |request| async move {
             self.transfer.transfer_to(NodeId(request.target_id)).await?;
             Ok(pb::MoveLeaderResponse::default())
@@ -269,7 +269,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        let method = Method::unary(SERVICE, "Downgrade").judged(Judged::Finally);
+        let method = Method::unary(SERVICE, "Downgrade").judged(AuthConsistency::Finally);
         rpc::unary_for(&self.gate, method, request, |request, caller| self.answer_downgrade(request, caller)).await
     }
 }

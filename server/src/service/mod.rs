@@ -4,30 +4,30 @@
 //! service is a module with one handler per RPC. Code that all RPCs share is in `rpc`, and messages are converted in
 //! [`crate::state::from_wire`] and [`crate::state::to_wire`]. Start reading at `kv`.
 //!
-//! The frequent KV, Watch and Lease RPCs take the fast path in `short_way`; the others go through tonic's generated
+//! The frequent KV, Watch and Lease RPCs take the fast path in `fast_path`; the others go through tonic's generated
 //! services. In both cases a connection uses the interface in `call`.
 //!
 //! This module imports `leader` and every layer below it, but not `pipeline`.
 
 mod access;
-mod asker;
 mod auth;
 mod backup;
 pub mod call;
+mod call_info;
 mod cluster;
+pub mod fast_path;
 mod health;
 pub mod inspect;
 mod kv;
 pub mod lease;
 mod long_reads;
 mod maintenance;
-mod outlet;
-mod patience;
 mod peers;
+mod queue_retry;
 mod range_stream;
 mod relay;
+mod response_allowance;
 mod rpc;
-pub mod short_way;
 mod stats;
 mod watch;
 
@@ -46,32 +46,32 @@ use crate::cluster::change::Membership;
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::Context;
 use crate::integrity::Integrity;
 use crate::leader::lease::Leases;
 use crate::leader::transfer::LeaderTransfer;
-use crate::peers::ask::Asks;
+use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 use relay::Relay;
 use rpc::Gate;
 
 pub use access::Origin;
-pub use asker::Asker;
 pub use auth::AuthService;
+pub use call_info::CallInfo;
 pub use cluster::ClusterService;
 pub use health::HealthService;
 pub use inspect::Inspector;
 pub use kv::KvService;
 pub use lease::LeaseService;
 pub use maintenance::MaintenanceService;
-pub use outlet::Outlet;
 pub use peers::PeerService;
+pub use response_allowance::ResponseAllowance;
 pub use watch::WatchService;
 
 /// The components that the services depend on. Each service keeps the handles that it needs.
-pub struct Parts<'a> {
+pub struct Dependencies<'a> {
     /// The member's identity, configuration and environment.
     pub context: &'a Arc<Context>,
     /// The applied state.
@@ -79,11 +79,11 @@ pub struct Parts<'a> {
     /// Submits proposals and read barriers to Raft.
     pub consensus: &'a Arc<Consensus>,
     /// The checkpoints.
-    pub stored: &'a Arc<Stored>,
+    pub stored: &'a Arc<Checkpoints>,
     /// The watchers.
     pub hub: &'a Arc<Hub>,
     /// Sends RPCs to peers.
-    pub asks: &'a Arc<Asks>,
+    pub peer_rpcs: &'a Arc<PeerRpcs>,
     /// Performs membership changes.
     pub membership: &'a Arc<Membership>,
     /// Manages the cluster version and downgrades.
@@ -125,7 +125,7 @@ pub struct Services {
 
 impl Services {
     /// Creates the services of one member.
-    pub fn new(parts: &Parts<'_>) -> Services {
+    pub fn new(parts: &Dependencies<'_>) -> Services {
         let (gate, relay) = (Arc::new(Gate::new(parts)), Arc::new(Relay::new(parts)));
         Services {
             kv: KvService::new(parts, &gate, &relay),

@@ -1,4 +1,4 @@
-//! Handlers for peer RPCs. Their transport is in [`crate::peers::ask`].
+//! Handlers for peer RPCs. Their transport is in [`crate::peers::rpcs`].
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use evenkeel_proto::peer::answer::Answer as Said;
 use evenkeel_proto::peer::ask::Question;
 use evenkeel_raft::{NodeId, Term};
 
-use super::Parts;
+use super::Dependencies;
 use super::auth::freshness::{Freshness, OUTDATED};
 use crate::cluster::change::Membership;
 use crate::cluster::version::Versions;
@@ -18,7 +18,7 @@ use crate::env::Context;
 use crate::error::RequestError;
 use crate::integrity::Integrity;
 use crate::leader::lease::Leases;
-use crate::peers::ask::{self, LeaseTtl};
+use crate::peers::rpcs::{self, LeaseTtl};
 use crate::state::auth;
 use crate::state::shared::Shared;
 
@@ -35,7 +35,7 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    pub(super) fn new(parts: &Parts<'_>, freshness: &Arc<Freshness>) -> PeerService {
+    pub(super) fn new(parts: &Dependencies<'_>, freshness: &Arc<Freshness>) -> PeerService {
         PeerService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -54,7 +54,7 @@ impl PeerService {
         tokio::spawn(async move {
             // A request type from a newer build is unknown here and gets no response.
             let Some(question) = asked.question else { return };
-            ask::reply(&service.context, from, asked.id, service.say(from, question).await);
+            rpcs::reply(&service.context, from, asked.id, service.say(from, question).await);
         });
     }
 

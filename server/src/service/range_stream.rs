@@ -18,7 +18,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use super::Outlet;
+use super::ResponseAllowance;
 use super::call::Encoded;
 use super::kv::response::building_bytes;
 use super::rpc::Source;
@@ -55,7 +55,7 @@ pub(super) struct RangeStream {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    outlet: Arc<Outlet>,
+    allowance: Arc<ResponseAllowance>,
     /// The streaming permit, which is acquired for the first large chunk.
     turn: Option<OwnedSemaphorePermit>,
     /// The current revision at the time of the first chunk.
@@ -93,7 +93,7 @@ impl RangeStream {
         context: &Arc<Context>,
         shared: &Arc<Shared>,
         consensus: &Arc<Consensus>,
-        outlet: &Arc<Outlet>,
+        allowance: &Arc<ResponseAllowance>,
         query: RangeQuery,
         asked: (Caller, pb::RangeRequest),
     ) -> RangeStream {
@@ -105,7 +105,7 @@ impl RangeStream {
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
-            outlet: outlet.clone(),
+            allowance: allowance.clone(),
             turn: None,
             revision: None,
             asked,
@@ -141,12 +141,12 @@ impl RangeStream {
 
     async fn reserve(&mut self, len: usize) -> Result<Reservation, RequestError> {
         if len <= SMALL_BYTES {
-            return self.outlet.response(&self.context, len, building_bytes(len)).await;
+            return self.allowance.response(&self.context, len, building_bytes(len)).await;
         }
         if self.turn.is_none() {
-            self.turn = Some(self.outlet.streaming_turn(&self.context).await?);
+            self.turn = Some(self.allowance.streaming_turn(&self.context).await?);
         }
-        Ok(self.outlet.account.clone().reserve(Pool::Large, building_bytes(len)).await)
+        Ok(self.allowance.account.clone().reserve(Pool::Large, building_bytes(len)).await)
     }
 }
 

@@ -19,10 +19,10 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use tonic::{Request, Response, Status};
 
-use super::{Origin, Parts};
+use super::{Dependencies, Origin};
 use crate::consensus::Consensus;
 use crate::env::Context;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
@@ -72,7 +72,7 @@ pub(super) struct Relay {
     consensus: Arc<Consensus>,
     known: tokio::sync::Mutex<Known>,
     /// Whether a task is already checking if this member has caught up.
-    asks: AtomicBool,
+    is_checking: AtomicBool,
 }
 
 #[derive(Default)]
@@ -83,13 +83,13 @@ struct Known {
 }
 
 impl Relay {
-    pub(super) fn new(parts: &Parts<'_>) -> Relay {
+    pub(super) fn new(parts: &Dependencies<'_>) -> Relay {
         Relay {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
             known: Default::default(),
-            asks: AtomicBool::new(false),
+            is_checking: AtomicBool::new(false),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Relay {
 /// Whether this member has enough disk space and accepts writes. After rejecting writes, it may not accept them again
 /// as soon as space is free.
 fn has_room(relay: &Relay) -> bool {
-    relay.context.space.room() == Room::Enough && !relay.context.space.refuses_writes()
+    relay.context.space.room() == FreeSpace::Enough && !relay.context.space.refuses_writes()
 }
 
 /// Whether calls may currently have to be forwarded.
@@ -110,13 +110,13 @@ pub(super) async fn to_leader<T>(relay: &Arc<Relay>, request: &Request<T>) -> Op
     if !is_needed(relay) || request.metadata().contains_key(HANDED_ON) {
         return None;
     }
-    if has_room(relay) && relay.context.space.is_behind() && !relay.asks.swap(true, Ordering::Relaxed) {
+    if has_room(relay) && relay.context.space.is_behind() && !relay.is_checking.swap(true, Ordering::Relaxed) {
         let relay = relay.clone();
         tokio::spawn(async move {
             if relay.consensus.read_barrier().await.is_ok() {
                 relay.context.space.has_caught_up();
             }
-            relay.asks.store(false, Ordering::Relaxed);
+            relay.is_checking.store(false, Ordering::Relaxed);
         });
     }
     // This member cannot present the client's certificate to the leader.
@@ -164,7 +164,7 @@ pub(super) async fn answered<T: Relayed>(
     let kept = KEPT.into_iter().filter_map(|name| Some((name, request.metadata().get(name)?.as_bytes())));
     let marked = Call::write(T::PATH).with_metadata(HANDED_ON, "1");
     let call = kept.fold(marked, |call, (name, value)| call.with_metadata(name, value));
-    let _in_flight = relay.context.life.request();
+    let _in_flight = relay.context.lifecycle.request();
     tokio::select! {
         biased;
         answer = Box::pin(leader.unary(&call, request.get_ref())) => Ok(Response::new(answer?)),
@@ -183,7 +183,7 @@ pub(super) fn sign(relay: &Relay, header: &mut Option<pb::ResponseHeader>) {
 
 /// Forwards `$request` to the leader and returns the response, if this member cannot serve it and the leader is
 /// reachable.
-macro_rules! hand_on {
+macro_rules! forward_to_leader {
     ($relay:expr, $request:ident) => {
         if let Some(channel) = $crate::service::relay::to_leader($relay, &$request).await {
             let mut answer = $crate::service::relay::answered($relay, channel, $request).await?;
@@ -193,4 +193,4 @@ macro_rules! hand_on {
     };
 }
 
-pub(super) use hand_on;
+pub(super) use forward_to_leader;

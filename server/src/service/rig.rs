@@ -21,7 +21,7 @@ use super::rpc::Source;
 use crate::Server;
 use crate::config::Config;
 use crate::consensus::Consensus;
-use crate::disk::stored::Stored;
+use crate::disk::stored::Checkpoints;
 use crate::env::clock::RealClock;
 use crate::env::secrets::RealSecrets;
 use crate::env::{Clock, Context, Env, Nobody};
@@ -31,7 +31,7 @@ use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 
 /// The timeout for test operations, which is far longer than any of them should take.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 static RIGS: AtomicU32 = AtomicU32::new(0);
 
@@ -40,7 +40,7 @@ pub struct Rig {
     pub context: Arc<Context>,
     pub shared: Arc<Shared>,
     pub consensus: Arc<Consensus>,
-    pub stored: Arc<Stored>,
+    pub stored: Arc<Checkpoints>,
     pub hub: Arc<Hub>,
     _server: Server,
     dir: PathBuf,
@@ -88,7 +88,7 @@ impl Rig {
             observer: Arc::new(Nobody),
         };
         let server = serve(config, env).await.expect("a fresh member starts");
-        tokio::time::timeout(PATIENCE, server.ready()).await.expect("a lone member serves soon");
+        tokio::time::timeout(TIMEOUT, server.ready()).await.expect("a lone member serves soon");
         let inspector = server.inspector();
         Rig {
             services: server.services.clone(),
@@ -103,7 +103,7 @@ impl Rig {
     }
 
     pub fn stop(self) {
-        self.context.life.stop(Ok(()));
+        self.context.lifecycle.stop(Ok(()));
     }
 }
 
@@ -161,9 +161,7 @@ impl<Q: Send + 'static> Asking<Q> {
 /// Waits for the next response of a stream.
 pub(super) async fn next<S: Source>(source: &mut S) -> Result<Option<S::Answer>, Status> {
     // As in the task of a connection.
-    tokio::time::timeout(PATIENCE, tokio::task::unconstrained(source.next()))
-        .await
-        .expect("the stream responds in time")
+    tokio::time::timeout(TIMEOUT, tokio::task::unconstrained(source.next())).await.expect("the stream responds in time")
 }
 
 /// Whether the stream produces nothing within 50 ms.
@@ -184,6 +182,6 @@ pub fn range(key: &str, range_end: &str) -> pb::RangeRequest {
 }
 
 /// Returns a caller without a connection.
-pub fn asker() -> super::Asker {
-    super::Asker::new(&Default::default())
+pub fn call_info() -> super::CallInfo {
+    super::CallInfo::new(&Default::default())
 }

@@ -14,15 +14,15 @@ use futures_core::Stream;
 use futures_util::{StreamExt, stream};
 use tonic::{Code, Request, Response, Status};
 
-use super::access::{Access, Client, Judged};
+use super::access::{Access, AuthConsistency, Client};
 use super::auth::freshness::OUTDATED;
 use super::stats::Stats;
-use super::{Asker, Parts};
+use super::{CallInfo, Dependencies};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::env::metrics::RpcGuard;
-use crate::env::seldom::Seldom;
-use crate::env::space::Room;
+use crate::env::poll_on_wake::PollOnWake;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::release::Release;
 use crate::state::auth::needs::Needs;
@@ -42,7 +42,7 @@ pub(super) struct Gate {
 }
 
 impl Gate {
-    pub(super) fn new(parts: &Parts<'_>) -> Gate {
+    pub(super) fn new(parts: &Dependencies<'_>) -> Gate {
         Gate {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -59,21 +59,21 @@ pub(super) struct Method {
     name: &'static str,
     kind: &'static str,
     learners: bool,
-    judged: Judged,
+    judged: AuthConsistency,
     since: Option<(Release, &'static str)>,
 }
 
 impl Method {
     pub(super) const fn unary(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "unary", learners: false, judged: Judged::Usually, since: None }
+        Method { service, name, kind: "unary", learners: false, judged: AuthConsistency::Usually, since: None }
     }
 
     pub(super) const fn server_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "server_stream", learners: false, judged: Judged::Usually, since: None }
+        Method { service, name, kind: "server_stream", learners: false, judged: AuthConsistency::Usually, since: None }
     }
 
     pub(super) const fn bidi_stream(service: &'static str, name: &'static str) -> Method {
-        Method { service, name, kind: "bidi_stream", learners: false, judged: Judged::Usually, since: None }
+        Method { service, name, kind: "bidi_stream", learners: false, judged: AuthConsistency::Usually, since: None }
     }
 
     /// Admits the call on learners too. The handler may still reject it.
@@ -83,7 +83,7 @@ impl Method {
     }
 
     /// Sets how recent the state must be against which the caller is authorized.
-    pub(super) const fn judged(mut self, judged: Judged) -> Method {
+    pub(super) const fn judged(mut self, judged: AuthConsistency) -> Method {
         self.judged = judged;
         self
     }
@@ -95,9 +95,9 @@ impl Method {
     }
 
     /// Admits or rejects the call, and returns its client.
-    async fn admit(self, gate: &Gate, asker: &Asker, request: &impl Needs) -> Result<Client, RequestError> {
-        let mut client = gate.access.client(asker);
-        self.is_served(gate, asker).await?;
+    async fn admit(self, gate: &Gate, call_info: &CallInfo, request: &impl Needs) -> Result<Client, RequestError> {
+        let mut client = gate.access.client(call_info);
+        self.is_served(gate, call_info).await?;
         gate.access.admit(&mut client, request, self.judged).await?;
         Ok(client)
     }
@@ -108,13 +108,13 @@ impl Method {
         self.kind != "unary" || !matches!(self.service, "etcdserverpb.Maintenance" | "etcdserverpb.Cluster")
     }
 
-    async fn is_served(self, gate: &Gate, asker: &Asker) -> Result<(), RequestError> {
+    async fn is_served(self, gate: &Gate, call_info: &CallInfo) -> Result<(), RequestError> {
         if let Some((release, unknown)) = self.since
             && gate.context.config.release < release
         {
             return Err(RequestError::Unsupported(unknown));
         }
-        let version = asker.api_version().map(std::str::from_utf8);
+        let version = call_info.api_version().map(std::str::from_utf8);
         let version = version.transpose().map_err(|_| RequestError::InvalidClientApiVersion)?;
         gate.context.metrics.client_request(self.kind == "unary", version);
         if gate.context.damage.withholds() && self.shows_data() {
@@ -123,7 +123,7 @@ impl Method {
         if !self.learners && gate.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner);
         }
-        if asker.wants_leader() && !has_leader(gate).await {
+        if call_info.wants_leader() && !has_leader(gate).await {
             return Err(RequestError::NoLeader);
         }
         Ok(())
@@ -136,21 +136,21 @@ impl Method {
 /// An etcd member would still report the dead leader for an election timeout. The wait matters because clients give up
 /// a watch that is rejected for lack of a leader.
 async fn has_leader(gate: &Gate) -> bool {
-    if gate.context.space.room() == Room::None {
+    if gate.context.space.room() == FreeSpace::None {
         return false; // A member with a full disk cannot follow a leader.
     }
     if gate.consensus.standing().leader.is_some() {
         return true;
     }
-    let patience =
+    let timeout =
         (gate.consensus.leaderless_since() + gate.context.config.election_timeout).saturating_sub(gate.context.now());
     // Boxed, so that the wait does not enlarge the future of every call.
     let soon = Box::pin(async {
         tokio::select! {
             biased;
             () = gate.consensus.leader_known() => true,
-            () = gate.context.life.draining() => false,
-            () = gate.context.timer(patience) => false,
+            () = gate.context.lifecycle.draining() => false,
+            () = gate.context.timer(timeout) => false,
         }
     });
     soon.await
@@ -167,18 +167,18 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn begin(gate: &Gate, method: Method, asker: &Asker) -> Call {
+    pub(super) fn begin(gate: &Gate, method: Method, call_info: &CallInfo) -> Call {
         let counted = gate.context.metrics.rpc(method.service, method.name, method.kind);
         if method.kind != "bidi_stream" {
             counted.received().inc();
         }
         let mut stats = Stats::default();
-        stats.remote = asker.remote;
+        stats.remote = call_info.remote;
         Call {
             context: gate.context.clone(),
             method,
             began: gate.context.now(),
-            deadline: asker.deadline,
+            deadline: call_info.deadline,
             counted,
             stats,
         }
@@ -188,15 +188,15 @@ impl Call {
     pub(super) async fn unary<Q: Needs, R, F>(
         &mut self,
         gate: &Gate,
-        asker: &Asker,
+        call_info: &CallInfo,
         request: Q,
         answer: impl FnOnce(Q, Caller) -> F,
     ) -> Result<R, Status>
     where
         F: Future<Output = Result<R, Status>>,
     {
-        let _in_flight = gate.context.life.request();
-        let admitted = self.method.admit(gate, asker, &request).await;
+        let _in_flight = gate.context.lifecycle.request();
+        let admitted = self.method.admit(gate, call_info, &request).await;
         let result = match admitted {
             Ok(client) => answer(request, client.caller).await,
             Err(error) => Err(error.into()),
@@ -247,8 +247,8 @@ pub(super) async fn unary_for<Q: Needs, R, F>(
 where
     F: Future<Output = Result<R, Status>>,
 {
-    let asker = Asker::of(&request);
-    Call::begin(gate, method, &asker).unary(gate, &asker, request.into_inner(), answer).await.map(Response::new)
+    let call_info = CallInfo::of(&request);
+    Call::begin(gate, method, &call_info).unary(gate, &call_info, request.into_inner(), answer).await.map(Response::new)
 }
 
 /// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size`
@@ -263,10 +263,10 @@ pub(super) async fn unary_sized<Q: Needs, R, F>(
 where
     F: Future<Output = Result<R, Status>>,
 {
-    let outlet = Asker::of(&request).outlet;
+    let allowance = CallInfo::of(&request).allowance;
     let reserved = unary_for(gate, method, request, |request, caller| async move {
         let (items, len) = size(&request);
-        let memory = outlet.response(&gate.context, len, MESSAGE_COPIES * len + ITEM_BYTES * items).await?;
+        let memory = allowance.response(&gate.context, len, MESSAGE_COPIES * len + ITEM_BYTES * items).await?;
         Ok((answer(request, caller).await?, memory))
     });
     let (message, memory) = reserved.await?.into_inner();
@@ -285,7 +285,7 @@ pub(super) trait Source: Send + 'static {
 }
 
 /// The response stream that is passed to the transport.
-pub(super) type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Serves a streaming call. `open` validates the request and creates the source of the responses.
 pub(super) async fn streaming<Q: Needs, S, F>(
@@ -293,31 +293,31 @@ pub(super) async fn streaming<Q: Needs, S, F>(
     method: Method,
     request: Request<Q>,
     open: impl FnOnce(Q, Client, Ending) -> F,
-) -> Result<Response<Answers<S::Answer>>, Status>
+) -> Result<Response<ResponseStream<S::Answer>>, Status>
 where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
-    streaming_for(gate, method, &Asker::of(&request), request.into_inner(), open).await.map(Response::new)
+    streaming_for(gate, method, &CallInfo::of(&request), request.into_inner(), open).await.map(Response::new)
 }
 
 /// Like [`streaming`], for a call that bypasses the generated service.
 pub(super) async fn streaming_for<Q: Needs, S, F>(
     gate: &Gate,
     method: Method,
-    asker: &Asker,
+    call_info: &CallInfo,
     request: Q,
     open: impl FnOnce(Q, Client, Ending) -> F,
-) -> Result<Answers<S::Answer>, Status>
+) -> Result<ResponseStream<S::Answer>, Status>
 where
     S: Source,
     F: Future<Output = Result<S, Status>>,
 {
-    let mut call = Box::new(Call::begin(gate, method, asker));
+    let mut call = Box::new(Call::begin(gate, method, call_info));
     let damages = gate.context.damage.times();
-    let admitted = method.admit(gate, asker, &request).await;
+    let admitted = method.admit(gate, call_info, &request).await;
     let opened = match admitted {
-        Ok(client) => open(request, client, Ending::new(gate, asker.wants_leader())).await,
+        Ok(client) => open(request, client, Ending::new(gate, call_info.wants_leader())).await,
         Err(error) => Err(error.into()),
     };
     let source = match opened {
@@ -364,16 +364,16 @@ pub(super) fn responses(gate: &Gate, method: Method) -> prometheus::IntCounter {
 }
 
 /// Signals that the server must end a long-lived stream, and gives the reason.
-pub(super) struct Ending(Seldom<RequestError>);
+pub(super) struct Ending(PollOnWake<RequestError>);
 
 impl Ending {
     pub(super) fn new(gate: &Gate, wants_leader: bool) -> Ending {
         let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
         let (damages, mut outdated) = (context.damage.times(), gate.access.freshness.stream_endings());
-        Ending(Seldom::new(async move {
+        Ending(PollOnWake::new(async move {
             tokio::select! {
                 biased;
-                () = context.life.draining() => RequestError::Stopped,
+                () = context.lifecycle.draining() => RequestError::Stopped,
                 () = context.damage.found_since(damages) => RequestError::MemberDamaged,
                 Ok(()) = outdated.changed() => OUTDATED,
                 // Boxed, so that only streams that require a leader pay for it. There may be a million streams.

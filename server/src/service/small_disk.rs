@@ -15,7 +15,7 @@ use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tonic::Code;
 
 use super::rig::{self, Rig, StillClock};
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 /// The log may have three segments, and there is some room for a checkpoint.
@@ -127,19 +127,23 @@ async fn store_that_has_filled_its_disk_is_compacted_and_goes_on() {
                 break refused;
             }
         };
-        assert_eq!((refused.code(), rig.context.space.room()), (Code::ResourceExhausted, Room::Low), "round {round}");
+        assert_eq!(
+            (refused.code(), rig.context.space.room()),
+            (Code::ResourceExhausted, FreeSpace::Low),
+            "round {round}"
+        );
         let revision = rig.shared.view().revision().0;
         kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody)
             .await
             .expect("it makes room");
         let relief = async {
-            while rig.context.space.room() != Room::Enough {
+            while rig.context.space.room() != FreeSpace::Enough {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(30), relief).await.expect("there is room again");
     }
-    assert_eq!(rig.context.life.outcome(), None);
+    assert_eq!(rig.context.lifecycle.outcome(), None);
     rig.stop();
 }
 
@@ -163,11 +167,11 @@ async fn a_checkpoint_that_comes_to_fit_in_the_middle_of_a_sweep_is_not_the_last
     }
     let revision = rig.shared.view().revision().0;
     kv.answer_compact(pb::CompactionRequest { revision, physical: false }, Caller::Nobody).await.expect("it is taken");
-    assert_eq!((rig.shared.is_swept(), rig.context.space.room()), (false, Room::Low));
+    assert_eq!((rig.shared.is_swept(), rig.context.space.room()), (false, FreeSpace::Low));
     refuses.store(false, Ordering::Relaxed);
     let relief = async {
         // One step of the sweep for each look of the checkpointer.
-        while rig.context.space.room() != Room::Enough {
+        while rig.context.space.room() != FreeSpace::Enough {
             clock.pass(Duration::from_secs(2));
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

@@ -218,7 +218,7 @@ async fn a_range_in_pieces_shows_one_revision_until_that_is_compacted() {
         let whole = rig
             .services
             .kv
-            .answer_range(rig::range("k", "l"), Caller::Nobody, &rig::asker())
+            .answer_range(rig::range("k", "l"), Caller::Nobody, &rig::call_info())
             .await
             .unwrap()
             .decoded::<pb::RangeResponse>();
@@ -266,7 +266,7 @@ async fn a_range_in_pieces_is_the_same_range() {
         let whole = rig
             .services
             .kv
-            .answer_range(request.clone(), Caller::Nobody, &rig::asker())
+            .answer_range(request.clone(), Caller::Nobody, &rig::call_info())
             .await
             .unwrap()
             .decoded::<pb::RangeResponse>();

@@ -12,9 +12,9 @@ use pb::watch_request::RequestUnion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use super::access::{Client, Judged};
-use super::rpc::{self, Answers, Ending, Gate, Method, Source};
-use super::{Asker, Parts};
+use super::access::{AuthConsistency, Client};
+use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
+use super::{CallInfo, Dependencies};
 use crate::consensus::Consensus;
 use crate::env::Context;
 use crate::error::RequestError;
@@ -36,31 +36,35 @@ pub struct WatchService {
     hub: Arc<Hub>,
     gate: Arc<Gate>,
     /// Limits the number of streams. Each stream holds one permit.
-    seats: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl WatchService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>) -> WatchService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>) -> WatchService {
         WatchService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
             hub: parts.hub.clone(),
             gate: gate.clone(),
-            seats: Arc::new(Semaphore::new(parts.context.config.capacity.watch_streams.min(Semaphore::MAX_PERMITS))),
+            permits: Arc::new(Semaphore::new(parts.context.config.capacity.watch_streams.min(Semaphore::MAX_PERMITS))),
         }
     }
 
-    fn stream(&self, asker: &Asker) -> WatchStream {
+    fn stream(&self, call_info: &CallInfo) -> WatchStream {
         let WatchService { context, shared, consensus, hub, .. } = self;
         let new = || Arc::new(Feed::new(context, shared, consensus, hub, rpc::responses(&self.gate, WATCH)));
-        let feed = asker.call.map(|call| (asker.outlet.feed.get_or_init(new).clone(), call));
-        WatchStream::new(context, shared, consensus, hub, &asker.outlet.account, feed)
+        let feed = call_info.call.map(|call| (call_info.allowance.feed.get_or_init(new).clone(), call));
+        WatchStream::new(context, shared, consensus, hub, &call_info.allowance.account, feed)
     }
 
-    pub(super) async fn open(&self, asker: &Asker, requests: impl Requests) -> Result<Answers<Response>, Status> {
-        rpc::streaming_for(&self.gate, WATCH, asker, StreamOfRequests, |_, client, ending| async move {
-            let Ok(seat) = self.seats.clone().try_acquire_owned() else {
+    pub(super) async fn open(
+        &self,
+        call_info: &CallInfo,
+        requests: impl Requests,
+    ) -> Result<ResponseStream<Response>, Status> {
+        rpc::streaming_for(&self.gate, WATCH, call_info, StreamOfRequests, |_, client, ending| async move {
+            let Ok(permit) = self.permits.clone().try_acquire_owned() else {
                 self.context.metrics.limits.watch_streams.reached.inc();
                 return Err(RequestError::TooManyWatchStreams.into());
             };
@@ -68,10 +72,10 @@ impl WatchService {
             Ok(WatchSource {
                 requests,
                 ending,
-                stream: self.stream(asker),
+                stream: self.stream(call_info),
                 gate: self.gate.clone(),
                 client,
-                _seat: seat,
+                _permit: permit,
             })
         })
         .await
@@ -86,7 +90,7 @@ struct WatchSource<R> {
     stream: WatchStream,
     gate: Arc<Gate>,
     client: Client,
-    _seat: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The stream of a client's watch requests.
@@ -140,7 +144,7 @@ impl<R> WatchSource<R> {
 
     async fn admit(&mut self, request: &pb::WatchRequest) -> Result<(), RequestError> {
         let Some(RequestUnion::CreateRequest(create)) = &request.request_union else { return Ok(()) };
-        self.gate.access.admit(&mut self.client, create, Judged::Usually).await
+        self.gate.access.admit(&mut self.client, create, AuthConsistency::Usually).await
     }
 }
 

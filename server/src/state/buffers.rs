@@ -46,7 +46,7 @@ impl Buffers {
     /// Converts the buffer to `Bytes`. It returns to the pool when the last reference is dropped.
     pub fn lend(&self, buffer: Vec<u8>) -> Bytes {
         match (KEPT_BYTES_MIN..=FREE_BYTES_MAX / 4).contains(&buffer.capacity()) {
-            true => Bytes::from_owner(Lent { buffer, home: self.clone() }),
+            true => Bytes::from_owner(PooledBuffer { buffer, home: self.clone() }),
             false => buffer.into(),
         }
     }
@@ -69,18 +69,18 @@ impl Buffers {
     }
 }
 
-struct Lent {
+struct PooledBuffer {
     buffer: Vec<u8>,
     home: Buffers,
 }
 
-impl AsRef<[u8]> for Lent {
+impl AsRef<[u8]> for PooledBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.buffer
     }
 }
 
-impl Drop for Lent {
+impl Drop for PooledBuffer {
     fn drop(&mut self) {
         let mut free = self.home.free();
         self.buffer.clear();

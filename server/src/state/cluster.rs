@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_proto::{etcdserverpb as pb, store as storepb};
 use evenkeel_raft::{Configuration, NodeId};
 
-use super::level;
+use super::feature_gates;
 use crate::release::{Release, Version};
 
 /// A member's record in the cluster metadata.
@@ -93,7 +93,7 @@ pub struct Cluster {
 
 impl Cluster {
     /// The metadata of a cluster that is bootstrapped with these members.
-    pub fn founded(members: BTreeMap<u64, MemberInfo>) -> Cluster {
+    pub fn bootstrap(members: BTreeMap<u64, MemberInfo>) -> Cluster {
         let ids = |learner| {
             let chosen = members.iter().filter(move |(_, info)| info.is_learner == learner);
             chosen.map(|(id, _)| NodeId(*id)).collect()
@@ -150,7 +150,7 @@ impl Cluster {
     /// Converts to the format of checkpoints and Raft snapshots. The result has nothing newer than the cluster version.
     pub fn to_proto(&self) -> storepb::CheckpointMeta {
         assert!(
-            self.compaction.is_none() || level::COMPACTION_HASH <= self.level(),
+            self.compaction.is_none() || feature_gates::COMPACTION_HASH <= self.level(),
             "the compaction hash needs version 3.7"
         );
         storepb::CheckpointMeta {
@@ -174,7 +174,7 @@ impl Cluster {
     pub fn from_proto(meta: storepb::CheckpointMeta) -> Cluster {
         let ids = |ids: Vec<u64>| ids.into_iter().map(NodeId).collect();
         let version: Option<Version> = meta.cluster_version.parse().ok();
-        let turned_on = level::COMPACTION_HASH <= Release::turned_on_by(version);
+        let turned_on = feature_gates::COMPACTION_HASH <= Release::turned_on_by(version);
         Cluster {
             configuration: Configuration {
                 voters: ids(meta.voters),

@@ -1,14 +1,14 @@
 //! Applies the request in a Raft entry to the state, and returns its effect.
 //!
 //! Every member must compute the same result, whichever release it runs. New behavior must therefore be gated on the
-//! cluster version (see [`level`]).
+//! cluster version (see [`feature_gates`]).
 
 use evenkeel_mvcc::{Command, Outcome};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant, Mutants, Term};
 
 use super::lookup::{Absent, Memory};
-use super::{State, auth, level, quota};
+use super::{State, auth, feature_gates, quota};
 use crate::error::RequestError;
 use crate::release::Release;
 
@@ -26,7 +26,7 @@ pub enum Effect<'a> {
 
 /// Member-local inputs that only mutants use. In the correct program, nothing local affects how an entry is applied.
 #[derive(Clone, Copy)]
-pub struct Planted {
+pub struct MutantInputs {
     /// The enabled mutants.
     pub mutants: Mutants,
     /// The release that this member runs.
@@ -41,14 +41,14 @@ pub fn apply<'a>(
     request: &pb::InternalRaftRequest,
     command: Option<&'a Command>,
     memory: &Memory<'_>,
-    Planted { mutants, release }: Planted,
+    MutantInputs { mutants, release }: MutantInputs,
 ) -> Result<Effect<'a>, Absent> {
     let level = |state: &State| if mutants.on(Mutant::GateByRelease) { release } else { state.cluster().level() };
     if let Some(refusal) = forbidden(state, request, mutants).or_else(|| alarmed(state, request)) {
         state.store.note_applied(index.0, term.0);
         return Ok(Effect::Refused(refusal));
     }
-    let takes_effect = level::takes_effect(request, level(state));
+    let takes_effect = feature_gates::takes_effect(request, level(state));
     let Some(command) = command.filter(|_| takes_effect) else {
         apply_cluster(state, request);
         state.store.note_applied(index.0, term.0);
@@ -56,7 +56,7 @@ pub fn apply<'a>(
     };
     let outcome = state.store.apply(index.0, term.0, command, memory)?;
     if matches!(command, Command::Compact { .. }) && outcome.result.is_ok() {
-        level::compacted(state, level(state));
+        feature_gates::compacted(state, level(state));
         mutants.bites(Mutant::CompactDropsTombstone, || 0 < state.store.drop_tombstones_of_floor());
     }
     Ok(Effect::Store(command, outcome))
@@ -126,7 +126,7 @@ fn alarmed(state: &State, request: &pb::InternalRaftRequest) -> Option<RequestEr
 /// Applies requests that change the cluster metadata.
 fn apply_cluster(state: &mut State, request: &pb::InternalRaftRequest) {
     if let Some(set) = &request.cluster_version_set {
-        level::set_cluster_version(state, &set.ver);
+        feature_gates::set_cluster_version(state, &set.ver);
     }
     if let Some(set) = &request.downgrade_info_set {
         state.change_cluster(|c| c.downgrade = set.ver.parse().ok().filter(|_| set.enabled));

@@ -19,7 +19,7 @@ use evenkeel_storage::Place;
 use pb::compare::{CompareResult as PbResult, CompareTarget as PbTarget, TargetUnion};
 use pb::request_op::Request as PbOp;
 
-pub use asked::asked_txn;
+pub use asked::validate_txn;
 
 /// Computes the WAL location of `value`, given the `payload` that it was decoded from and the payload's location.
 ///
@@ -146,7 +146,7 @@ fn op(request: &pb::RequestOp, place: &impl Fn(&Bytes) -> ValueRef) -> Result<Op
 
 /// Converts a comparison. As in etcd, an operand that is missing or of the wrong type counts as zero. An unknown result
 /// means "equal" and an unknown target means the version, but only entries from older builds have those (see
-/// [`asked_txn`]).
+/// [`validate_txn`]).
 fn compare(request: &pb::Compare) -> Compare {
     let result = match PbResult::try_from(request.result) {
         Ok(PbResult::Equal) | Err(_) => CompareResult::Equal,

@@ -7,18 +7,18 @@
 //! A version at or below the compact revision is included only if it is still live at the requested revision, and such
 //! tombstones are never included. If no key is live at that revision, etcd skips the liveness rule and includes all
 //! those versions, and so does Evenkeel. The hashes of recent compactions are cached after their history is gone; see
-//! `remembered`.
+//! `cache`.
 
-mod remembered;
+mod cache;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Interval, LeaseId, RangeQuery, Revision, Store, ValueRef, VersionKind, VersionRow};
 use prost::encoding::{self, WireType};
 
 use super::lookup::NoValues;
-use super::to_wire::{self, Fetch, Shown};
+use super::to_wire::{self, Fetch, ValueRequest};
 use crate::error::RequestError;
-pub(crate) use remembered::Remembered;
+pub(crate) use cache::CompactionHashCache;
 
 /// The number of versions to hash before yielding to other tasks.
 const VERSIONS_PER_TURN: usize = 256;
@@ -56,7 +56,7 @@ pub(crate) async fn hash_kv(store: &Store, revision: i64, values: &impl Fetch) -
         }
         let counting: Vec<&VersionRow> =
             some.iter().filter(|version| counts(store, version, revision, nothing_lives)).collect();
-        let shown: Vec<Shown<'_>> = counting.iter().map(|version| shown(version)).collect();
+        let shown: Vec<ValueRequest<'_>> = counting.iter().map(|version| shown(version)).collect();
         for (version, value) in counting.into_iter().zip(values.fetch(&shown).await?) {
             hasher.version(version, value);
         }
@@ -72,12 +72,12 @@ fn counts(store: &Store, version: &VersionRow, revision: Revision, nothing_lives
         || matches!(version.kind, VersionKind::Put(_)) && (nothing_lives || lives(store, version, revision))
 }
 
-fn shown(version: &VersionRow) -> Shown<'_> {
+fn shown(version: &VersionRow) -> ValueRequest<'_> {
     let at = match &version.kind {
         VersionKind::Tombstone => &ValueRef::EMPTY,
         VersionKind::Put(at) => at,
     };
-    Shown { key: &version.key, modified: version.main, at }
+    ValueRequest { key: &version.key, modified: version.main, at }
 }
 
 /// Whether the version is the newest one of its key at `revision`.

@@ -95,7 +95,7 @@ impl Published {
         if let Some(info) = cluster.members.get(&context.ids.member) {
             self.is_learner.store(info.is_learner, Ordering::Relaxed);
             let is_known = |url: &&String| address::overlap(std::slice::from_ref(url), &info.peer_urls);
-            let elsewhere = address::told(&context.config).iter().filter(|url| !is_known(url)).cloned();
+            let elsewhere = address::advertised_peer_urls(&context.config).iter().filter(|url| !is_known(url)).cloned();
             let urls: Vec<String> = info.peer_urls.iter().cloned().chain(elsewhere).collect();
             *self.urls.write().expect("not poisoned") = urls.into();
         }

@@ -5,7 +5,7 @@ use evenkeel_mvcc::Command;
 use evenkeel_raft::{Entry, Mutants, Payload};
 use evenkeel_storage::{Place, Purpose};
 
-use super::entry::{self, Planted};
+use super::entry::{self, MutantInputs};
 use super::format::{self, Unreadable};
 use super::lookup::{self, Memory};
 use super::values::ValueReader;
@@ -46,7 +46,7 @@ async fn apply(
     })?;
     let mut command = from_wire::command(&request, |value| from_wire::value_ref(place, &payload, value));
     let mut memory = Memory::new(values, Purpose::PassOn);
-    let planted = Planted { mutants: Mutants::NONE, release: Release::NEWEST };
+    let planted = MutantInputs { mutants: Mutants::NONE, release: Release::NEWEST };
     loop {
         let applied = entry::apply(state, (entry.index, entry.term), &request, command.as_ref(), &memory, planted);
         let Err(absent) = applied else { return Ok(()) };

@@ -10,7 +10,7 @@ use evenkeel_storage::Purpose;
 use prost::encoding::{WireType, encoded_len_varint, message};
 
 use super::shared::Shared;
-use super::to_wire::{Shown, find_again};
+use super::to_wire::{ValueRequest, find_again};
 use super::values::wanted;
 use crate::error::RequestError;
 
@@ -186,7 +186,7 @@ async fn append_from_log(
         match gathered.get(number) {
             Ok(value) => append(field, row, value, out),
             Err(error) => {
-                let shown = Shown { key: row.key, modified: row.modified, at: &row.value };
+                let shown = ValueRequest { key: row.key, modified: row.modified, at: &row.value };
                 append(field, row, &find_again(shared, &shown, error).await?, out);
             }
         }

@@ -18,12 +18,12 @@ use super::State;
 use super::auth::needs::Needs;
 use super::auth::sessions::Sessions;
 use super::buffers::Buffers;
-use super::hash_kv::Remembered;
+use super::hash_kv::CompactionHashCache;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
-use crate::env::bulky::Bulky;
-use crate::env::lock::taken;
+use crate::env::blocking_drop::BlockingDrop;
+use crate::env::lock::acquire;
 use crate::env::{Clock, Context};
 use crate::error::RequestError;
 use crate::release::Version;
@@ -46,7 +46,7 @@ pub struct Shared {
     published: Published,
     sessions: Sessions,
     /// The cached `HashKV` results of recent compactions.
-    pub(crate) hashes: Remembered,
+    pub(crate) hashes: CompactionHashCache,
     recent: RecentHashes,
 }
 
@@ -76,7 +76,7 @@ impl Shared {
             published: Published::of(&state, context),
             state: RwLock::new(state),
             sessions: Sessions::default(),
-            hashes: Remembered::default(),
+            hashes: CompactionHashCache::default(),
         });
         Ok((shared.clone(), Writer(shared)))
     }
@@ -127,7 +127,7 @@ impl Shared {
             reached = applied.wait_for(|applied| applied.0 >= index.0) => {
                 reached.map(|_| ()).map_err(|_| RequestError::Stopped)
             }
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),
             // This member's disk is full. Fail now, so that the client retries on another member.
             () = self.context.space.ended() => Err(RequestError::TimeoutWaitAppliedIndex),
             () = self.context.timer(deadline.saturating_sub(self.context.now())) => Err(RequestError::Timeout),
@@ -146,7 +146,7 @@ impl Shared {
             biased;
             // A repair may lower the compact revision.
             _ = swept.wait_for(|swept| floor.min(self.published.compacted()) <= swept.0) => Ok(()),
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),
         }
     }
 
@@ -161,10 +161,10 @@ impl Shared {
     }
 
     /// Wraps a pinned copy that may outlive many entries, so that dropping it does not block other tasks.
-    pub fn for_long<T>(&self, copy: T) -> Bulky<T> {
+    pub fn drop_off_thread<T>(&self, copy: T) -> BlockingDrop<T> {
         // The count excludes dead versions, and any number of them may be waiting for the sweep.
         let is_large = QUICKLY_FREED_VERSIONS < self.published.versions() || !self.is_swept();
-        Bulky::new(&self.context.env.clock, is_large, copy)
+        BlockingDrop::new(&self.context.env.clock, is_large, copy)
     }
 
     /// Like [`Shared::view`], but the copy's values stay readable while the hold exists.
@@ -214,20 +214,20 @@ impl Shared {
     }
 
     /// A pinned copy of the whole state, and the WAL segments that hold none of its values.
-    pub(crate) fn checkpoint_state(&self) -> (Bulky<State>, BTreeSet<u32>) {
+    pub(crate) fn checkpoint_state(&self) -> (BlockingDrop<State>, BTreeSet<u32>) {
         // Read both under the lock, so that the copy and the live-byte counts are consistent.
         let state = self.read();
-        (self.for_long(state.clone()), self.values.log().unused_segments())
+        (self.drop_off_thread(state.clone()), self.values.log().unused_segments())
     }
 
     /// Takes the read lock.
     pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
-        taken(self.clock(), || self.state.try_read(), || self.state.read())
+        acquire(self.clock(), || self.state.try_read(), || self.state.read())
     }
 
     /// Takes the write lock.
     fn write(&self) -> RwLockWriteGuard<'_, State> {
-        taken(self.clock(), || self.state.try_write(), || self.state.write())
+        acquire(self.clock(), || self.state.try_write(), || self.state.write())
     }
 
     /// Releases the value cache and the buffer pool whenever they have been idle, until the member stops.
@@ -317,7 +317,7 @@ impl Writer {
         let _old; // Declared first, so that it is dropped after the lock is released.
         let mut current = self.0.write();
         self.0.values.replaced(&current.store);
-        _old = self.0.for_long(std::mem::replace(&mut *current, state));
+        _old = self.0.drop_off_thread(std::mem::replace(&mut *current, state));
         self.0.hashes.forget();
         let before = self.0.published.auth();
         self.0.published.update(&current);

@@ -27,7 +27,7 @@ pub fn block_in_place<A>(shared: &Shared, rows: usize, work: impl FnOnce() -> A)
 
 /// Identifies a value that a response includes: the one that `key` was given at revision `modified`.
 #[derive(Clone, Copy, Debug)]
-pub struct Shown<'a> {
+pub struct ValueRequest<'a> {
     /// The key.
     pub key: &'a Key,
     /// The revision that wrote the value.
@@ -36,16 +36,16 @@ pub struct Shown<'a> {
     pub at: &'a ValueRef,
 }
 
-impl<'a> From<&'a Row> for Shown<'a> {
-    fn from(row: &'a Row) -> Shown<'a> {
-        Shown { key: &row.key, modified: row.modified, at: &row.value }
+impl<'a> From<&'a Row> for ValueRequest<'a> {
+    fn from(row: &'a Row) -> ValueRequest<'a> {
+        ValueRequest { key: &row.key, modified: row.modified, at: &row.value }
     }
 }
 
 /// A source of values. A value that cannot be read fails the request.
 pub trait Fetch: Sync {
     /// Fetches the values, in order.
-    fn fetch(&self, shown: &[Shown<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
+    fn fetch(&self, shown: &[ValueRequest<'_>]) -> impl Future<Output = Result<Vec<Bytes>, RequestError>> + Send;
 
     /// Runs `work`, which processes this many rows without needing their values.
     fn work<A>(&self, _rows: usize, work: impl FnOnce() -> A) -> A {
@@ -58,7 +58,7 @@ impl Fetch for Shared {
         block_in_place(self, rows, work)
     }
 
-    async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+    async fn fetch(&self, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
         if let Some(values) = self.values().recall_all(shown.iter().map(|shown| shown.at)) {
             return Ok(values);
         }
@@ -67,7 +67,7 @@ impl Fetch for Shared {
     }
 }
 
-async fn from_disk(shared: &Shared, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+async fn from_disk(shared: &Shared, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
     let places: Vec<ValueRef> = shown.iter().map(|shown| *shown.at).collect();
     let mut values = Vec::with_capacity(shown.len());
     for (shown, found) in shown.iter().zip(shared.values().read(&places, Purpose::Serve).await) {
@@ -81,7 +81,11 @@ async fn from_disk(shared: &Shared, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, R
 
 /// Retries a failed read using the latest state. A pinned state does not pin the WAL, so the value may have been
 /// relocated or compacted in the meantime.
-pub(super) async fn find_again(shared: &Shared, shown: &Shown<'_>, error: &ValueError) -> Result<Bytes, RequestError> {
+pub(super) async fn find_again(
+    shared: &Shared,
+    shown: &ValueRequest<'_>,
+    error: &ValueError,
+) -> Result<Bytes, RequestError> {
     let (store, _hold) = shared.held_view();
     match store.get(shown.key, shown.modified.max(store.compacted()).0) {
         Some(now) if now.modified == shown.modified && now.value != *shown.at => {
@@ -113,7 +117,7 @@ pub fn unreadable_pinned(error: &ValueError) -> RequestError {
 struct Values(std::vec::IntoIter<Bytes>);
 
 impl Values {
-    async fn of(shown: &[Shown<'_>], source: &impl Fetch) -> Result<Values, RequestError> {
+    async fn of(shown: &[ValueRequest<'_>], source: &impl Fetch) -> Result<Values, RequestError> {
         let mut values = Vec::new();
         for (turn, shown) in shown.chunks(ROWS_PER_TURN).enumerate() {
             if turn > 0 {
@@ -153,10 +157,10 @@ fn key_value(row: &Row, values: &mut Values) -> mvccpb::KeyValue {
 
 /// Converts watch events.
 pub async fn events(events: &[&Event], with_prev: bool, shared: &Shared) -> Result<Vec<mvccpb::Event>, RequestError> {
-    let mut shown: Vec<Shown<'_>> = Vec::with_capacity(events.len());
+    let mut shown: Vec<ValueRequest<'_>> = Vec::with_capacity(events.len());
     for event in events {
         shown.push((&event.row).into());
-        shown.extend(event.prev.as_ref().filter(|_| with_prev).map(Shown::from));
+        shown.extend(event.prev.as_ref().filter(|_| with_prev).map(ValueRequest::from));
     }
     let mut values = Values::of(&shown, shared).await?;
     let compose = |event: &&Event| self::event(event, with_prev, &mut values);
@@ -198,12 +202,12 @@ pub async fn txn(
 }
 
 /// Collects the values that the responses include, in the order in which [`response_op`] uses them.
-fn show<'a>(responses: &'a [(Response, Revision)], shown: &mut Vec<Shown<'a>>) {
+fn show<'a>(responses: &'a [(Response, Revision)], shown: &mut Vec<ValueRequest<'a>>) {
     for (response, _) in responses {
         match response {
-            Response::Range(result) => shown.extend(result.rows.iter().map(Shown::from)),
-            Response::Put { prev } => shown.extend(prev.iter().map(Shown::from)),
-            Response::DeleteRange { prev, .. } => shown.extend(prev.iter().map(Shown::from)),
+            Response::Range(result) => shown.extend(result.rows.iter().map(ValueRequest::from)),
+            Response::Put { prev } => shown.extend(prev.iter().map(ValueRequest::from)),
+            Response::DeleteRange { prev, .. } => shown.extend(prev.iter().map(ValueRequest::from)),
             Response::Txn { responses, .. } => show(responses, shown),
             _ => {}
         }

@@ -72,13 +72,13 @@ struct Stream {
     ready: VecDeque<WatcherId>,
     signal: Arc<Signal>,
     /// Set when the stream first delegates to the fast path.
-    seat: Option<feed::Seat>,
+    subscription: Option<feed::Subscription>,
 }
 
 impl Stream {
     /// Takes the stream off the fast path, and wakes it if a watcher has pending events.
-    fn rouse(&mut self) {
-        self.seat.iter_mut().for_each(|seat| seat.rests_on = None);
+    fn leave_fast_path(&mut self) {
+        self.subscription.iter_mut().for_each(|subscription| subscription.rests_on = None);
         if !self.ready.is_empty() {
             self.signal.ring();
         }
@@ -146,7 +146,7 @@ pub enum Progress {
 
 /// Watcher and stream counts, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct WatchStats {
     /// The number of watchers.
     pub watchers: u64,
     /// The number of watchers that have not reached the latest revision.
@@ -191,7 +191,7 @@ impl Hub {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        lock::taken(&*self.clock, || self.inner.try_lock(), || self.inner.lock())
+        lock::acquire(&*self.clock, || self.inner.try_lock(), || self.inner.lock())
     }
 
     /// Publishes the events of an applied revision.
@@ -220,8 +220,8 @@ impl Hub {
     }
 
     /// Takes a stream off the [fast path](feed::Feed::rest).
-    pub fn rouse(&self, stream: StreamId) {
-        self.inner().streams.get_mut(stream.0).expect("the stream is open").rouse();
+    pub fn leave_fast_path(&self, stream: StreamId) {
+        self.inner().streams.get_mut(stream.0).expect("the stream is open").leave_fast_path();
     }
 
     /// Returns whether the fast path has sent events to the watcher since the last call.
@@ -235,10 +235,10 @@ impl Hub {
     }
 
     /// Returns the watcher and stream counts.
-    pub fn figures(&self) -> Figures {
+    pub fn figures(&self) -> WatchStats {
         let inner = self.inner();
         let behind = inner.watchers.behind() as u64;
-        Figures {
+        WatchStats {
             watchers: inner.watchers.len() as u64,
             slow: behind,
             streams: inner.streams.len() as u64,
@@ -250,8 +250,8 @@ impl Hub {
     /// Removes a stream and its watchers.
     pub fn close(&self, stream: StreamId) {
         let inner = &mut *self.inner();
-        let Some(Stream { watchers, seat, .. }) = inner.streams.remove(stream.0) else { return };
-        if let Some(queue) = seat.and_then(|seat| inner.feeds.get_mut(seat.feed)) {
+        let Some(Stream { watchers, subscription, .. }) = inner.streams.remove(stream.0) else { return };
+        if let Some(queue) = subscription.and_then(|subscription| inner.feeds.get_mut(subscription.feed)) {
             queue.closed(|stream| inner.streams.get(stream.0).is_some());
         }
         block_in_place(&*self.clock, MANY < watchers.len(), || {
@@ -351,11 +351,11 @@ impl Inner {
             let id = self.watchers.owner(watcher).expect("a ready watcher exists").stream;
             let stream = self.streams.get_mut(id.0).expect("a watcher's stream is open");
             stream.ready.push_back(watcher);
-            match stream.seat.as_mut().filter(|seat| seat.rests_on.is_some()) {
-                Some(seat) if seat.is_queued => {}
-                Some(seat) => {
-                    seat.is_queued = true;
-                    self.feeds.get_mut(seat.feed).expect("a feed outlives its streams").push(id);
+            match stream.subscription.as_mut().filter(|subscription| subscription.rests_on.is_some()) {
+                Some(subscription) if subscription.is_queued => {}
+                Some(subscription) => {
+                    subscription.is_queued = true;
+                    self.feeds.get_mut(subscription.feed).expect("a feed outlives its streams").push(id);
                 }
                 None => stream.signal.ring(),
             }
@@ -377,7 +377,7 @@ impl Inner {
         mutants: Mutants,
     ) -> Vec<(WatcherId, Delivery)> {
         let Some(stream) = self.streams.get_mut(id.0) else { return Vec::new() };
-        stream.seat.iter_mut().for_each(|seat| seat.rests_on = None);
+        stream.subscription.iter_mut().for_each(|subscription| subscription.rests_on = None);
         // Serve each watcher at most once, because handling its delivery may cancel it.
         let turns = stream.ready.len().min(PULLED_MAX);
         let (mut pulled, mut bytes) = (Vec::with_capacity(turns), 0);

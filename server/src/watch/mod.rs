@@ -6,9 +6,9 @@
 //! This module imports `consensus`, `state` and `env`.
 
 pub mod catch_up;
+mod fast_path;
 pub mod fragment;
 pub mod hub;
+mod permission;
 pub mod response;
-mod rest;
-mod right;
 pub mod stream;

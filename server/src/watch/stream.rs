@@ -22,16 +22,16 @@ use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
 use super::catch_up::{CatchUp, EVENT_BYTES, Turn};
+use super::fast_path::FastPathState;
 use super::fragment::fragments;
 use super::hub::feed::Feed;
 use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
+use super::permission::{self, WatchPermission};
 use super::response::Response;
-use super::rest::Rest;
-use super::right::{self, Right};
 use crate::consensus::Consensus;
 use crate::env::budget::{Account, Pool, Reservation, UNRESERVED_BYTES};
-use crate::env::random::Drawn;
-use crate::env::{Context, point};
+use crate::env::random::RandomPurpose;
+use crate::env::{Context, failpoint};
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 
@@ -75,7 +75,7 @@ struct Made {
 struct Watching {
     id: i64,
     watcher: WatcherId,
-    right: Right,
+    right: WatchPermission,
     prev_kv: bool,
     fragment: bool,
     /// `Some` if the client requested progress notifications, and `Some(true)` if one is due at the next timer tick.
@@ -105,7 +105,7 @@ pub struct WatchStream {
     progress_interval: Duration,
     /// Started when the first watcher requests progress notifications.
     progress_timer: Option<BoxFuture<'static, ()>>,
-    rest: Option<Rest>,
+    rest: Option<FastPathState>,
 }
 
 impl Drop for WatchStream {
@@ -141,7 +141,7 @@ impl WatchStream {
             progress_asked: false,
             progress_interval,
             progress_timer: None,
-            rest: feed.map(|(feed, call)| Rest::new(feed, call, context.damage.times())),
+            rest: feed.map(|(feed, call)| FastPathState::new(feed, call, context.damage.times())),
             context: context.clone(),
             shared: shared.clone(),
             consensus: consensus.clone(),
@@ -163,9 +163,9 @@ impl WatchStream {
     /// Builds the next responses, or makes progress towards them. Returns false if there is nothing to do until the
     /// stream is [woken](Self::woken).
     pub async fn advance(&mut self) -> Result<bool, RequestError> {
-        point!(self.context, "watch.before_delivery");
+        failpoint!(self.context, "watch.before_delivery");
         // Also delegate after each pull, because under a steady flow of events the stream would never become idle.
-        if self.rest.as_mut().is_some_and(Rest::take_pulled) {
+        if self.rest.as_mut().is_some_and(FastPathState::take_pulled) {
             self.rest();
         }
         let delivered = self.deliver().await?;
@@ -173,7 +173,7 @@ impl WatchStream {
             self.rest();
         }
         if matches!(delivered, Delivered::Pause) {
-            point!(self.context, "watch.catching_up");
+            failpoint!(self.context, "watch.catching_up");
             tokio::task::yield_now().await;
         }
         Ok(!matches!(delivered, Delivered::Nothing))
@@ -192,9 +192,9 @@ impl WatchStream {
     }
 
     /// Takes the stream off the fast path, whose events could otherwise overtake the next queued response.
-    fn rouse(&mut self) {
+    fn leave_fast_path(&mut self) {
         if self.rest.is_some() {
-            self.hub.rouse(self.hub_stream);
+            self.hub.leave_fast_path(self.hub_stream);
         }
     }
 
@@ -216,7 +216,7 @@ impl WatchStream {
 
     /// Handles an authorized request from the client.
     pub fn request(&mut self, request: pb::WatchRequest, caller: &Caller) {
-        self.rouse();
+        self.leave_fast_path();
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
@@ -264,7 +264,7 @@ impl WatchStream {
         };
         self.next_auto_id += i64::from(wanted_id == CHOOSE_ID);
         self.by_id.insert(id, watcher);
-        let right = Right::new(caller, &request);
+        let right = WatchPermission::new(caller, &request);
         self.rest.iter_mut().for_each(|rest| rest.add(&right, self.shared.published()));
         self.watching.insert(watcher, Box::new(Watching { id, watcher, right, prev_kv, fragment, progress, _keys }));
         if progress.is_some() {
@@ -284,7 +284,7 @@ impl WatchStream {
 
     /// Rejects a create request that the client is not authorized to make.
     pub fn forbid(&mut self, error: RequestError) {
-        self.refuse(&right::reason(error));
+        self.refuse(&permission::reason(error));
     }
 
     fn refuse(&mut self, reason: &str) {
@@ -311,7 +311,7 @@ impl WatchStream {
     async fn deliver(&mut self) -> Result<Delivered, RequestError> {
         if self.signal.is_ready() {
             let mut last = None;
-            self.rest.iter_mut().for_each(Rest::pulled);
+            self.rest.iter_mut().for_each(FastPathState::pulled);
             for (watcher, delivery) in self.hub.pull(
                 self.hub_stream,
                 || Revision(self.shared.published().compacted()),
@@ -362,7 +362,7 @@ impl WatchStream {
                 return Err(RequestError::AuthTurnedOn);
             }
             let id = watching.id;
-            self.cancel(id, right::reason(error));
+            self.cancel(id, permission::reason(error));
             return Ok(());
         }
         let (prev_kv, mut memory) = (watching.prev_kv, Reservation::default());
@@ -440,7 +440,7 @@ impl WatchStream {
     /// Sends a progress notification to each watcher that has received no events since the last timer tick.
     fn progress_due(&mut self) {
         self.progress_timer = Some(self.context.timer(self.progress_interval));
-        self.rouse();
+        self.leave_fast_path();
         let mut quiet = Vec::new();
         for watching in self.watching.values_mut() {
             if let Some(due) = &mut watching.progress
@@ -468,7 +468,7 @@ fn events_of(batch: &Batch) -> usize {
 /// Spreads streams that were opened together over a tenth of the interval.
 fn jitter(interval: Duration, seed: u64) -> Duration {
     let tenth = u64::try_from(interval.as_nanos() / 10).unwrap_or(u64::MAX).max(1);
-    Duration::from_nanos(Drawn::Progress.number(seed) % tenth)
+    Duration::from_nanos(RandomPurpose::Progress.number(seed) % tenth)
 }
 
 /// Converts a create request to a `WatchSpec`, or returns the reason for rejecting it.

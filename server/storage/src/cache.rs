@@ -26,7 +26,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// The memory accounting and allocation of one partition.
 #[derive(Default)]
-struct Room {
+struct Partition {
     limit_bytes: usize,
     bytes: usize,
     /// The unused remainder of the newest chunk.
@@ -37,7 +37,7 @@ struct Room {
 /// each write would touch two cold cache lines.
 #[derive(Default)]
 struct Written {
-    room: Room,
+    room: Partition,
     /// The locations of the values, in ascending order.
     places: VecDeque<u64>,
     values: VecDeque<Bytes>,
@@ -45,7 +45,7 @@ struct Written {
 
 #[derive(Default)]
 struct Read {
-    room: Room,
+    room: Partition,
     /// The location and cost of each value, oldest first.
     queue: VecDeque<(u64, usize)>,
     /// No behavior depends on this table's iteration order.
@@ -155,7 +155,7 @@ impl Read {
     }
 }
 
-impl Room {
+impl Partition {
     fn takes(&self, value: &[u8]) -> bool {
         cost(value) <= self.limit_bytes / LARGEST_PART
     }

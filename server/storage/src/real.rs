@@ -30,7 +30,7 @@ mod pool;
 pub use log_dir::LogDirError;
 
 use file::RealFile;
-use pool::{Job as Waiting, Place, Pool};
+use pool::{Job as Waiting, Pool, QueueEnd};
 
 const LOCK: &str = "lock";
 /// The capacity of the I/O thread's queue. When it is full, the caller blocks.
@@ -207,7 +207,7 @@ impl Shared {
     }
 
     /// Runs `work` on the thread pool, ahead of reads with normal priority.
-    fn apart<T: Send + 'static>(
+    fn run_on_pool<T: Send + 'static>(
         self: &Arc<Shared>,
         work: impl FnOnce(&Shared) -> io::Result<T> + Send + 'static,
     ) -> Pending<T> {
@@ -219,7 +219,7 @@ impl Shared {
             // The caller may have dropped the future.
             let _ = done.send(result);
         });
-        self.pool.submit(Place::Front, Waiting::Once(job));
+        self.pool.submit(QueueEnd::Front, Waiting::Once(job));
         Box::pin(async { outcome.await.unwrap_or_else(|_| Err(io::Error::other("a disk I/O thread has exited"))) })
     }
 
@@ -231,12 +231,12 @@ impl Shared {
 impl Disk for RealDisk {
     fn create_dir_all(&self, dir: &str) -> Pending {
         let (disk, dir) = self.find(dir);
-        disk.apart(move |_| create_dirs(&dir))
+        disk.run_on_pool(move |_| create_dirs(&dir))
     }
 
     fn list(&self, dir: &str) -> Pending<Vec<String>> {
         let (disk, dir) = self.find(dir);
-        disk.apart(move |_| {
+        disk.run_on_pool(move |_| {
             let mut names = Vec::new();
             for entry in fs::read_dir(dir)? {
                 let entry = entry?;
@@ -255,7 +255,7 @@ impl Disk for RealDisk {
         let is_independent = path == END_FILE;
         let (disk, path) = self.find(path);
         let shared = disk.clone();
-        disk.apart(move |_| {
+        disk.run_on_pool(move |_| {
             let (writable, create) = (mode != OpenMode::Read, mode == OpenMode::Create);
             let file = OpenOptions::new().read(true).write(writable).create(create).mode(0o600).open(path)?;
             Ok(Arc::new(RealFile::new(shared, file, is_independent)) as Arc<dyn File>)
@@ -264,12 +264,12 @@ impl Disk for RealDisk {
 
     fn rename(&self, from: &str, to: &str) -> Pending {
         let ((disk, from), (_, to)) = (self.find(from), self.find(to));
-        disk.apart(move |_| fs::rename(from, to))
+        disk.run_on_pool(move |_| fs::rename(from, to))
     }
 
     fn remove(&self, path: &str) -> Pending {
         let (disk, path) = self.find(path);
-        disk.apart(move |_| fs::remove_file(path))
+        disk.run_on_pool(move |_| fs::remove_file(path))
     }
 
     fn sync_dir(&self, dir: &str) -> Pending {

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use rcgen::KeyPair;
 use serde_json::json;
 
-use crate::support::{PATIENCE, reference};
+use crate::support::{TIMEOUT, reference};
 use crate::{BAD_TOKEN, cluster, logged_in, password, refusal, with_users};
 
 const NEVER: u64 = 99_999_999_999;
@@ -61,7 +61,7 @@ async fn a_token_with_any_fault_is_invalid() {
     // It ends however much it is used.
     let root = logged_in(&nobody, "root").await;
     assert_eq!(refusal(&root).await, "");
-    tokio::time::timeout(PATIENCE, async { while refusal(&root).await != BAD_TOKEN {} }).await.unwrap();
+    tokio::time::timeout(TIMEOUT, async { while refusal(&root).await != BAD_TOKEN {} }).await.unwrap();
 }
 
 #[tokio::test]

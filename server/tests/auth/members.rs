@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::timeout;
 
 use crate::support::rpc::Rpc;
-use crate::support::{PATIENCE, READY, reference};
+use crate::support::{READY, TIMEOUT, reference};
 use crate::{DENIED, NO_NAME, cluster, logged_in, password, refusal, with_users};
 
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn leases_end_and_alarms_rise_without_anybodys_name() {
     assert!(watch.text().await.unwrap().contains("DELETE"));
     while root.call("KV/Put", &format!("key: 'a' value: '{:x>9000}'", "")).await.is_ok() {}
     let raised = async { while !root.ok("Maintenance/Alarm", "").await.contains("NOSPACE") {} };
-    timeout(PATIENCE, raised).await.unwrap();
+    timeout(TIMEOUT, raised).await.unwrap();
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn a_watch_of_a_client_with_a_password_goes_on_when_authentication_is_turn
     let mut watch = command.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
     let mut shows = async |value| {
-        while timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap().expect("it goes on") != value {}
+        while timeout(TIMEOUT, lines.next_line()).await.unwrap().unwrap().expect("it goes on") != value {}
     };
     shows("before").await;
     nobody.ok("Auth/AuthEnable", "").await;

@@ -1,7 +1,7 @@
 //! Tests of the contents of a snapshot file, and of the cluster that is restored from it.
 
 use crate::support::rpc::Rpc;
-use crate::support::{Cluster, PATIENCE, READY};
+use crate::support::{Cluster, READY, TIMEOUT};
 use crate::{ALL, contents, fill, keep, pieces, restore, save, util};
 
 #[tokio::test]
@@ -21,7 +21,7 @@ async fn a_backup_is_of_the_moment_at_which_it_began_whatever_comes_meanwhile() 
     assert!(client().call("Maintenance/Snapshot", "").await.unwrap_err().contains("too many requests"));
     streams.truncate(1);
     let has_room = async { while client().open("Maintenance/Snapshot", "").await.is_err() {} };
-    tokio::time::timeout(PATIENCE, has_room).await.expect("who hangs up makes room");
+    tokio::time::timeout(TIMEOUT, has_room).await.expect("who hangs up makes room");
 
     let first = pieces(&mut streams[0], 1).await;
     client().script(&format!("KV/DeleteRange {ALL}\nKV/Compact revision: 46\nLease/LeaseRevoke ID: 7")).await;

@@ -37,7 +37,7 @@ async fn diverge(node: &mut Node, key: &'static str) {
     assert!(outcome.events.is_some());
     found.state.store.misname(index, term);
     let ids = Ids { cluster: identity.cluster_id, member: identity.member_id };
-    checkpoint::found(&disk, ids, &found.state, found.start).await.unwrap();
+    checkpoint::write_initial(&disk, ids, &found.state, found.start).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -32,7 +32,7 @@ async fn watchers_streams_and_leases() {
 }
 
 #[tokio::test]
-async fn watchers_of_one_stream_and_the_seat_of_a_stream_that_has_ended() {
+async fn watchers_of_one_stream_and_the_permit_of_a_stream_that_has_ended() {
     let cluster = filled(1, "--max-watchers-per-stream=1 --max-watch-streams=1").await;
     let node = &cluster.nodes[0];
     let mut client = WatchClient::connect(node.endpoint.clone()).await.unwrap();

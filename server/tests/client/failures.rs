@@ -161,9 +161,9 @@ fn with_one_endpoint_pings_deadlines_and_pauses_bound_the_waiting() {
         way.state().is_closed = true;
         way.cut();
         until(async || matches!(hasty.put("k", "", None).await, Err(Error::Unavailable(_)))).await;
-        let patient = Client::from(Channel::balanced(&way.urls(), options()));
+        let waiting = Client::from(Channel::balanced(&way.urls(), options()));
         let (began, dials) = (Instant::now(), way.state().dials);
-        let (put, ()) = tokio::join!(patient.put("once", "", None), async {
+        let (put, ()) = tokio::join!(waiting.put("once", "", None), async {
             until(async || dials + 10 <= way.state().dials).await;
             way.state().is_closed = false;
         });

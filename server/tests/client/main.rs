@@ -37,11 +37,11 @@ use std::time::Duration;
 
 use evenkeel_client::{Client, ConnectOptions, Error, KeyValue, Messages, ResponseHeader};
 use futures_util::future::LocalBoxFuture;
-use support::{Cluster, PATIENCE};
+use support::{Cluster, TIMEOUT};
 
 fn run(test: LocalBoxFuture<'_, ()>) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, test).await.expect("the test hangs") });
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, test).await.expect("the test hangs") });
 }
 
 /// The program, if it is not ours.
@@ -74,7 +74,7 @@ const fn millis(millis: u64) -> Duration {
 
 /// Quick to move, slow to give up, and without pings, which would hide a health check that does not work.
 fn options() -> ConnectOptions {
-    let options = ConnectOptions::new().with_timeout(PATIENCE).with_connect_timeout(PATIENCE).without_keep_alive();
+    let options = ConnectOptions::new().with_timeout(TIMEOUT).with_connect_timeout(TIMEOUT).without_keep_alive();
     options.with_health_check(millis(100), millis(200)).with_backoff(millis(5), millis(50))
 }
 

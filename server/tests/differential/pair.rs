@@ -8,7 +8,7 @@ use tonic::Status;
 
 use crate::fields::tree;
 use crate::support::rpc::{Answers, Rpc, method, words};
-use crate::support::{Cluster, PATIENCE, reference};
+use crate::support::{Cluster, TIMEOUT, reference};
 
 pub struct Pair {
     pub clients: [Rpc; 2],
@@ -57,7 +57,7 @@ impl Pair {
                     looks.tick().await;
                 }
             };
-            tokio::time::timeout(PATIENCE, stored).await.expect(version);
+            tokio::time::timeout(TIMEOUT, stored).await.expect(version);
         }
     }
 }
@@ -83,5 +83,5 @@ pub async fn ask(client: &Rpc, name: &str, request: &str) -> Value {
 }
 
 pub async fn next(answers: &mut Answers) -> Result<Option<Value>, Status> {
-    Ok(tokio::time::timeout(PATIENCE, answers.0.message()).await.expect("an answer in time")?.as_ref().map(tree))
+    Ok(tokio::time::timeout(TIMEOUT, answers.0.message()).await.expect("an answer in time")?.as_ref().map(tree))
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{Sender, channel};
 
 use crate::fields::{list, number};
 use crate::pair::next;
-use crate::support::PATIENCE;
+use crate::support::TIMEOUT;
 use crate::support::rpc::{Answers, Rpc, parsed};
 
 pub const WATCH: &str = "Watch/Watch";
@@ -94,7 +94,7 @@ impl Watchers {
 
     /// All that was said up to the progress of the whole stream.
     pub async fn all(&mut self) -> Value {
-        let (mut progress, deadline) = (None, Instant::now() + PATIENCE);
+        let (mut progress, deadline) = (None, Instant::now() + TIMEOUT);
         while progress.is_none() && !self.live.is_empty() && Instant::now() < deadline {
             self.send("progress_request {}").await;
             while progress.is_none()

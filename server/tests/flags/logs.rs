@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::net::UnixListener;
 use std::time::{Duration, Instant};
 
-use crate::support::{PATIENCE, READY};
+use crate::support::{READY, TIMEOUT};
 use crate::{cluster, is_apart, refused, shell};
 
 #[test]
@@ -24,7 +24,7 @@ fn a_full_file_makes_way_and_old_ones_go_by_number_or_age() {
             &format!("--enable-log-rotation --log-rotation-config-json={json} --log-outputs=stderr,{}", path.display()),
         );
         cluster.start();
-        let (there, deadline) = (|script| shell(&format!("cd {:?}; {script}", logs.path())), Instant::now() + PATIENCE);
+        let (there, deadline) = (|script| shell(&format!("cd {:?}; {script}", logs.path())), Instant::now() + TIMEOUT);
         while there("LC_ALL=C ls | sed '/-200/!s/[0-9]/0/g'")
             != "etcd-0000-00-00T00-00-00.000.log.gz\netcd-notes.log\netcd.log\n"
         {

@@ -10,7 +10,7 @@ use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::support::{Cluster, PATIENCE};
+use crate::support::{Cluster, TIMEOUT};
 
 /// What the members hold, of which the first are `voters`. Each is asked, and all must say the same.
 pub async fn of(cluster: &Cluster, voters: usize) -> String {
@@ -71,7 +71,7 @@ async fn history_of(channel: &Channel, hash: &pb::HashKvResponse) -> Vec<String>
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, applied).await.expect("the member gets to the newest revision");
+    tokio::time::timeout(TIMEOUT, applied).await.expect("the member gets to the newest revision");
     let status = MaintenanceClient::new(channel.clone()).status(pb::StatusRequest {}).await.unwrap().into_inner();
     let mut lines = vec![format!("storage {}", status.storage_version)];
     let mut before: Vec<mvccpb::KeyValue> = Vec::new();

@@ -28,7 +28,7 @@ pub mod small_disk;
 const PROGRAM: &str = env!("CARGO_BIN_EXE_evenkeel");
 
 /// Time for anything that happens at once on an idle machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The line by which a member says that it serves.
 pub const READY: &str = "ready to serve client requests";
@@ -74,13 +74,13 @@ pub async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    tokio::time::timeout(TIMEOUT, looking).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 /// Head and body of what a port answers over HTTP.
 pub fn page(endpoint: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(endpoint.trim_start_matches("http://")).expect("it listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("it is not zero");
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).expect("it reads");
     std::io::read_to_string(stream).expect("it answers in text")
 }
@@ -130,7 +130,7 @@ impl Process {
 
     /// Reads the log until a line contains `text`. `None` when the process closed its log without saying so.
     fn line(&mut self, text: &str) -> Option<String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.lines.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => {

@@ -9,7 +9,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 /// Every call that a client may know, by name.
 pub static METHODS: LazyLock<Vec<(String, MethodDescriptor)>> = LazyLock::new(|| {
@@ -76,7 +76,7 @@ impl Rpc {
         let mut grpc = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.unwrap();
         let opened =
-            tokio::time::timeout(PATIENCE, grpc.streaming(request, path.parse().unwrap(), Dynamic(method.output())));
+            tokio::time::timeout(TIMEOUT, grpc.streaming(request, path.parse().unwrap(), Dynamic(method.output())));
         Ok(Answers(opened.await.expect(name)?.into_inner()))
     }
 
@@ -107,7 +107,7 @@ pub struct Answers(pub Streaming<DynamicMessage>);
 impl Answers {
     /// The next one, without what tells members apart.
     pub async fn text(&mut self) -> Result<String, String> {
-        let answer = tokio::time::timeout(PATIENCE, self.0.message()).await.expect("an answer in time");
+        let answer = tokio::time::timeout(TIMEOUT, self.0.message()).await.expect("an answer in time");
         let mut answer = answer.map_err(words)?.ok_or("the stream has ended")?;
         unsign(&mut answer);
         Ok(answer.to_text_format())

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use pki::{Ca, Identity};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
-use support::{Cluster, Node, PATIENCE};
+use support::{Cluster, Node, TIMEOUT};
 
 /// Where a member has one of its TLS files.
 fn file(node: &Node, ending: &str) -> PathBuf {
@@ -52,7 +52,7 @@ fn reloaded(node: &mut Node) {
 
 fn connect(url: &str) -> TcpStream {
     let stream = TcpStream::connect(url.split_once("://").unwrap().1).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream
 }
 

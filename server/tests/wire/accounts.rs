@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::ours_and_etcd;
 use crate::pages::once;
 use crate::raw::{Client, put, request};
-use crate::support::{Cluster, PATIENCE};
+use crate::support::{Cluster, TIMEOUT};
 
 /// Waits until the series that have a name and the values of labels behind it add up to `expected`.
 #[track_caller]
@@ -22,7 +22,7 @@ pub fn counts(cluster: &Cluster, expected: &[(&str, u64)]) {
             lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().expect(line)).sum()
         };
         let Some((series, count)) = expected.iter().find(|(series, count)| sum(series) != *count) else { return };
-        assert!(sum(series) < *count && began.elapsed() < PATIENCE, "{series} is {}, not {count}", sum(series));
+        assert!(sum(series) < *count && began.elapsed() < TIMEOUT, "{series} is {}, not {count}", sum(series));
     }
 }
 

@@ -14,7 +14,7 @@ use crate::hogs::{self, HOGS, Hog, all, sorted, txn};
 use crate::pages::once;
 use crate::pressure::{comes_to_rest, peak_mebibytes};
 use crate::raw::{Client, Socket, path, put, request};
-use crate::support::{Cluster, PATIENCE, library, reference};
+use crate::support::{Cluster, TIMEOUT, library, reference};
 use crate::{ours, tcp};
 
 const BUDGET: usize = 32 << 20;
@@ -41,7 +41,7 @@ fn metric(cluster: &Cluster, name: &str) -> usize {
 fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let began = Instant::now();
     while !is_so() {
-        assert!(began.elapsed() < PATIENCE, "not in time: {what}");
+        assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

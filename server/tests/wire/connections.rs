@@ -20,7 +20,7 @@ use tonic::Streaming;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::pages::http;
-use crate::support::{Cluster, Node, PATIENCE, READY, free_port};
+use crate::support::{Cluster, Node, READY, TIMEOUT, free_port};
 use crate::tcp;
 
 async fn connect(node: &Node) -> Channel {
@@ -52,7 +52,7 @@ impl Watching {
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
-        let answer = timeout(PATIENCE, self.answers.message()).await.expect("in time");
+        let answer = timeout(TIMEOUT, self.answers.message()).await.expect("in time");
         answer.expect("the connection lives").expect("so does the watch")
     }
 
@@ -148,7 +148,7 @@ impl Limited {
     }
 
     fn logged(&self, text: &str) -> String {
-        let lines = std::iter::from_fn(|| self.log.recv_timeout(PATIENCE).ok());
+        let lines = std::iter::from_fn(|| self.log.recv_timeout(TIMEOUT).ok());
         lines.into_iter().find(|line| line.contains(text)).unwrap_or_else(|| panic!("it never said {text:?}"))
     }
 }
@@ -172,7 +172,7 @@ async fn clients_on_two_ports_leave_descriptors_for_checkpoints_and_probes_and_w
     member.logged(READY);
     let channel = connect(node).await;
 
-    // Twice as many as fit, by turns on both ports. The system takes them all; the member answers those with a seat.
+    // Twice as many as fit, by turns on both ports. The system takes them all; the member answers those with a permit.
     let mut clients: Vec<_> = (0..320).map(|at| tcp(if at % 2 == 0 { &node.endpoint } else { &second })).collect();
     for client in &mut clients {
         client.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n").expect("sent");

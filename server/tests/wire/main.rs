@@ -23,7 +23,7 @@ mod support;
 use std::net::TcpStream;
 use std::path::PathBuf;
 
-use support::{Cluster, PATIENCE, reference};
+use support::{Cluster, TIMEOUT, reference};
 
 fn member(program: Option<PathBuf>, flags: &str) -> Cluster {
     let mut cluster = Cluster::new(1);
@@ -52,8 +52,8 @@ fn ours_and_etcd(flags: &str) -> impl Iterator<Item = Cluster> {
 
 fn tcp(endpoint: &str) -> TcpStream {
     let stream = TcpStream::connect(endpoint.strip_prefix("http://").expect("http")).expect("the port is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
-    stream.set_write_timeout(Some(PATIENCE)).expect("a time limit");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a time limit");
+    stream.set_write_timeout(Some(TIMEOUT)).expect("a time limit");
     stream.set_nodelay(true).expect("an option of TCP");
     stream
 }

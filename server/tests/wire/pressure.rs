@@ -11,7 +11,7 @@ use crate::accounts::counts;
 use crate::frames::{self, DATA, END_STREAM, Flood, HEADERS, WIDE, frame};
 use crate::ours;
 use crate::raw::{Client, Socket, path, put, request};
-use crate::support::{Cluster, PATIENCE};
+use crate::support::{Cluster, TIMEOUT};
 
 const MIB: usize = 1 << 20;
 
@@ -103,7 +103,7 @@ async fn three_hundred_large_puts_and_gets_at_once_on_one_connection_all_succeed
         let read = kv.range(pb::RangeRequest { key: key.into(), ..Default::default() }).await.expect("a get");
         assert!(read.get_ref().kvs[0].value == value, "another value for {number}");
     };
-    tokio::time::timeout(2 * PATIENCE, join_all((0..CALLS).map(put_and_get))).await.expect("none is stuck");
+    tokio::time::timeout(2 * TIMEOUT, join_all((0..CALLS).map(put_and_get))).await.expect("none is stuck");
 }
 
 #[test]

@@ -51,14 +51,14 @@ struct Trial {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Standing {
+struct MemberStatus {
     up: bool,
     /// When the member's process started.
     since_nanos: u64,
     trials: [Trial; Asked::ALL.len()],
 }
 
-impl Standing {
+impl MemberStatus {
     fn anew(&mut self) {
         self.trials = Default::default();
     }
@@ -84,7 +84,7 @@ pub struct Availability {
     short_handed: Option<Moment>,
     /// Whether there has been a leader in this fault-free period.
     led: bool,
-    members: BTreeMap<MemberId, Standing>,
+    members: BTreeMap<MemberId, MemberStatus>,
     /// Only the voters of these configurations are expected to serve requests.
     configurations: Configurations,
     outages: [Outage; Asked::ALL.len()],
@@ -136,7 +136,7 @@ impl Availability {
         self.short_handed = None;
         self.led = self.leader.is_some();
         self.outages = Default::default();
-        self.members.values_mut().for_each(Standing::anew);
+        self.members.values_mut().for_each(MemberStatus::anew);
         self.next_check_nanos = at.nanos + self.elections();
     }
 

@@ -83,7 +83,7 @@ impl Headers {
     /// Checks the header of an operation's response. `header` is `None` if the operation did not succeed.
     pub fn returned(&mut self, at: Moment, op: OpId, header: Option<Header>) -> Verdict {
         match (self.calls.remove(&op), header) {
-            (Some(floor), Some(header)) => self.signed(at, floor, header, Related::Op(op)),
+            (Some(floor), Some(header)) => self.check_header(at, floor, header, Related::Op(op)),
             _ => Ok(()),
         }
     }
@@ -124,10 +124,10 @@ impl Headers {
         let floor = known.floor;
         known.floor = Floor { id: Some(header.id), term: header.term, ..floor };
         let about = known.open.first().copied().unwrap_or_default();
-        self.signed(at, floor, header, Related::Watch(about))
+        self.check_header(at, floor, header, Related::Watch(about))
     }
 
-    fn signed(&mut self, at: Moment, floor: Floor, header: Header, about: Related) -> Verdict {
+    fn check_header(&mut self, at: Moment, floor: Floor, header: Header, about: Related) -> Verdict {
         let member = floor.member;
         if member == MemberId::ANY {
             return Ok(());

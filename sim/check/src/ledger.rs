@@ -28,7 +28,7 @@ pub const NAME: &str = "ledger";
 
 /// One member's Raft log, in memory and on disk.
 #[derive(Clone, Debug, Default)]
-struct Book {
+struct MemberLog {
     /// The log in memory.
     placed: Tail<Term>,
     /// The log on the disk.
@@ -51,7 +51,7 @@ struct Book {
     lost: BTreeSet<(u64, Term)>,
 }
 
-impl Book {
+impl MemberLog {
     fn agree(&mut self) {
         self.agreed = self.agreed.max(self.snapshot.min(self.placed.last()));
         while let (Some(placed), Some(durable)) = (self.placed.get(self.agreed + 1), self.durable.get(self.agreed + 1))
@@ -99,7 +99,7 @@ impl Book {
 #[derive(Clone, Debug)]
 pub struct Ledger {
     configurations: Configurations,
-    books: BTreeMap<MemberId, Book>,
+    books: BTreeMap<MemberId, MemberLog>,
     /// The entry that created each revision, starting at revision `2 + shown`.
     makers: VecDeque<Option<(Index, Term)>>,
     /// The number of revisions that were dropped from the front of `makers` because they are known to be durable.
@@ -122,7 +122,7 @@ impl Ledger {
         Ledger { configurations, books: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
     }
 
-    fn book(&mut self, member: MemberId) -> &mut Book {
+    fn book(&mut self, member: MemberId) -> &mut MemberLog {
         self.books.entry(member).or_default()
     }
 
@@ -408,7 +408,7 @@ impl Ledger {
     }
 }
 
-fn durable_term(book: &Book, at: Moment, member: MemberId, term: Term) -> Verdict {
+fn durable_term(book: &MemberLog, at: Moment, member: MemberId, term: Term) -> Verdict {
     if term <= book.term {
         return Ok(());
     }

@@ -27,7 +27,7 @@ type Slot = (Term, u64);
 
 /// A member's Raft log and the state of its current process incarnation.
 #[derive(Clone, Debug, Default)]
-struct Life {
+struct Incarnation {
     term: Term,
     log: Tail<Slot>,
     /// The term of the last entry that was discarded from the start of `log`.
@@ -42,7 +42,7 @@ struct Life {
     made: Vec<Index>,
 }
 
-impl Life {
+impl Incarnation {
     fn term_at(&self, index: u64) -> Option<Term> {
         if index == self.log.base() { Some(self.base_term) } else { self.log.get(index).map(|(term, _)| term) }
     }
@@ -52,7 +52,7 @@ impl Life {
 #[derive(Clone, Debug)]
 pub struct Raft {
     configurations: Configurations,
-    members: BTreeMap<MemberId, Life>,
+    members: BTreeMap<MemberId, Incarnation>,
     leaders: BTreeMap<Term, MemberId>,
     votes: BTreeMap<(MemberId, Term), MemberId>,
     /// Every entry seen at each index, as its term, its payload hash and the previous entry's term, if known. Covers
@@ -143,7 +143,7 @@ impl Raft {
         self.votes.retain(|(voter, _), _| *voter != member);
     }
 
-    fn life(&mut self, member: MemberId) -> &mut Life {
+    fn life(&mut self, member: MemberId) -> &mut Incarnation {
         self.members.entry(member).or_default()
     }
 

@@ -211,15 +211,15 @@ impl Oracles {
         self.ask(watch::NAME, |all| all.watches.finish(at, all.calm, &all.linearizable));
         self.ask(lease::NAME, |all| all.leases.finish(at, &all.linearizable));
         self.ask(availability::NAME, |all| all.availability.advance(at));
-        if let Some(patience) = finish.patience_nanos {
-            self.ask(availability::NAME, |all| all.nobody_waits(at, patience));
+        if let Some(timeout) = finish.patience_nanos {
+            self.ask(availability::NAME, |all| all.check_timeouts(at, timeout));
         }
         self.violations.clone()
     }
 
     /// Checks that no operation has been in flight for longer than the client timeout.
-    fn nobody_waits(&self, at: Moment, patience: u64) -> Verdict {
-        let Some((op, called)) = self.calls.iter().find(|(_, called)| called.at.nanos + patience < at.nanos) else {
+    fn check_timeouts(&self, at: Moment, timeout: u64) -> Verdict {
+        let Some((op, called)) = self.calls.iter().find(|(_, called)| called.at.nanos + timeout < at.nanos) else {
             return Ok(());
         };
         let Called { at: since, client, member, .. } = called;

@@ -4,7 +4,7 @@
 //! until the reference model of [`crate::linearizable`] has reached the revision. In identifiers, a *bookmark* is a
 //! progress notification.
 //!
-//! - `truth.rs` compares events with the model. A watch receives exactly the events that match its range and filters,
+//! - `compare.rs` compares events with the model. A watch receives exactly the events that match its range and filters,
 //!   in the order of the writes within each revision, and with the right fields and `prev_kv`. A revision is split
 //!   across responses only by fragmentation. A progress notification comes after all events up to its revision.
 //! - [`Watches::events`] and [`Watches::progress`] check that revisions never decrease, that no event is repeated or
@@ -22,7 +22,7 @@
 //!
 //! The suite also reports any response for a watch that does not exist on its stream.
 
-mod truth;
+mod compare;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -47,18 +47,18 @@ pub struct WatchConfig {
 
 /// A response that is waiting to be compared with the reference model.
 #[derive(Clone, Debug)]
-enum Claim {
+enum PendingCheck {
     /// These must be all matching events up to the last event's revision.
     Events(Vec<Event>),
     /// All matching events up to this revision must have been delivered.
     Bookmark(Revision),
 }
 
-impl Claim {
+impl PendingCheck {
     fn revision(&self) -> Revision {
         match self {
-            Claim::Events(events) => events.last().expect("an event claim has events").kv.modified,
-            Claim::Bookmark(revision) => *revision,
+            PendingCheck::Events(events) => events.last().expect("an event claim has events").kv.modified,
+            PendingCheck::Bookmark(revision) => *revision,
         }
     }
 }
@@ -92,7 +92,7 @@ struct Watch {
     partial: Vec<Event>,
     /// The header revision of those fragments.
     partial_at: Revision,
-    claims: VecDeque<Claim>,
+    claims: VecDeque<PendingCheck>,
     opened: Moment,
     /// When this watch last received an event or a progress notification of its own, or else when its start revision
     /// was first known to exist. Requested notifications for the whole stream do not replace periodic ones.
@@ -307,7 +307,7 @@ impl Watches {
             self.shown.push((watch.cover(upto), events.clone()));
         }
         watch.next = upto.next();
-        push(&mut self.waiting, watch, key, Claim::Events(events));
+        push(&mut self.waiting, watch, key, PendingCheck::Events(events));
         Ok(())
     }
 
@@ -352,7 +352,7 @@ impl Watches {
                 self.shown.push((watch.cover(header.revision), Vec::new()));
             }
             watch.next = header.revision.next();
-            push(&mut self.waiting, watch, key, Claim::Bookmark(header.revision));
+            push(&mut self.waiting, watch, key, PendingCheck::Bookmark(header.revision));
         }
         Ok(())
     }
@@ -493,10 +493,10 @@ impl Watches {
     pub fn finish(&mut self, at: Moment, calm: Option<Moment>, truth: &Linearizable) -> Verdict {
         self.settle(at, truth)?;
         let Some(calm) = calm else { return Ok(()) };
-        let patience = self.config.delivery_nanos;
+        let timeout = self.config.delivery_nanos;
         for (&key, watch) in &self.watches {
             // Recently opened watches and recent events are not due yet. Other responses do not extend the deadline.
-            let late = patience + self.config.reader_nanos;
+            let late = timeout + self.config.reader_nanos;
             if watch.state == State::Over || at.nanos < watch.opened.nanos.max(calm.nanos) + late {
                 continue;
             }
@@ -537,8 +537,8 @@ impl Watch {
         let Some(since) = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval) else {
             return Ok(());
         };
-        let patience = interval.saturating_mul(3).saturating_add(config.delivery_nanos);
-        let due = since.nanos.max(calm.nanos).saturating_add(patience);
+        let timeout = interval.saturating_mul(3).saturating_add(config.delivery_nanos);
+        let due = since.nanos.max(calm.nanos).saturating_add(timeout);
         if at.nanos <= due {
             return Ok(());
         }
@@ -546,7 +546,7 @@ impl Watch {
     }
 }
 
-fn push(waiting: &mut BTreeSet<(Revision, WatchKey)>, watch: &mut Watch, key: WatchKey, claim: Claim) {
+fn push(waiting: &mut BTreeSet<(Revision, WatchKey)>, watch: &mut Watch, key: WatchKey, claim: PendingCheck) {
     if watch.claims.is_empty() {
         waiting.insert((claim.revision(), key));
     }

@@ -206,7 +206,7 @@ fn judge_across(
             detail: format!(
                 "{} ({}) in {} runs",
                 effects(comparison, &members).join("; "),
-                told(&filled),
+                with_rounded_durations(&filled),
                 members.len()
             ),
         }
@@ -215,7 +215,7 @@ fn judge_across(
 }
 
 /// Returns the expression with its durations rounded for display.
-fn told(expr: &Expr) -> Expr {
+fn with_rounded_durations(expr: &Expr) -> Expr {
     expr.rewrite(&|part| match &part.node {
         ExprNode::Literal(value) => Some(Expr::literal(value.rounded())),
         _ => None,

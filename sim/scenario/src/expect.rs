@@ -1,7 +1,7 @@
 //! The `[[expect]]` section: expectations about a single run or about many runs.
 
 use crate::expr::{EventFilter, Expr, Mode, read as read_expr, read_event};
-use crate::field::{Dice, Field, Scalar, Setting, Share, quote};
+use crate::field::{Field, ResolveContext, Scalar, Setting, Share, quote};
 use crate::problem::unknown;
 use crate::read::{Cx, Reader};
 use crate::time::Nanos;
@@ -209,7 +209,7 @@ fn read_across(cx: &mut Cx<'_>, reader: &mut Reader<'_>, node: &Node) -> Option<
 
 impl ExpectSpec {
     /// Resolves the expectation for one run. Returns `None` for a comparison between cells.
-    pub(crate) fn draw(&self, dice: &mut Dice<'_>) -> Option<Expect> {
+    pub(crate) fn draw(&self, dice: &mut ResolveContext<'_>) -> Option<Expect> {
         let ExpectKindSpec::Run { kind, within } = &self.kind else { return None };
         let mut kind = kind.clone();
         if let (ExpectKind::Within { within: time, .. }, Some(open)) = (&mut kind, within) {

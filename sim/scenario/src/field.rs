@@ -16,7 +16,7 @@ use std::fmt::Debug;
 pub use crate::scalar::{Bytes, Share};
 
 /// The inputs from which a value is resolved.
-pub struct Dice<'d> {
+pub struct ResolveContext<'d> {
     /// The random decisions of the seed.
     pub decisions: &'d mut Decisions,
     /// The matrix cell. It selects among alternatives but never affects a random choice.
@@ -36,7 +36,7 @@ pub trait Field: Clone + Debug + PartialEq + Sized {
     /// Returns the unresolved form of a fixed value.
     fn open(self) -> Self::Open;
     /// Resolves the value for one seed. `path` is the label of the random decision.
-    fn draw(open: &Self::Open, dice: &mut Dice<'_>, path: &str) -> Self;
+    fn draw(open: &Self::Open, dice: &mut ResolveContext<'_>, path: &str) -> Self;
     /// Returns TOML that parses back to this value, or `None` if the key should be omitted.
     fn literal(&self) -> Option<String>;
 }
@@ -107,7 +107,7 @@ impl<T: Scalar> Setting<T> {
         }
     }
 
-    fn draw(&self, dice: &mut Dice<'_>, path: &str) -> T {
+    fn draw(&self, dice: &mut ResolveContext<'_>, path: &str) -> T {
         match self {
             Setting::Fixed(value) => value.clone(),
             Setting::Range(low, high) => T::between(dice.decisions.draw(path), low, high),
@@ -215,7 +215,7 @@ impl<T: Field> Field for Option<T> {
     fn open(self) -> Self::Open {
         self.map(T::open)
     }
-    fn draw(open: &Self::Open, dice: &mut Dice<'_>, path: &str) -> Self {
+    fn draw(open: &Self::Open, dice: &mut ResolveContext<'_>, path: &str) -> Self {
         open.as_ref().map(|open| T::draw(open, dice, path))
     }
     fn literal(&self) -> Option<String> {
@@ -246,7 +246,7 @@ macro_rules! plain_fields {
                 <$ty as $crate::field::Plain>::read_plain(cx, node)
             }
             fn open(self) -> $ty { self }
-            fn draw(open: &$ty, _dice: &mut $crate::field::Dice<'_>, _path: &str) -> $ty { open.clone() }
+            fn draw(open: &$ty, _dice: &mut $crate::field::ResolveContext<'_>, _path: &str) -> $ty { open.clone() }
             fn literal(&self) -> Option<String> { $crate::field::Plain::toml_plain(self) }
         }
     )* };
@@ -310,7 +310,7 @@ macro_rules! word_field {
             fn open(self) -> Self::Open {
                 $crate::field::Setting::Fixed(self)
             }
-            fn draw(open: &Self::Open, dice: &mut $crate::field::Dice<'_>, path: &str) -> Self {
+            fn draw(open: &Self::Open, dice: &mut $crate::field::ResolveContext<'_>, path: &str) -> Self {
                 $crate::field::draw_setting(open, dice, path)
             }
             fn literal(&self) -> Option<String> {
@@ -341,6 +341,6 @@ pub(crate) fn read_setting<T: Scalar>(cx: &mut Cx<'_>, node: &Node) -> Option<Se
     Setting::read(cx, node)
 }
 
-pub(crate) fn draw_setting<T: Scalar>(open: &Setting<T>, dice: &mut Dice<'_>, path: &str) -> T {
+pub(crate) fn draw_setting<T: Scalar>(open: &Setting<T>, dice: &mut ResolveContext<'_>, path: &str) -> T {
     open.draw(dice, path)
 }

@@ -3,7 +3,7 @@
 use crate::cluster::{self, Cluster, ClusterSpec};
 use crate::decision::Decisions;
 use crate::expr::CONSTANTS;
-use crate::field::{Dice, Field, Scalar, quote};
+use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::read::{Cx, Reader, is_ident};
 use crate::registry::{Kind, find_function, find_probe};
 use crate::select::is_reserved;
@@ -186,7 +186,7 @@ fn read_setting_value(
     cluster::check_limits(cx, &mut reader, &spec);
     let cell = Cell::default();
     let mut decisions = Decisions::new(0);
-    let drawn = overlay.draw(&mut Dice { decisions: &mut decisions, cell: &cell }, "cluster");
+    let drawn = overlay.draw(&mut ResolveContext { decisions: &mut decisions, cell: &cell }, "cluster");
     if decisions.drawn().next().is_some() {
         cx.problem(item.span.clone(), "a matrix value must be fixed, not a range");
         return None;

@@ -3,9 +3,9 @@
 //! The simulator calls `observe` whenever the state may have changed (after each event, or at a fixed interval), and
 //! calls `finish` once at the end. A monitor reports at most one violation.
 
-mod tested;
+mod vacuity;
 
-use self::tested::Tested;
+use self::vacuity::VacuityTracker;
 use crate::expect::{Expect, ExpectKind};
 use crate::expr::eval::{self, EvalError, Memory, Probes, Quantity};
 use crate::expr::{EventFilter, Expr, ExprNode, Op, Window};
@@ -70,7 +70,7 @@ pub struct Monitor {
     state: State,
     memory: Memory,
     /// For `always`, `never` and `at_end`: tracks whether the run exercised the expectation.
-    tested: Option<Tested>,
+    tested: Option<VacuityTracker>,
     violated: Option<Violation>,
 }
 
@@ -88,8 +88,8 @@ impl Monitor {
             ExpectKind::Ratio { of, .. } => State::Ratio(of),
         };
         let tested = match &state {
-            State::Always(expr) | State::AtEnd(expr) => Some(Tested::new(expr, false)),
-            State::Never(expr) => Some(Tested::new(expr, true)),
+            State::Always(expr) | State::AtEnd(expr) => Some(VacuityTracker::new(expr, false)),
+            State::Never(expr) => Some(VacuityTracker::new(expr, true)),
             State::Within { .. } | State::Sometimes { .. } | State::Ratio(_) => None,
         };
         Monitor { id: expect.id.clone(), state, memory: Memory::default(), tested, violated: None }
@@ -172,8 +172,8 @@ impl Monitor {
         if let Some(violation) = &self.violated {
             return Ok(Outcome::Violated(violation.clone()));
         }
-        let held = |tested: &Option<Tested>| {
-            let missing = tested.as_ref().and_then(Tested::missing);
+        let held = |tested: &Option<VacuityTracker>| {
+            let missing = tested.as_ref().and_then(VacuityTracker::missing);
             missing.map_or(Outcome::Held, Outcome::Untested)
         };
         Ok(match &self.state {

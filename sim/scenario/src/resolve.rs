@@ -10,7 +10,7 @@ use crate::decision::Decisions;
 use crate::defaults;
 use crate::expect::{Expect, ExpectKindSpec};
 use crate::expr::{EventFilter, Expr, ExprNode, STEP_EVENT};
-use crate::field::{Dice, Field, Scalar, quote};
+use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::matrix::Cell;
 use crate::scenario::{Scenario, VERSION, constants};
 use crate::step::{Step, Trigger};
@@ -55,7 +55,7 @@ const SLACK: Nanos = Nanos::from_secs(1);
 /// The duration of a run without steps.
 const WITHOUT_STEPS: Nanos = Nanos::from_secs(30);
 /// How long steps may wait for their triggers.
-const PATIENCE: Nanos = Nanos::from_secs(300);
+const TRIGGER_TIMEOUT: Nanos = Nanos::from_secs(300);
 
 /// One run of a scenario, with all per-seed random values resolved.
 #[derive(Clone, Debug, PartialEq)]
@@ -90,7 +90,7 @@ impl Scenario {
     /// Picks every value that is chosen once per seed. `cell` must be one of `cells()`.
     pub fn resolve(&self, cell: &Cell, decisions: &mut Decisions) -> Resolved {
         let seed = decisions.seed();
-        let mut dice = Dice { decisions, cell };
+        let mut dice = ResolveContext { decisions, cell };
         let cluster = self.draw_cluster(&mut dice);
         let clients: Vec<Client> = self
             .clients
@@ -228,7 +228,7 @@ fn run_length(steps: &[Step], expects: &[Expect], cluster: &Cluster, clients: &[
     }
     let quiesces = steps.iter().any(|step| matches!(step.action, Action::Quiesce(_)));
     let after_last = if quiesces { heal } else { AFTER_LAST_STEP };
-    RunLength::Settled { after_last, at_least: windows, at_most: end + PATIENCE }
+    RunLength::Settled { after_last, at_least: windows, at_most: end + TRIGGER_TIMEOUT }
 }
 
 impl Resolved {

@@ -1,7 +1,7 @@
 //! The scalar types of the language: numbers, fractions, sizes, durations and booleans.
 
 use crate::decision::{between, nanos_between, unit};
-use crate::field::{Dice, Field, Scalar, Setting, Spread, draw_setting, read_setting, setting_schema};
+use crate::field::{Field, ResolveContext, Scalar, Setting, Spread, draw_setting, read_setting, setting_schema};
 use crate::read::Cx;
 use crate::time::Nanos;
 use crate::tree::{Node, Tree};
@@ -210,7 +210,9 @@ macro_rules! scalar_fields {
             fn schema() -> Value { setting_schema::<$ty>() }
             fn read(cx: &mut Cx<'_>, node: &Node) -> Option<Self::Open> { read_setting(cx, node) }
             fn open(self) -> Self::Open { Setting::Fixed(self) }
-            fn draw(open: &Self::Open, dice: &mut Dice<'_>, path: &str) -> Self { draw_setting(open, dice, path) }
+            fn draw(open: &Self::Open, dice: &mut ResolveContext<'_>, path: &str) -> Self {
+                draw_setting(open, dice, path)
+            }
             fn literal(&self) -> Option<String> { Some(self.toml()) }
         }
     )* };

@@ -6,7 +6,7 @@ use crate::decision::Decisions;
 use crate::defaults::opt_outs;
 use crate::expect::{self, ExpectSpec};
 use crate::expr::{CONSTANTS, eval};
-use crate::field::{Dice, Field, Scalar, Setting};
+use crate::field::{Field, ResolveContext, Scalar, Setting};
 use crate::matrix::{self, Cell, Matrix, Param};
 use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Names, Reader};
@@ -154,7 +154,7 @@ impl Scenario {
     }
 
     /// Resolves the cluster's settings for one cell and seed.
-    pub(crate) fn draw_cluster(&self, dice: &mut Dice<'_>) -> Cluster {
+    pub(crate) fn draw_cluster(&self, dice: &mut ResolveContext<'_>) -> Cluster {
         let mut spec = self.cluster.clone();
         for (name, value) in &dice.cell.0 {
             if let Some(overlays) = self.overlays.get(name) {
@@ -317,7 +317,7 @@ fn check_planted_selectors(cx: &mut Cx<'_>, cluster: &Node) {
 fn fixed_constants(base: &ClusterSpec, params: &[Param]) -> BTreeMap<String, Value> {
     let cell = Cell::default();
     let mut decisions = Decisions::new(0);
-    let drawn = base.draw(&mut Dice { decisions: &mut decisions, cell: &cell }, "cluster");
+    let drawn = base.draw(&mut ResolveContext { decisions: &mut decisions, cell: &cell }, "cluster");
     let mut constants = constants(&drawn);
     constants.retain(|name, _| {
         let label = format!("cluster.{name}");
@@ -341,9 +341,9 @@ fn read_seeds(cx: &mut Cx<'_>, node: &Node) -> Option<Seeds> {
 }
 
 /// The duration of a run and its `settle` time.
-type RunSpec = (Option<Setting<Nanos>>, Option<Setting<Nanos>>);
+type Played = (Option<Setting<Nanos>>, Option<Setting<Nanos>>);
 
-fn read_run(cx: &mut Cx<'_>, node: &Node) -> Option<RunSpec> {
+fn read_run(cx: &mut Cx<'_>, node: &Node) -> Option<Played> {
     let mut reader = Reader::new(cx, node, "[run]")?;
     let positive = |cx: &mut Cx<'_>, node: &Node, message: &str| {
         let length = <Nanos as Field>::read(cx, node)?;

@@ -58,7 +58,7 @@ macro_rules! section {
                 Some($open { $($name: $name?,)* })
             }
 
-            pub(crate) fn draw(&self, dice: &mut $crate::field::Dice<'_>, path: &str) -> $fixed {
+            pub(crate) fn draw(&self, dice: &mut $crate::field::ResolveContext<'_>, path: &str) -> $fixed {
                 $fixed {
                     $($name: <$ty as $crate::field::Field>::draw(
                         &self.$name, dice, &format!("{path}.{}", $crate::section::key!($name $(, $key)?)),
@@ -119,7 +119,9 @@ macro_rules! section {
             fn open(self) -> $open {
                 $open { $($name: <$ty as $crate::field::Field>::open(self.$name),)* }
             }
-            fn draw(open: &$open, dice: &mut $crate::field::Dice<'_>, path: &str) -> $fixed { open.draw(dice, path) }
+            fn draw(open: &$open, dice: &mut $crate::field::ResolveContext<'_>, path: &str) -> $fixed {
+                open.draw(dice, path)
+            }
             fn literal(&self) -> Option<String> {
                 let keys: Vec<String> =
                     self.literals().into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?))).collect();

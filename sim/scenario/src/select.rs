@@ -2,7 +2,7 @@
 //!
 //! A selector is evaluated each time its step fires. To keep the result, a `bind` step can give it a name.
 
-use crate::field::{Dice, Field, Plain, Word, plain_fields, quote};
+use crate::field::{Field, Plain, ResolveContext, Word, plain_fields, quote};
 use crate::problem::unknown;
 use crate::read::{Cx, Reader};
 use crate::tree::{Node, Tree};
@@ -272,7 +272,7 @@ impl Field for Link {
         LinkSpec::One(self)
     }
 
-    fn draw(open: &LinkSpec, dice: &mut Dice<'_>, _path: &str) -> Link {
+    fn draw(open: &LinkSpec, dice: &mut ResolveContext<'_>, _path: &str) -> Link {
         match open {
             LinkSpec::One(link) => link.clone(),
             LinkSpec::By { param, links } => {

@@ -1,7 +1,7 @@
 //! The `[[step]]` section: an action and the trigger that starts it.
 
 use crate::expr::{At, EventFilter, Expr, Mode, read as read_expr, read_event};
-use crate::field::{Dice, Field, Setting};
+use crate::field::{Field, ResolveContext, Setting};
 use crate::read::{Cx, Reader, is_ident};
 use crate::section::{needed, section};
 use crate::time::Nanos;
@@ -202,7 +202,7 @@ fn read_trigger(cx: &mut Cx<'_>, reader: &mut Reader<'_>) -> Option<TriggerSpec>
 }
 
 impl StepSpec {
-    pub(crate) fn draw(&self, dice: &mut Dice<'_>) -> Step {
+    pub(crate) fn draw(&self, dice: &mut ResolveContext<'_>) -> Step {
         let path = format!("step.{}", self.id);
         let trigger = match &self.trigger {
             TriggerSpec::At(at) => Trigger::At(Nanos::draw(at, dice, &format!("{path}.at"))),

@@ -36,7 +36,7 @@ pub enum Origin {
 
 /// A mutant's entry in the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Plant {
+pub struct MutantInfo {
     /// Its name in scenarios.
     pub name: &'static str,
     /// The variant that enables it in the code.
@@ -47,29 +47,29 @@ pub struct Plant {
     pub origin: Origin,
 }
 
-const fn known(name: &'static str, mutant: Mutant, source: &'static str, about: &'static str) -> Plant {
-    Plant { name, mutant, about, origin: Origin::Known { source, relative: "" } }
+const fn known(name: &'static str, mutant: Mutant, source: &'static str, about: &'static str) -> MutantInfo {
+    MutantInfo { name, mutant, about, origin: Origin::Known { source, relative: "" } }
 }
 
-const fn own(name: &'static str, mutant: Mutant, about: &'static str) -> Plant {
-    Plant { name, mutant, about, origin: Origin::Own }
+const fn own(name: &'static str, mutant: Mutant, about: &'static str) -> MutantInfo {
+    MutantInfo { name, mutant, about, origin: Origin::Own }
 }
 
-const fn benign(name: &'static str, mutant: Mutant, about: &'static str) -> Plant {
-    Plant { name, mutant, about, origin: Origin::Benign }
+const fn benign(name: &'static str, mutant: Mutant, about: &'static str) -> MutantInfo {
+    MutantInfo { name, mutant, about, origin: Origin::Benign }
 }
 
-impl Plant {
-    const fn instead(self, relative: &'static str) -> Plant {
+impl MutantInfo {
+    const fn instead(self, relative: &'static str) -> MutantInfo {
         match self.origin {
-            Origin::Known { source, .. } => Plant { origin: Origin::Known { source, relative }, ..self },
+            Origin::Known { source, .. } => MutantInfo { origin: Origin::Known { source, relative }, ..self },
             _ => self,
         }
     }
 }
 
 /// All mutants. The known bugs come first, with the most valuable ones at the top.
-pub const GALLERY: &[Plant] = &[
+pub const CATALOG: &[MutantInfo] = &[
     known(
         "ci-ahead",
         Mutant::CiAhead,
@@ -411,7 +411,7 @@ pub const GALLERY: &[Plant] = &[
     ),
     benign("benign-extra-heartbeat", Mutant::BenignExtraHeartbeat, "every proposal starts a heartbeat round"),
     benign("benign-yield", Mutant::BenignYield, "the apply task yields to other tasks"),
-    Plant {
+    MutantInfo {
         name: "canary",
         mutant: Mutant::Canary,
         about: "every put response reports the revision before its own",
@@ -421,12 +421,12 @@ pub const GALLERY: &[Plant] = &[
 
 /// Returns the names of all mutants.
 pub fn names() -> Vec<&'static str> {
-    GALLERY.iter().map(|plant| plant.name).collect()
+    CATALOG.iter().map(|plant| plant.name).collect()
 }
 
 /// Returns the mutant with this name.
-pub fn find(name: &str) -> Option<&'static Plant> {
-    GALLERY.iter().find(|plant| plant.name == name)
+pub fn find(name: &str) -> Option<&'static MutantInfo> {
+    CATALOG.iter().find(|plant| plant.name == name)
 }
 
 /// Returns the key in [`counters`] for how often a mutant was reached.
@@ -442,7 +442,7 @@ pub fn diverged_counter(name: &str) -> String {
 /// Returns both counters of each mutant that this process has reached.
 pub fn counters() -> BTreeMap<String, u64> {
     let mut counters = BTreeMap::new();
-    for plant in GALLERY.iter().filter(|plant| 0 < plant.mutant.reached()) {
+    for plant in CATALOG.iter().filter(|plant| 0 < plant.mutant.reached()) {
         counters.insert(reached_counter(plant.name), plant.mutant.reached());
         counters.insert(diverged_counter(plant.name), plant.mutant.diverged());
     }
@@ -457,17 +457,17 @@ mod tests {
 
     #[test]
     fn every_bug_is_planted_once_and_says_what_it_is() {
-        assert_eq!(GALLERY.iter().map(|plant| plant.name).collect::<BTreeSet<_>>().len(), GALLERY.len());
-        assert_eq!(GALLERY.iter().map(|plant| plant.mutant).collect::<BTreeSet<_>>().len(), GALLERY.len());
-        assert!(GALLERY.iter().all(|plant| !plant.about.is_empty()));
+        assert_eq!(CATALOG.iter().map(|plant| plant.name).collect::<BTreeSet<_>>().len(), CATALOG.len());
+        assert_eq!(CATALOG.iter().map(|plant| plant.mutant).collect::<BTreeSet<_>>().len(), CATALOG.len());
+        assert!(CATALOG.iter().all(|plant| !plant.about.is_empty()));
     }
 
     #[test]
     fn the_known_bugs_are_twenty_nine() {
-        let known = GALLERY.iter().filter(|plant| matches!(plant.origin, Origin::Known { .. })).count();
+        let known = CATALOG.iter().filter(|plant| matches!(plant.origin, Origin::Known { .. })).count();
         assert_eq!(known, 29);
         assert!(
-            GALLERY[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })),
+            CATALOG[..known].iter().all(|plant| matches!(plant.origin, Origin::Known { .. })),
             "known bugs must come first"
         );
     }
@@ -475,8 +475,8 @@ mod tests {
     #[test]
     fn the_page_about_scenarios_names_every_planted_bug() {
         let page = include_str!("../../../scenarios/README.md");
-        let named = |plant: &&Plant| page.contains(&format!("`{}`", plant.name));
-        let missing: Vec<&str> = GALLERY.iter().filter(|plant| !named(plant)).map(|plant| plant.name).collect();
+        let named = |plant: &&MutantInfo| page.contains(&format!("`{}`", plant.name));
+        let missing: Vec<&str> = CATALOG.iter().filter(|plant| !named(plant)).map(|plant| plant.name).collect();
         assert_eq!(missing, [""; 0]);
         let table = &page[page.find("| Bug | What is wrong |").expect("scenarios/README.md has the mutant table")..];
         let rows: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).skip(2).collect();

@@ -19,7 +19,7 @@ use args::{Command, parse};
 use commands::{bench, determinism, export, fuzz, lint, merge, mutants, play, replay, run, shrink, worker};
 
 /// Exit code: all checks passed.
-pub const EXIT_HELD: u8 = 0;
+pub const EXIT_OK: u8 = 0;
 /// Exit code: a check or an expectation failed.
 pub const EXIT_FAILED: u8 = 1;
 /// Exit code: a usage error, an invalid file, or the simulator could not run.
@@ -37,12 +37,12 @@ pub fn main(world: &World) -> ExitCode {
 pub fn execute(args: &[String], world: &World, out: &mut dyn Write) -> u8 {
     let salted = || crate::os::fork::check_salt().map_err(Error::Usage);
     let result = match parse(args) {
-        Ok(command) => salted().and_then(|_| obey(command, world, out)),
+        Ok(command) => salted().and_then(|_| dispatch(command, world, out)),
         Err(help) if !help.use_stderr() => write!(out, "{help}").map(|()| true).map_err(Error::Output),
         Err(slip) => Err(Error::Usage(slip.to_string())),
     };
     match result {
-        Ok(true) => EXIT_HELD,
+        Ok(true) => EXIT_OK,
         Ok(false) => EXIT_FAILED,
         Err(Error::Usage(message) | Error::GaveUp(message)) => {
             note(format_args!("{message}"));
@@ -56,7 +56,7 @@ pub fn execute(args: &[String], world: &World, out: &mut dyn Write) -> u8 {
     }
 }
 
-fn obey(command: Command, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
+fn dispatch(command: Command, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     match command {
         Command::Run(args) => run::run(args, world, out),
         Command::CheckDeterminism(args) => determinism::check(&args, world, out),

@@ -69,7 +69,11 @@ calls! {
 
 /// Describes an error that no member may return, or returns `None` for an expected error. The workload sends only valid
 /// requests, and no fault justifies an arbitrary error.
-fn oddity(request: &impl std::fmt::Debug, status: &Status, by: &Credentials) -> Option<(tonic::Code, String)> {
+fn unexpected_error(
+    request: &impl std::fmt::Debug,
+    status: &Status,
+    by: &Credentials,
+) -> Option<(tonic::Code, String)> {
     let odd = match convert::failed(status) {
         Outcome::DefinitelyNot(Refusal::Denied | Refusal::NotLoggedIn) => *by == Credentials::Root,
         outcome => matches!(outcome, Outcome::Unknown(Doubt::Other) | Outcome::DefinitelyNot(Refusal::Invalid)),
@@ -163,21 +167,21 @@ impl Connection {
     }
 
     /// Requests the hash of the entire revision history.
-    pub async fn hash_kv(&self, patience: Duration) -> Result<pb::HashKvResponse, String> {
-        let call = Call::read(path!("Maintenance/HashKV")).with_timeout(patience);
+    pub async fn hash_kv(&self, timeout: Duration) -> Result<pb::HashKvResponse, String> {
+        let call = Call::read(path!("Maintenance/HashKV")).with_timeout(timeout);
         self.unary(call, pb::HashKvRequest { revision: 0 }).await.map_err(|error| error.to_string())
     }
 
-    /// Sends one request and returns its outcome. The request times out after `patience`, because a cut link produces
+    /// Sends one request and returns its outcome. The request times out after `timeout`, because a cut link produces
     /// no error.
     pub async fn call(
         &self,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Outcome {
         // Box the future. Inline, it would enlarge every enclosing future, some of them twice.
-        let error = match Box::pin(self.send(request, patience, member)).await {
+        let error = match Box::pin(self.send(request, timeout, member)).await {
             Ok((header, body)) => return Outcome::Ok(header, body),
             Err(error) => error,
         };
@@ -193,7 +197,7 @@ impl Connection {
 
     /// Records the error of a request if no member may return that error.
     pub fn refused(&self, request: &impl std::fmt::Debug, status: &Status) {
-        let Some(odd) = oddity(request, status, &self.credentials) else { return };
+        let Some(odd) = unexpected_error(request, status, &self.credentials) else { return };
         // Any other error replaces `DataLoss`, because an injected disk fault may explain an unreadable value.
         let mut first = self.odd.lock().expect("one thread");
         if first.as_ref().is_none_or(|(known, _)| *known == tonic::Code::DataLoss) {
@@ -201,24 +205,24 @@ impl Connection {
         }
     }
 
-    /// Awaits `work`, or returns `None` if it takes longer than `patience`.
-    pub async fn bounded<T>(&self, mut work: Pin<Box<impl Future<Output = T>>>, patience: Duration) -> Option<T> {
+    /// Awaits `work`, or returns `None` if it takes longer than `timeout`.
+    pub async fn bounded<T>(&self, mut work: Pin<Box<impl Future<Output = T>>>, timeout: Duration) -> Option<T> {
         tokio::select! {
             biased;
             done = &mut work => Some(done),
-            () = self.time.sleep(patience) => None,
+            () = self.time.sleep(timeout) => None,
         }
     }
 
     async fn send(
         &self,
         request: &Request,
-        patience: Duration,
+        timeout: Duration,
         member: &(impl Fn(&pb::ResponseHeader) -> MemberId + Sync),
     ) -> Result<(Header, Body), Error> {
         let needs_leader = self.is_balanced && !request.is_serializable();
-        let read = |path| Call::read(path).with_timeout(patience).with_leader(needs_leader);
-        let write = |path| Call::write(path).with_timeout(patience).with_leader(needs_leader);
+        let read = |path| Call::read(path).with_timeout(timeout).with_leader(needs_leader);
+        let write = |path| Call::write(path).with_timeout(timeout).with_leader(needs_leader);
         Ok(match request {
             Request::Put(put) => {
                 let reply: pb::PutResponse = self.unary(write(path!("KV/Put")), convert::put(put)).await?;
@@ -297,7 +301,7 @@ mod tests {
             (Code::OutOfRange, "etcdserver: mvcc: required revision has been compacted", false),
             (Code::NotFound, "etcdserver: requested lease not found", false),
         ] {
-            let found = oddity(&Request::LeaseLeases, &Status::new(code, text), &Credentials::Root);
+            let found = unexpected_error(&Request::LeaseLeases, &Status::new(code, text), &Credentials::Root);
             assert_eq!(found.is_some(), odd, "{code:?} {text}: {found:?}");
         }
     }

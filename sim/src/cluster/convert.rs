@@ -191,7 +191,7 @@ pub fn failed(status: &tonic::Status) -> Outcome {
             Outcome::DefinitelyNot(Refusal::NotAllowed)
         }
         Code::PermissionDenied => Outcome::DefinitelyNot(Refusal::Denied),
-        _ if RequestError::told(text).is_some_and(RequestError::is_about_the_caller) => {
+        _ if RequestError::from_text(text).is_some_and(RequestError::is_about_the_caller) => {
             Outcome::DefinitelyNot(Refusal::NotLoggedIn)
         }
         Code::InvalidArgument => Outcome::DefinitelyNot(Refusal::Invalid),

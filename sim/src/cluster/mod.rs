@@ -18,5 +18,5 @@ use process as selected;
 #[cfg(madsim)]
 use simulated as selected;
 
-pub use selected::members::{Cluster, FROM_OUTSIDE, Ground, Machine, oracles};
+pub use selected::members::{Cluster, ClusterEnv, FROM_OUTSIDE, Machine, oracles};
 pub use selected::observer::MemberObserver;

@@ -327,14 +327,17 @@ fn stall(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
 /// Picks a failpoint. Every part of the code is equally likely, regardless of how many failpoints it has.
 fn point(label: &str, choices: &mut Choices) -> &'static str {
     let chosen = part(label, choices);
-    let inside: Vec<&str> =
-        evenkeel::env::points::POINTS.iter().map(|(name, _)| *name).filter(|name| part_of(name) == chosen).collect();
+    let inside: Vec<&str> = evenkeel::env::failpoints::POINTS
+        .iter()
+        .map(|(name, _)| *name)
+        .filter(|name| part_of(name) == chosen)
+        .collect();
     choices.pick(label, &inside)
 }
 
 /// Picks a part of the code that has failpoints.
 fn part(label: &str, choices: &mut Choices) -> String {
-    let mut parts: Vec<&str> = evenkeel::env::points::POINTS.iter().map(|(name, _)| part_of(name)).collect();
+    let mut parts: Vec<&str> = evenkeel::env::failpoints::POINTS.iter().map(|(name, _)| part_of(name)).collect();
     parts.dedup();
     choices.pick(&format!("{label}/part"), &parts).to_owned()
 }
@@ -347,7 +350,7 @@ fn part_of(point: &str) -> &str {
 fn at_point(frame: &Frame, fault: &Fault, choices: &mut Choices) -> Table {
     let point = point(&fault.at("point"), choices);
     let nth = choices.log_whole(&fault.at("nth"), 1, 150);
-    struck(frame, fault, point, nth, choices)
+    fault_at_failpoint(frame, fault, point, nth, choices)
 }
 
 /// The failpoints between the stages of a membership change.
@@ -364,7 +367,7 @@ pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> 
     let fault = Fault { label, at: 0.0, lasts, own: 1, crawls: false };
     let point = choices.pick(&fault.at("point"), &BETWEEN_CHANGES);
     let nth = choices.log_whole(&fault.at("nth"), 1, CHANGES);
-    let step = struck(frame, &fault, point, nth, choices);
+    let step = fault_at_failpoint(frame, &fault, point, nth, choices);
     if choices.chance(&fault.at("at_once"), 0.4) {
         return step;
     }
@@ -372,7 +375,7 @@ pub(super) fn amid_change(frame: &Frame, number: u64, choices: &mut Choices) -> 
 }
 
 /// Returns a fault that is injected when `point` is reached for the `nth` time.
-fn struck(frame: &Frame, fault: &Fault, point: &str, nth: u64, choices: &mut Choices) -> Table {
+fn fault_at_failpoint(frame: &Frame, fault: &Fault, point: &str, nth: u64, choices: &mut Choices) -> Table {
     let on = choices.weighted(&fault.at("on"), &[("", 3.0), (" on leader", 2.0), (" on followers", 1.0)]);
     let on = if frame.nodes == 1 { "" } else { on };
     let step = Table::new().text("when", format!("fp({point}){on}")).with("nth", nth);

@@ -103,7 +103,7 @@ pub(super) fn cluster(frame: &Frame, swarm: bool, choices: &mut Choices) -> Tabl
         table.set("tick_advance", false);
     }
     if swarm {
-        shrunk(&mut table, choices);
+        small_thresholds(&mut table, choices);
         // The intermediate state of a membership change lasts only milliseconds. To capture it, a checkpoint must not
         // wait for more entries.
         if frame.has(Family::Membership) && choices.chance("snapshot_count/each", EACH_ENTRY) {
@@ -160,7 +160,7 @@ pub(super) fn limits(table: &mut Table, choices: &mut Choices) {
 }
 
 /// Gives small random values to the thresholds and intervals that decide how soon something happens.
-pub(super) fn shrunk(table: &mut Table, choices: &mut Choices) {
+pub(super) fn small_thresholds(table: &mut Table, choices: &mut Choices) {
     let mut small = |key: &str, probability: f64, draw: &dyn Fn(&mut Choices) -> u64| {
         if choices.chance(&format!("small/{key}"), probability) {
             let value = draw(choices);

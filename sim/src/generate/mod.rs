@@ -13,10 +13,9 @@
 //! - [`profile`] defines the fault families and cluster sizes that a fuzzing run favors.
 //! - [`corpus`] keeps the scenarios that reached new coverage, and mutates them.
 //! - [`guide`] runs a coverage-guided search whose results do not depend on the degree of parallelism.
-//! - `around` adds random faults to a written scenario, as its `[swarm]` section requests.
+//! - `swarm` adds random faults to a written scenario, as its `[swarm]` section requests.
 //! - `knobs`, `load`, `faults`, `corruption`, `operations` and `users` generate the parts of a scenario.
 
-mod around;
 pub mod choice;
 pub mod corpus;
 mod corruption;
@@ -28,11 +27,12 @@ mod load;
 mod operations;
 pub mod profile;
 pub mod scenario;
+mod swarm;
 mod users;
 
-pub use around::resolve;
 pub use corpus::Corpus;
 pub use draft::{Draft, Table};
 pub use guide::{Guide, Guided};
 pub use profile::Profile;
 pub use scenario::{draft, generate};
+pub use swarm::resolve;

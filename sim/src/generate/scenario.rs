@@ -22,7 +22,7 @@ const CALM_MORE_MS: f64 = 5_000.0;
 /// How long after the faults end a run may stop early, if the cluster has recovered.
 const SETTLE: &str = "\"1.5s\"";
 /// The fraction of runs that use the whole fault-free phase. Some permanent stalls are detected only at its end.
-const PATIENT: f64 = 0.2;
+const FULL_RECOVERY_FRACTION: f64 = 0.2;
 /// The maximum time that a joining member spends looking for its peers before it is restarted.
 const JOIN_MS: f64 = 12_000.0;
 /// The time allowed for a rolling upgrade.
@@ -84,7 +84,7 @@ pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
             expects.push(expect.text("that", that));
         }
     }
-    if !choices.chance("patient", PATIENT) {
+    if !choices.chance("patient", FULL_RECOVERY_FRACTION) {
         run.set("settle", SETTLE);
     }
     let families: Vec<String> = frame.families.iter().map(|family| format!("{family:?}").to_lowercase()).collect();

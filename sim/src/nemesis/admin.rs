@@ -22,21 +22,21 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction as Wanted;
 use tokio::sync::MutexGuard;
 
-use super::steps::Stage;
+use super::steps::Nemesis;
 use crate::cluster::connection::Connection;
 use crate::observe::names::release;
 
 /// The timeout of one request.
-const REQUEST_PATIENCE: Duration = Duration::from_secs(7);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 /// The delay between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a rolling upgrade waits for the cluster version to change. The leader checks the versions every 4 s.
-const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the operator keeps retrying or waiting.
-const OPERATOR_PATIENCE: Duration = Duration::from_secs(40);
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(40);
 /// A removed member's process must exit within this time after its removal or the end of all faults, whichever is
 /// later. Any member that it contacts tells it of the removal.
-const REMOVED_PATIENCE: Duration = Duration::from_secs(15);
+const REMOVED_EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The maximum number of restarts in one rolling upgrade. A member that crashes may need more than one.
 const SWAPS_MAX: u32 = 50;
@@ -54,7 +54,7 @@ pub fn joiners(steps: &[Step]) -> u64 {
 }
 
 /// How a request ended.
-enum Told<T> {
+enum RequestOutcome<T> {
     /// The request succeeded.
     Done(T),
     /// The request was rejected, for this reason.
@@ -63,12 +63,12 @@ enum Told<T> {
     Silence,
 }
 
-impl<T> Told<T> {
-    fn of(outcome: Result<T, tonic::Status>) -> Told<T> {
+impl<T> RequestOutcome<T> {
+    fn of(outcome: Result<T, tonic::Status>) -> RequestOutcome<T> {
         match outcome {
-            Ok(response) => Told::Done(response),
-            Err(status) if is_refusal(&status) => Told::Refused(status.message().into()),
-            Err(_) => Told::Silence,
+            Ok(response) => RequestOutcome::Done(response),
+            Err(status) if is_refusal(&status) => RequestOutcome::Refused(status.message().into()),
+            Err(_) => RequestOutcome::Silence,
         }
     }
 }
@@ -87,7 +87,7 @@ fn is_already_done(reason: &str) -> bool {
         || reason.contains("can only promote a learner member") && !reason.contains("sync")
 }
 
-impl Stage {
+impl Nemesis {
     /// Records how a step's request ended, for the expressions `STEP.done` and `STEP.refused('why')`.
     pub(super) fn ended(&self, id: &str, refused: Option<&str>) {
         let mut event = Event {
@@ -106,11 +106,11 @@ impl Stage {
         self.run_log.note(event);
     }
 
-    async fn bounded<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Told<T> {
+    async fn bounded<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> RequestOutcome<T> {
         tokio::select! {
             biased;
-            outcome = call => Told::of(outcome),
-            () = self.run_log.time().sleep(REQUEST_PATIENCE) => Told::Silence,
+            outcome = call => RequestOutcome::of(outcome),
+            () = self.run_log.time().sleep(REQUEST_TIMEOUT) => RequestOutcome::Silence,
         }
     }
 
@@ -124,7 +124,7 @@ impl Stage {
     where
         F: Future<Output = Result<T, tonic::Status>>,
     {
-        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
         let (mut last, mut silent, mut turn) = (String::from("nobody answers"), false, 0);
         while self.run_log.now() < give_up {
             let serving: Vec<u64> = self.cluster.members().filter(|m| m.is_up()).map(|m| m.number).collect();
@@ -133,12 +133,12 @@ impl Stage {
             turn += 1;
             if let Some(number) = asked {
                 match self.bounded(request(self.connections[number as usize - 1].clone())).await {
-                    Told::Done(answer) => return (Ok(answer), silent),
-                    Told::Refused(reason) if !insist || silent && is_already_done(&reason) => {
+                    RequestOutcome::Done(answer) => return (Ok(answer), silent),
+                    RequestOutcome::Refused(reason) if !insist || silent && is_already_done(&reason) => {
                         return (Err(reason), silent);
                     }
-                    Told::Refused(reason) => last = reason,
-                    Told::Silence => silent = true,
+                    RequestOutcome::Refused(reason) => last = reason,
+                    RequestOutcome::Silence => silent = true,
                 }
             }
             self.run_log.time().sleep(RETRY_INTERVAL).await;
@@ -153,16 +153,17 @@ impl Stage {
         let request = pb::MoveLeaderRequest { target_id: self.cluster.names.id(to) };
         let connection = &self.connections[leader as usize - 1];
         match self.bounded(connection.move_leader(request)).await {
-            Told::Done(_) => self.ended(id, None),
-            Told::Refused(reason) => self.ended(id, Some(&reason)),
-            Told::Silence => self.ended(id, Some("no answer")),
+            RequestOutcome::Done(_) => self.ended(id, None),
+            RequestOutcome::Refused(reason) => self.ended(id, Some(&reason)),
+            RequestOutcome::Silence => self.ended(id, Some("no answer")),
         }
     }
 
     pub(super) async fn defrag(&self, step: &verb::Defrag, id: &str) {
         for number in self.members(&step.node, id, &[]) {
             let connection = &self.connections[number as usize - 1];
-            if let Told::Refused(reason) = self.bounded(connection.defragment(pb::DefragmentRequest {})).await {
+            if let RequestOutcome::Refused(reason) = self.bounded(connection.defragment(pb::DefragmentRequest {})).await
+            {
                 return self.ended(id, Some(&reason));
             }
         }
@@ -170,7 +171,7 @@ impl Stage {
     }
 
     pub(super) async fn disarm(&self, step: &verb::Disarm, id: &str) {
-        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
         while step.compact && !self.compact(0).await {
             if give_up <= self.run_log.now() {
                 return self.ended(id, Some("history could not be compacted"));
@@ -217,7 +218,7 @@ impl Stage {
     /// operation may start after that.
     async fn turn(&self, id: &str) -> Option<MutexGuard<'_, ()>> {
         let turn = self.operator.lock().await;
-        if self.is_calm() {
+        if self.is_quiesced() {
             self.ended(id, Some("all faults had ended before it was its turn"));
             return None;
         }
@@ -302,7 +303,7 @@ impl Stage {
     /// matches `who` exists. The rejection of a retry does not show whether the first attempt succeeded. Returns `None`
     /// if the member list is unavailable.
     async fn settled(&self, who: impl Fn(&pb::Member) -> bool) -> Option<bool> {
-        self.run_log.time().sleep(REQUEST_PATIENCE).await;
+        self.run_log.time().sleep(REQUEST_TIMEOUT).await;
         let list = |connection: Connection| async move {
             connection.member_list(pb::MemberListRequest { linearizable: true }).await
         };
@@ -332,7 +333,7 @@ impl Stage {
 
     /// Removes a member. Its process is expected to exit on its own.
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
-        self.cluster.names.sent_away(number);
+        self.cluster.names.removal_requested(number);
         let id = self.cluster.names.id(number);
         let ask =
             |connection: Connection| async move { connection.member_remove(pb::MemberRemoveRequest { id }).await };
@@ -358,17 +359,17 @@ impl Stage {
     }
 
     /// Once all faults have ended, returns a message if a removed member has failed to exit in time.
-    pub fn overstays(&self) -> Option<String> {
-        if !self.is_calm() {
+    pub fn removed_member_still_running(&self) -> Option<String> {
+        if !self.is_quiesced() {
             return None;
         }
         let now = self.run_log.now();
         let leaving = self.leaving.lock().expect("one thread");
         let stays = |(number, since): &(&u64, &Duration)| {
-            self.cluster.machine(**number).is_up() && **since + REMOVED_PATIENCE < now
+            self.cluster.machine(**number).is_up() && **since + REMOVED_EXIT_TIMEOUT < now
         };
         let (number, since) = leaving.iter().find(stays)?;
-        let (patience, since) = (REMOVED_PATIENCE.as_secs(), since.as_secs_f64());
+        let (patience, since) = (REMOVED_EXIT_TIMEOUT.as_secs(), since.as_secs_f64());
         Some(format!(
             "n{number} was removed, and its process still runs {patience} s after {since:.3} s, when it could know"
         ))
@@ -396,17 +397,17 @@ impl Stage {
         if voters.iter().filter(has_data).count() < majority(voters.len()) || !quorum_stays {
             return Err("without this disk no majority would have the data".into());
         }
-        self.trouble();
+        self.fault_started();
         self.cluster.kill(number, Crash::Kill);
         self.cluster.will_replace(number);
         self.cluster.start(number);
-        self.relief();
+        self.fault_ended();
         Ok(())
     }
 
     /// Waits, with a timeout, until the cluster version and the member's storage version allow it to run release `to`.
     async fn ready_for(&self, number: u64, to: Release) {
-        let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
+        let give_up = self.run_log.now() + AGREEMENT_TIMEOUT;
         while !self.may_run(number, to) && self.run_log.now() < give_up {
             self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
@@ -422,7 +423,7 @@ impl Stage {
     /// Waits, with a timeout, until the cluster version is `to`. In a downgrade, it was already lowered before the
     /// restarts.
     async fn agreed(&self, to: Release) {
-        let give_up = self.run_log.now() + AGREEMENT_PATIENCE;
+        let give_up = self.run_log.now() + AGREEMENT_TIMEOUT;
         while self.run_log.lock().agreed.version.as_deref() != Some(to.minor()) && self.run_log.now() < give_up {
             self.run_log.time().sleep(RETRY_INTERVAL).await;
         }
@@ -430,7 +431,7 @@ impl Stage {
 
     /// Waits until all members are running, serve clients and follow the same leader. Returns false on timeout.
     pub(super) async fn healthy(&self) -> bool {
-        let give_up = self.run_log.now() + OPERATOR_PATIENCE;
+        let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
         let healthy = || {
             let leader = self.cluster.leader().map(|number| NodeId(self.cluster.names.id(number)));
             leader.is_some()
@@ -457,7 +458,7 @@ impl Stage {
         let mut left: Vec<u64> = self.cluster.numbers().collect();
         let (mut done, mut swapped) = (BTreeSet::new(), 0_u32);
         let pick = self.draws.label(&format!("step/{id}/order"));
-        while !left.is_empty() && swapped < SWAPS_MAX && !self.is_calm() {
+        while !left.is_empty() && swapped < SWAPS_MAX && !self.is_quiesced() {
             let leader = self.cluster.leader();
             let place = match step.order {
                 Order::FollowersThenLeader => left.iter().position(|n| Some(*n) != leader),
@@ -500,13 +501,13 @@ impl Stage {
 
     /// Restarts a member gracefully with another release.
     async fn swap(&self, number: u64, to: evenkeel::release::Release) {
-        self.trouble();
+        self.fault_started();
         self.stop(number).await;
         self.cluster.set_release(number, to);
         let comes = !self.announced.lock().expect("one thread").contains(&number);
         if comes && !self.cluster.machine(number).is_meant_to_run() {
             self.cluster.start(number);
         }
-        self.relief();
+        self.fault_ended();
     }
 }

@@ -8,7 +8,7 @@ use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
 use evenkeel_scenario::verb;
 
-use super::steps::Stage;
+use super::steps::Nemesis;
 use crate::cluster::connection::ROOT;
 use crate::workload::keys;
 use crate::workload::users::password;
@@ -49,12 +49,12 @@ macro_rules! ask {
     }};
 }
 
-impl Stage {
+impl Nemesis {
     pub(crate) async fn users(&self, step: &verb::Users, id: &str) {
         let outcome = async {
             self.set_up(id).await?;
             let end = self.run_log.now() + step.hold.unwrap_or_default().to_std();
-            while self.run_log.now() < end && !self.is_calm() {
+            while self.run_log.now() < end && !self.is_quiesced() {
                 self.change_users(id).await?;
                 let gap = self.draws.with(|decisions| step.gap.draw(decisions, &format!("step/{id}/gap")));
                 self.run_log.time().sleep(gap.to_std()).await;
@@ -66,7 +66,7 @@ impl Stage {
 
     /// Resolves when a request that is sent now should be retried.
     async fn overdue(&self) {
-        while !self.is_calm() {
+        while !self.is_quiesced() {
             self.run_log.time().sleep(CALM_TIMEOUT).await;
         }
         self.run_log.time().sleep(CALM_TIMEOUT).await;

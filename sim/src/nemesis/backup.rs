@@ -22,7 +22,7 @@ use evenkeel_raft::NodeId;
 use evenkeel_scenario::verb;
 use madsim::runtime::{Handle, NodeHandle};
 
-use super::steps::{REQUEST_PATIENCE, Stage};
+use super::steps::{Nemesis, REQUEST_TIMEOUT};
 use crate::cluster::connection::Connection;
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
@@ -33,7 +33,7 @@ use crate::env::secrets::SimSecrets;
 /// The machines of the new cluster.
 const MACHINES: [u8; 3] = [201, 202, 203];
 /// The timeout for receiving a backup, and for the new cluster to start serving.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// The latency of messages and disk operations in the new cluster.
 const QUICK: std::ops::Range<Duration> = Duration::from_micros(200)..Duration::from_millis(1);
@@ -72,11 +72,11 @@ async fn save(connection: &Connection) -> Result<(Bytes, i64), tonic::Status> {
     Err(tonic::Status::unavailable("the stream ended"))
 }
 
-impl Stage {
+impl Nemesis {
     pub(super) async fn backup(&self, step: &verb::Backup, id: &str) {
         for number in self.members(&step.node, id, &[]) {
             let connection = &self.connections[number as usize - 1];
-            let (file, revision) = match connection.bounded(Box::pin(save(connection)), PATIENCE).await {
+            let (file, revision) = match connection.bounded(Box::pin(save(connection)), TIMEOUT).await {
                 Some(Ok(saved)) => saved,
                 Some(Err(status)) => {
                     connection.refused(&pb::SnapshotRequest {}, &status);
@@ -144,9 +144,9 @@ impl Stage {
     async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
         let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
         let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());
-        let give_up = self.run_log.now() + PATIENCE;
+        let give_up = self.run_log.now() + TIMEOUT;
         let oldest = loop {
-            match connection.hash_kv(REQUEST_PATIENCE).await {
+            match connection.hash_kv(REQUEST_TIMEOUT).await {
                 Ok(answer) => break answer.compact_revision.clamp(1, newest),
                 Err(why) if give_up < self.run_log.now() => {
                     return Err(format!("the new cluster does not serve: {why}"));
@@ -159,7 +159,7 @@ impl Stage {
         let mut found = Vec::new();
         for revision in [oldest, between, newest].map(Revision) {
             let read = Request::Range(Range { revision, serializable: true, ..Range::of(KeyRange::all()) });
-            match connection.call(&read, REQUEST_PATIENCE, &|_| MemberId(machine.into())).await {
+            match connection.call(&read, REQUEST_TIMEOUT, &|_| MemberId(machine.into())).await {
                 Outcome::Ok(_, Body::Range(reply)) => found.push((revision, reply.kvs)),
                 other => return Err(format!("{revision} cannot be read: {other:?}")),
             }

@@ -7,8 +7,8 @@ use evenkeel_scenario::verb::{Action, DiskError, Stall, Swizzle, TailFault, Way}
 use evenkeel_scenario::{Link, Messages, Selector, Word};
 use serde_json::json;
 
-use super::steps::{DRIFT_BORNE, Stage};
-use crate::env::net::{Effect, Kinds, Rule, RuleId, Side, Trouble};
+use super::steps::{DRIFT_TOLERATED, Nemesis};
+use crate::env::net::{ClientFault, Effect, Kinds, Rule, RuleId, Side};
 
 /// Returns the sides of a connection that write in the direction `way`.
 fn sides(way: Way) -> impl Iterator<Item = Side> {
@@ -16,7 +16,7 @@ fn sides(way: Way) -> impl Iterator<Item = Side> {
     all.into_iter().filter(move |(own, _)| way == Way::Both || way == *own).map(|(_, side)| side)
 }
 
-impl Stage {
+impl Nemesis {
     /// Executes a step that requires a simulated cluster.
     pub(crate) async fn fault(&self, action: &Action, id: &str) {
         let hold = action.hold().map(|hold| hold.to_std());
@@ -49,18 +49,18 @@ impl Stage {
                     }
                 }
             }
-            Action::CutClients(cut) => self.clients(action, sides(cut.way).map(Trouble::Cut).collect(), id).await,
+            Action::CutClients(cut) => self.clients(action, sides(cut.way).map(ClientFault::Cut).collect(), id).await,
             Action::SlowClients(slow) => {
-                let slowed = |side| Trouble::Slow(side, slow.add.low.to_std()..slow.add.high.to_std());
+                let slowed = |side| ClientFault::Slow(side, slow.add.low.to_std()..slow.add.high.to_std());
                 self.clients(action, sides(slow.way).map(slowed).collect(), id).await;
             }
-            Action::ResetClients(_) => self.clients(action, vec![Trouble::Lost], id).await,
+            Action::ResetClients(_) => self.clients(action, vec![ClientFault::Lost], id).await,
             Action::DiskStep(disk) => self.disk(disk, hold, id).await,
             Action::ClockStep(clock) => {
                 let members = self.members(&clock.node, id, &[]);
-                let is_trouble = clock.drift.is_some_and(|drift| DRIFT_BORNE < drift.abs());
+                let is_trouble = clock.drift.is_some_and(|drift| DRIFT_TOLERATED < drift.abs());
                 if is_trouble {
-                    self.trouble();
+                    self.fault_started();
                 }
                 for number in &members {
                     let machine = self.cluster.machine(*number);
@@ -77,7 +77,7 @@ impl Stage {
                 }
                 if let (Some(hold), Some(_)) = (hold, clock.drift) {
                     self.run_log.time().sleep(hold).await;
-                    if self.is_calm() {
+                    if self.is_quiesced() {
                         return;
                     }
                     for number in &members {
@@ -85,7 +85,7 @@ impl Stage {
                         self.run_log.aside("clock", || json!({"node": number, "drift": drift}));
                     }
                     if is_trouble {
-                        self.relief();
+                        self.fault_ended();
                     }
                 }
             }
@@ -98,26 +98,27 @@ impl Stage {
     }
 
     /// Starts faults between members and their clients, and ends them after the step's duration.
-    async fn clients(&self, action: &Action, troubles: Vec<Trouble>, id: &str) {
+    async fn clients(&self, action: &Action, troubles: Vec<ClientFault>, id: &str) {
         let (members, streams) = (self.members(action.selectors()[0], id, &[]), self.cluster.net.streams());
-        self.trouble();
+        self.fault_started();
         let mut begun = Vec::new();
         for number in &members {
             self.run_log.aside("clients_trouble", || json!({"node": number, "what": action.verb()}));
-            begun
-                .extend(troubles.iter().map(|trouble| streams.trouble(self.cluster.station(*number), trouble.clone())));
+            begun.extend(
+                troubles.iter().map(|trouble| streams.start_fault(self.cluster.station(*number), trouble.clone())),
+            );
         }
         if let Some(hold) = action.hold() {
             self.run_log.time().sleep(hold.to_std()).await;
         }
-        if action.goes_on() || self.is_calm() {
+        if action.goes_on() || self.is_quiesced() {
             return;
         }
         for number in &members {
-            streams.relieve(self.cluster.station(*number), |trouble| begun.contains(&trouble));
+            streams.end_faults(self.cluster.station(*number), |trouble| begun.contains(&trouble));
             self.run_log.aside("clients_relief", || json!({"node": number, "what": action.verb()}));
         }
-        self.relief();
+        self.fault_ended();
         self.run_log.happened("heal", None);
     }
 
@@ -128,15 +129,15 @@ impl Stage {
         let (draws, wanted, range) = (self.draws.clone(), step.share.0, step.by.low.to_std()..step.by.high.to_std());
         let wait =
             move |node| (members.contains(&node) && draws.chance(share, wanted)).then(|| draws.within(by, &range));
-        self.trouble();
+        self.fault_started();
         let stall = self.run_log.points().stall(&step.point.0, Box::new(wait));
         let Some(hold) = hold else { return };
         self.run_log.time().sleep(hold).await;
-        if self.is_calm() {
+        if self.is_quiesced() {
             return;
         }
         self.run_log.points().end(stall);
-        self.relief();
+        self.fault_ended();
         self.run_log.happened("heal", None);
     }
 
@@ -150,7 +151,7 @@ impl Stage {
             machine.disk.set_faults(|faults| *faults = Default::default());
             self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);
-            if self.cluster.net.streams().relieve(self.cluster.station(machine.number), |_| true) {
+            if self.cluster.net.streams().end_faults(self.cluster.station(machine.number), |_| true) {
                 self.run_log.aside("clients_relief", || json!({"node": machine.number}));
             }
         }
@@ -204,24 +205,24 @@ impl Stage {
             })
             .collect();
         self.hits(label, !rules.is_empty());
-        self.trouble();
+        self.fault_started();
         self.remember(&rules);
         if let Some(hold) = hold {
             self.run_log.time().sleep(hold).await;
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             for rule in rules {
                 self.cluster.net.remove_rule(rule);
             }
-            self.relief();
+            self.fault_ended();
             self.run_log.happened("heal", None);
         }
     }
 
     async fn disk(&self, step: &evenkeel_scenario::verb::DiskStep, hold: Option<Duration>, id: &str) {
         let members = self.members(&step.node, id, &[]);
-        self.trouble();
+        self.fault_started();
         {
             let mut power = self.power.lock().expect("one thread");
             power.torn = step.torn.unwrap_or(power.torn);
@@ -274,7 +275,7 @@ impl Stage {
         }
         if let Some(hold) = hold {
             self.run_log.time().sleep(hold).await;
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             for number in &members {
@@ -286,7 +287,7 @@ impl Stage {
                     self.cluster.start(*number);
                 }
             }
-            self.relief();
+            self.fault_ended();
             self.run_log.happened("heal", None);
         }
     }
@@ -306,7 +307,7 @@ impl Stage {
             return;
         }
         let label = self.draws.label(&format!("step/{id}/bit"));
-        if !self.is_calm() && machine.look.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits)) {
+        if !self.is_quiesced() && machine.look.corrupt_tail(how, may_be_alone, |bits| self.draws.below(label, bits)) {
             self.run_log.happened("fault.corrupt_tail", Some(number));
         }
         if was_running {
@@ -326,13 +327,13 @@ impl Stage {
     /// Isolates members one at a time, and then reconnects them one at a time in another random order.
     pub(super) async fn swizzle(&self, step: &Swizzle, id: &str) {
         let members = self.members(&step.node, id, &[]);
-        self.trouble();
+        self.fault_started();
         let mut cuts: Vec<(u64, Vec<RuleId>)> = Vec::new();
         for (place, number) in self.shuffled(members.clone(), &format!("step/{id}/out")).into_iter().enumerate() {
             if place > 0 {
                 self.run_log.time().sleep(self.gap(id, &step.gap)).await;
             }
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             let me = self.cluster.station(number);
@@ -347,7 +348,7 @@ impl Stage {
         let Some(hold) = step.hold else { return };
         self.run_log.time().sleep(hold.to_std()).await;
         for number in self.shuffled(members, &format!("step/{id}/back")) {
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             for (_, rules) in cuts.iter().filter(|(cut, _)| *cut == number) {
@@ -355,7 +356,7 @@ impl Stage {
             }
             self.run_log.time().sleep(self.gap(id, &step.gap)).await;
         }
-        self.relief();
+        self.fault_ended();
         self.run_log.happened("heal", None);
     }
 }

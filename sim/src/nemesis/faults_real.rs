@@ -3,10 +3,10 @@
 
 use evenkeel_scenario::verb::Action;
 
-use super::steps::Stage;
+use super::steps::Nemesis;
 use crate::env::net::RuleId;
 
-impl Stage {
+impl Nemesis {
     /// Never called, because these steps were removed from the scenario.
     pub(crate) async fn fault(&self, action: &Action, id: &str) {
         unreachable!("step {id}: {} is not supported on real servers", action.verb());

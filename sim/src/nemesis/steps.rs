@@ -29,11 +29,11 @@ use crate::workload::client::Bound;
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The timeout of a request that a step sends.
-pub(crate) const REQUEST_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Clock drift above this fraction counts as an active fault, during which the cluster is not expected to recover.
-pub(crate) const DRIFT_BORNE: f64 = 0.2;
+pub(crate) const DRIFT_TOLERATED: f64 = 0.2;
 /// How long a step that needs a leader waits for one.
-const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long such a step then lets the new leader settle.
 const LEADER_SETTLES: Duration = Duration::from_millis(500);
 
@@ -46,7 +46,7 @@ const WHEN: &str = "when";
 const AFTER: &str = "after";
 
 /// The nemesis: executes steps and tracks the active faults.
-pub struct Stage {
+pub struct Nemesis {
     /// The members.
     pub cluster: Arc<Cluster>,
     /// The record of the run.
@@ -63,7 +63,7 @@ pub struct Stage {
     pub power: Mutex<Power>,
     /// The users that the client groups name.
     pub users: Arc<crate::workload::users::Users>,
-    troubles: Mutex<Troubles>,
+    troubles: Mutex<ActiveFaults>,
     /// The member that triggered each step, by step ID.
     subjects: Mutex<BTreeMap<String, u64>>,
     /// The indexes of the events of each active step, by step ID.
@@ -89,13 +89,13 @@ pub struct Power {
 
 /// The active faults.
 #[derive(Default)]
-struct Troubles {
+struct ActiveFaults {
     rules: Vec<RuleId>,
     count: u64,
     calm: bool,
 }
 
-impl Stage {
+impl Nemesis {
     /// Creates a stage without active faults.
     pub fn new(
         cluster: Arc<Cluster>,
@@ -105,8 +105,8 @@ impl Stage {
         bound: Bound,
         view: RunProbes,
         power: Power,
-    ) -> Stage {
-        Stage {
+    ) -> Nemesis {
+        Nemesis {
             cluster,
             run_log,
             draws,
@@ -126,7 +126,7 @@ impl Stage {
     }
 
     /// Records the start of a fault.
-    pub(super) fn trouble(&self) {
+    pub(super) fn fault_started(&self) {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count += 1;
         if troubles.count == 1 {
@@ -135,7 +135,7 @@ impl Stage {
     }
 
     /// Records the end of a fault.
-    pub(super) fn relief(&self) {
+    pub(super) fn fault_ended(&self) {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count = troubles.count.saturating_sub(1);
         let all_run = self.cluster.members().all(crate::cluster::Machine::is_meant_to_run);
@@ -151,7 +151,7 @@ impl Stage {
     }
 
     /// Returns whether `quiesce` has ended all faults permanently.
-    pub fn is_calm(&self) -> bool {
+    pub fn is_quiesced(&self) -> bool {
         self.troubles.lock().expect("one thread").calm
     }
 
@@ -259,7 +259,7 @@ impl Stage {
     /// draining its requests can take a full request timeout and the member is now expected to be available.
     pub(super) async fn stop(&self, number: u64) {
         let calm = async {
-            while !self.is_calm() {
+            while !self.is_quiesced() {
                 self.run_log.time().sleep(LOOK_INTERVAL).await;
             }
         };
@@ -273,7 +273,7 @@ impl Stage {
     /// Restarts the members that have exited on their own, as a process supervisor would. This applies only after
     /// `quiesce`. Before that, the scenario decides which members run.
     pub fn revive(&self) {
-        if self.is_calm() {
+        if self.is_quiesced() {
             self.start_again();
         }
     }
@@ -336,10 +336,10 @@ impl Stage {
             after += draw("stagger", &restart.stagger);
             tasks.push(tokio::spawn(async move {
                 stage.run_log.time().sleep(begin).await;
-                if stage.is_calm() {
+                if stage.is_quiesced() {
                     return;
                 }
-                stage.trouble();
+                stage.fault_started();
                 let place = stage.run_log.note(Event {
                     name: "restart".to_owned(),
                     at: stage.run_log.nanos(),
@@ -363,7 +363,7 @@ impl Stage {
                     RestartKind::Clean => stage.stop(number).await,
                     kind => stage.cluster.kill(number, stage.crash(kind)),
                 }
-                if !stage.is_calm() {
+                if !stage.is_quiesced() {
                     stage.run_log.time().sleep(down).await;
                 }
                 if !stage.cluster.machine(number).is_meant_to_run() {
@@ -371,7 +371,7 @@ impl Stage {
                     stage.cluster.start(number);
                 }
                 stage.run_log.mark(place, GOES_ON, evenkeel_scenario::Value::Duration(stage.run_log.nanos()));
-                stage.relief();
+                stage.fault_ended();
             }));
         }
         for task in tasks {
@@ -384,11 +384,11 @@ impl Stage {
             Action::Restart(restart) => self.restart(restart, id).await,
             Action::Pause(pause) => {
                 let members = self.members(&pause.node, id, &[]);
-                self.trouble();
+                self.fault_started();
                 members.iter().for_each(|n| self.cluster.pause(*n));
                 self.run_log.time().sleep(pause.hold.to_std()).await;
                 members.iter().for_each(|n| self.cluster.resume(*n));
-                self.relief();
+                self.fault_ended();
             }
             Action::Quiesce(_) => self.quiesce(),
             Action::Bind(bind) => {
@@ -408,13 +408,13 @@ impl Stage {
             }
             Action::Stop(stop) => {
                 for number in self.members(&stop.node, id, &[]) {
-                    if self.is_calm() {
+                    if self.is_quiesced() {
                         return;
                     }
-                    self.trouble();
+                    self.fault_started();
                     self.stop(number).await;
                     // `quiesce` did not restart this member, because it was still running then.
-                    if self.is_calm() {
+                    if self.is_quiesced() {
                         self.cluster.start(number);
                     }
                 }
@@ -452,7 +452,7 @@ impl Stage {
         let op = self.run_log.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
         let names = self.cluster.names.clone();
         let outcome = self.connections[leader as usize - 1]
-            .call(&request, REQUEST_PATIENCE, &move |header| names.signer(header))
+            .call(&request, REQUEST_TIMEOUT, &move |header| names.responder(header))
             .await;
         let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::Compacted));
         self.run_log.returned(op, outcome);
@@ -474,11 +474,11 @@ impl Stage {
         }
         let times = step.repeat.as_ref().map_or(1, |repeat| repeat.times);
         for round in 0..times {
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             self.wait_for_leader(&step.action).await;
-            if self.is_calm() {
+            if self.is_quiesced() {
                 return;
             }
             let began = self.run_log.now();
@@ -528,8 +528,8 @@ impl Stage {
         if self.cluster.leader().is_some() || !action.selectors().into_iter().any(needs) {
             return;
         }
-        let give_up = self.run_log.now() + LEADER_PATIENCE;
-        while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_calm() {
+        let give_up = self.run_log.now() + LEADER_TIMEOUT;
+        while self.cluster.leader().is_none() && self.run_log.now() < give_up && !self.is_quiesced() {
             self.run_log.time().sleep(LOOK_INTERVAL).await;
         }
         // Do not act right after the election, because the scenario means an established leader.

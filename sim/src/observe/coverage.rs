@@ -24,7 +24,7 @@ const POINTS: usize = 2;
 
 /// One member's part of a cluster state.
 #[derive(Clone, Copy, Debug)]
-pub struct Stands {
+pub struct MemberState {
     /// Whether its process is running.
     pub up: bool,
     /// Its role.
@@ -137,8 +137,8 @@ impl Coverage {
     }
 
     /// Records the current state of the cluster.
-    pub fn state(&self, members: impl Iterator<Item = Stands>) {
-        let members: Vec<Stands> = members.collect();
+    pub fn state(&self, members: impl Iterator<Item = MemberState>) {
+        let members: Vec<MemberState> = members.collect();
         let mut terms: Vec<u64> = members.iter().map(|member| member.term).collect();
         terms.sort_unstable();
         terms.dedup();
@@ -180,13 +180,13 @@ impl Coverage {
 mod tests {
     use super::*;
 
-    fn member(role: Role, term: u64, committed: u64) -> Stands {
-        Stands { up: true, role, term, committed, applied: committed, release: Some("3.7") }
+    fn member(role: Role, term: u64, committed: u64) -> MemberState {
+        MemberState { up: true, role, term, committed, applied: committed, release: Some("3.7") }
     }
 
     #[test]
     fn states_do_not_depend_on_names_or_absolute_numbers() {
-        let of = |members: &[Stands]| {
+        let of = |members: &[MemberState]| {
             let coverage = Coverage::default();
             coverage.state(members.iter().copied());
             coverage.places()

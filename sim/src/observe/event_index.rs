@@ -11,12 +11,12 @@ use evenkeel_scenario::expr::STEP_EVENT;
 
 /// The events so far. Dereferences to a slice of all events, oldest first.
 #[derive(Default)]
-pub struct Happenings {
+pub struct EventIndex {
     all: Vec<Event>,
     by_name: BTreeMap<String, Vec<usize>>,
 }
 
-impl Happenings {
+impl EventIndex {
     /// Appends an event and returns its index.
     pub fn push(&mut self, event: Event) -> usize {
         let place = self.all.len();
@@ -42,7 +42,7 @@ impl Happenings {
     }
 }
 
-impl Deref for Happenings {
+impl Deref for EventIndex {
     type Target = [Event];
 
     fn deref(&self) -> &[Event] {
@@ -50,7 +50,7 @@ impl Deref for Happenings {
     }
 }
 
-impl DerefMut for Happenings {
+impl DerefMut for EventIndex {
     fn deref_mut(&mut self) -> &mut [Event] {
         &mut self.all
     }

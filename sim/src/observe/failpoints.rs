@@ -28,7 +28,7 @@ pub type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The failpoint state of one run.
 #[derive(Default)]
-pub struct Points(Mutex<Inner>);
+pub struct Failpoints(Mutex<Inner>);
 
 #[derive(Default)]
 struct Inner {
@@ -67,7 +67,7 @@ pub struct Arrived {
     _hold: oneshot::Sender<()>,
 }
 
-impl Points {
+impl Failpoints {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -6,16 +6,16 @@ use prost::Message;
 /// The part of an `Envelope` that the durability check needs, with the same field numbers. Entries and addresses are
 /// skipped.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Glimpse {
+pub(super) struct EnvelopePeek {
     #[prost(uint64, tag = "3")]
     pub to: u64,
     #[prost(message, optional, tag = "4")]
-    pub raft: Option<Said>,
+    pub raft: Option<RaftPeek>,
 }
 
 /// The corresponding part of a `Raft` message. At most one of the optional fields is set.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct Said {
+pub(super) struct RaftPeek {
     #[prost(uint64, tag = "1")]
     pub term: u64,
     #[prost(message, optional, tag = "2")]
@@ -57,7 +57,7 @@ mod tests {
             let urls = vec!["http://n1:2380".to_owned()];
             let body = Some(envelope::Body::Raft(raft));
             let bytes = Envelope { cluster_id: 7, from: 1, to: u64::MAX, from_urls: urls, body }.encode_to_vec();
-            let Glimpse { to, raft } = Glimpse::decode(&bytes[..]).unwrap();
+            let EnvelopePeek { to, raft } = EnvelopePeek::decode(&bytes[..]).unwrap();
             let said = raft.unwrap();
             assert_eq!((to, said.term), (u64::MAX, 300));
             said
@@ -74,6 +74,9 @@ mod tests {
         assert!(glimpse(Body::AppendRejected(rejected)).append_rejected.is_some());
         assert!(glimpse(Body::HeartbeatResponse(HeartbeatResponse { round: 1 })).heartbeat_response.is_some());
         assert!(glimpse(Body::ReadRequest(ReadRequest { context: 1 })).read_request.is_some());
-        assert_eq!(glimpse(Body::Heartbeat(Heartbeat { commit: 4, round: 1 })), Said { term: 300, ..Said::default() });
+        assert_eq!(
+            glimpse(Body::Heartbeat(Heartbeat { commit: 4, round: 1 })),
+            RaftPeek { term: 300, ..RaftPeek::default() }
+        );
     }
 }

@@ -19,7 +19,7 @@ use evenkeel_raft::{Configuration, NodeId};
 /// The member IDs, machines and operations of one run.
 #[derive(Clone, Default)]
 pub struct Names {
-    people: Arc<Mutex<People>>,
+    people: Arc<Mutex<Membership>>,
     writers: Arc<Mutex<Writers>>,
 }
 
@@ -48,7 +48,7 @@ impl Writers {
 }
 
 #[derive(Default)]
-struct People {
+struct Membership {
     /// The machine number for every ID that was ever used.
     numbers: BTreeMap<u64, u64>,
     /// The newest ID of each machine.
@@ -56,7 +56,7 @@ struct People {
     /// The machines that are members, as far as the scenario's steps know.
     present: BTreeSet<u64>,
     /// The machines whose removal a step has requested.
-    sent_away: BTreeSet<u64>,
+    removal_requested: BTreeSet<u64>,
     /// The machines that are learners in the newest configuration that any member has applied.
     learners: BTreeSet<u64>,
     /// The index of that configuration.
@@ -86,7 +86,7 @@ impl Names {
         names
     }
 
-    fn people(&self) -> MutexGuard<'_, People> {
+    fn people(&self) -> MutexGuard<'_, Membership> {
         self.people.lock().expect("one thread")
     }
 
@@ -101,7 +101,7 @@ impl Names {
     }
 
     /// Returns the member that sent a response. Also records a cluster ID that differs from that of the first response.
-    pub fn signer(&self, header: &ResponseHeader) -> MemberId {
+    pub fn responder(&self, header: &ResponseHeader) -> MemberId {
         let mut people = self.people();
         if *people.cluster.get_or_insert(header.cluster_id) != header.cluster_id {
             people.stray = Some(header.cluster_id);
@@ -140,13 +140,13 @@ impl Names {
     }
 
     /// Records that the machine's removal was requested, whatever the outcome.
-    pub fn sent_away(&self, number: u64) {
-        self.people().sent_away.insert(number);
+    pub fn removal_requested(&self, number: u64) {
+        self.people().removal_requested.insert(number);
     }
 
     /// Returns whether the machine's removal was ever requested.
     pub fn was_sent_away(&self, number: u64) -> bool {
-        self.people().sent_away.contains(&number)
+        self.people().removal_requested.contains(&number)
     }
 
     /// Records that the machine has left the cluster.
@@ -198,7 +198,7 @@ impl Names {
     }
 
     /// Records whether the member is a learner.
-    pub fn learns(&self, number: u64, learner: bool) {
+    pub fn set_learner(&self, number: u64, learner: bool) {
         let learners = &mut self.people().learners;
         if learner {
             learners.insert(number);

@@ -16,8 +16,8 @@ use evenkeel_scenario::expr::Event;
 use serde_json::{Value as Json, json};
 
 use super::coverage::Coverage;
-use super::event_index::Happenings;
-use super::failpoints::Points;
+use super::event_index::EventIndex;
+use super::failpoints::Failpoints;
 use super::stats::Stats;
 use super::{ops_text, trace_text};
 use crate::env::timer::Time;
@@ -40,7 +40,7 @@ pub struct RunLog {
     inner: Arc<Mutex<Inner>>,
     recorder: SharedRecorder,
     time: Time,
-    points: Arc<Points>,
+    points: Arc<Failpoints>,
     coverage: Arc<Coverage>,
 }
 
@@ -49,7 +49,7 @@ pub struct Inner {
     /// The checkers.
     pub oracles: Oracles,
     /// The events so far, for expressions.
-    pub happenings: Happenings,
+    pub happenings: EventIndex,
     /// The statistics of the client groups.
     pub stats: Stats,
     /// The cluster version and the downgrade state, as of the newest entry known to have set them.
@@ -90,7 +90,7 @@ impl RunLog {
     pub fn new(recorder: SharedRecorder, oracles: Oracles, groups: usize, time: Time) -> RunLog {
         let inner = Inner {
             oracles,
-            happenings: Happenings::default(),
+            happenings: EventIndex::default(),
             stats: Stats::new(groups),
             agreed: Agreed::default(),
             releases: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl RunLog {
     }
 
     /// The run's failpoints.
-    pub fn points(&self) -> &Points {
+    pub fn points(&self) -> &Failpoints {
         &self.points
     }
 
@@ -284,10 +284,10 @@ impl RunLog {
 
     /// Once all faults have ended, returns a kind of request that must still succeed before the group counts as
     /// recovered.
-    pub fn owed(&self, group: usize) -> Option<Asked> {
+    pub fn unserved(&self, group: usize) -> Option<Asked> {
         let now = self.now();
         let inner = self.lock();
-        inner.stats.group(group).owed(inner.healed?, now)
+        inner.stats.group(group).unserved(inner.healed?, now)
     }
 
     /// Returns the current time in the scenario language's type.

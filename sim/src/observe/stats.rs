@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// Returns a kind of request that the group is certain to send but that got no response between `from` and `to`.
-    pub fn owed(&self, from: Duration, to: Duration) -> Option<Asked> {
+    pub fn unserved(&self, from: Duration, to: Duration) -> Option<Asked> {
         self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
     }
 
@@ -125,7 +125,7 @@ impl Group {
     /// it is certain to send. Also true if the group had finished before the window.
     pub fn is_served(&self, from: Duration, to: Duration) -> bool {
         let ended = self.open == 0 && self.last_request.is_some_and(|last| last < from);
-        ended || self.answers(from, to).next().is_some() && self.owed(from, to).is_none()
+        ended || self.answers(from, to).next().is_some() && self.unserved(from, to).is_none()
     }
 
     fn forget(&mut self, count: usize) {
@@ -334,7 +334,7 @@ mod tests {
             stats.called(0, OpId(op), second(op), &request);
             stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Refusal::Denied));
             let (group, from, to) = (stats.group(0), second(0), second(9));
-            assert_eq!((group.owed(from, to), group.is_served(from, to)), (owed, owed.is_none()));
+            assert_eq!((group.unserved(from, to), group.is_served(from, to)), (owed, owed.is_none()));
         }
     }
 

@@ -8,24 +8,24 @@ use evenkeel_check::{Index, MemberId, Term};
 use prost::Message;
 use serde_json::json;
 
-use super::message_peek::{Accepted, Glimpse, Said};
+use super::message_peek::{Accepted, EnvelopePeek, RaftPeek};
 use super::names::Names;
 use super::run_log::RunLog;
 use super::trace_text;
-use crate::env::net::{Fate, NetEvent};
+use crate::env::net::{Delivery, NetEvent};
 use crate::record::trace::Value;
 
 /// Records one network event.
 pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
-    let (name, from, to, kind, bytes, id, fate) = match event {
-        NetEvent::Sent { id, from, to, kind, bytes, fate, .. } => (
-            if !matches!(fate, Fate::Arrives(_) | Fate::ArrivesTwice(_)) { "lost" } else { "send" },
+    let (name, from, to, kind, bytes, id, delivery) = match event {
+        NetEvent::Sent { id, from, to, kind, bytes, delivery, .. } => (
+            if !matches!(delivery, Delivery::Arrives(_) | Delivery::ArrivesTwice(_)) { "lost" } else { "send" },
             from,
             to,
             kind,
             bytes,
             id,
-            fate.name(),
+            delivery.name(),
         ),
         NetEvent::Arrived { id, from, to, kind, bytes, taken, .. } => {
             ("arrive", from, to, kind, bytes, id, if *taken { "taken" } else { "full" })
@@ -52,7 +52,7 @@ pub fn report(run_log: &RunLog, names: &Names, event: &NetEvent<'_>) {
     ];
     run_log.log_with(name, &fields, || {
         let mut told = if name == "arrive" { json!({}) } else { trace_text::message(bytes, names) };
-        (told["id"], told["fate"]) = ((*id).into(), fate.into());
+        (told["id"], told["fate"]) = ((*id).into(), delivery.into());
         told
     });
     if let NetEvent::Arrived { kind, taken: true, .. } = event {
@@ -67,25 +67,25 @@ fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind
     if matches!(kind, MessageKind::Snapshot | MessageKind::Ask | MessageKind::Propose) {
         return;
     }
-    let Ok(Glimpse { to, raft: Some(said) }) = Glimpse::decode(&bytes[..]) else {
+    let Ok(EnvelopePeek { to, raft: Some(said) }) = EnvelopePeek::decode(&bytes[..]) else {
         return;
     };
     let term = Term(said.term);
     let promise = match said {
         // This acknowledges no entry. It informs an outdated leader of a newer term.
-        Said { append_accepted: Some(Accepted { matched: 0 }), .. } => return,
-        Said { append_accepted: Some(Accepted { matched }), .. } => {
+        RaftPeek { append_accepted: Some(Accepted { matched: 0 }), .. } => return,
+        RaftPeek { append_accepted: Some(Accepted { matched }), .. } => {
             Promise::AppendAccepted { matched: Index(matched), term }
         }
         // A member that forgets its newest term cannot contradict these messages: neither a rejection nor a response to
         // a heartbeat is a vote.
-        Said { append_rejected: Some(_), .. }
-        | Said { heartbeat_response: Some(_), .. }
-        | Said { read_request: Some(_), .. } => return,
-        Said { vote_response: Some(said), .. } if said.pre_vote || !said.granted => return,
-        Said { vote_response: Some(_), .. } => Promise::VoteGranted { term, to: names.member(to) },
-        Said { vote_request: Some(said), .. } if said.pre_vote => return,
-        Said { vote_request: Some(_), .. } => Promise::VoteGranted { term, to: member },
+        RaftPeek { append_rejected: Some(_), .. }
+        | RaftPeek { heartbeat_response: Some(_), .. }
+        | RaftPeek { read_request: Some(_), .. } => return,
+        RaftPeek { vote_response: Some(said), .. } if said.pre_vote || !said.granted => return,
+        RaftPeek { vote_response: Some(_), .. } => Promise::VoteGranted { term, to: names.member(to) },
+        RaftPeek { vote_request: Some(said), .. } if said.pre_vote => return,
+        RaftPeek { vote_request: Some(_), .. } => Promise::VoteGranted { term, to: member },
         _ => Promise::Message { term },
     };
     run_log.observe(Observation::Promised { member, promise });

@@ -113,7 +113,7 @@ pub fn run_all<J, R: Serialize + DeserializeOwned>(
         {
             match Child::fork(|| work(&job)) {
                 Ok(child) => children.push((job, child)),
-                Err(error) => done(job, stillborn(&error)),
+                Err(error) => done(job, failed_to_start(&error)),
             }
         }
         if children.is_empty() {
@@ -122,12 +122,12 @@ pub fn run_all<J, R: Serialize + DeserializeOwned>(
         wait_for_any(&mut children, limits.wall);
         let ended = children.extract_if(.., |(_, child)| child.read_all()).collect::<Vec<_>>();
         for (job, child) in ended {
-            done(job, child.bury());
+            done(job, child.reap());
         }
     }
 }
 
-fn stillborn<R>(error: &io::Error) -> Finished<R> {
+fn failed_to_start<R>(error: &io::Error) -> Finished<R> {
     let death = Death::Start(error.to_string());
     Finished { result: Err((death, String::new())), cpu: Duration::ZERO, memory_bytes: 0, wall: Duration::ZERO }
 }
@@ -152,7 +152,7 @@ impl Child {
             -1 => Err(io::Error::last_os_error()),
             0 => {
                 drop(read_end);
-                live_and_die(&output, File::from(write_end), work)
+                child_main(&output, File::from(write_end), work)
             }
             pid => {
                 drop(write_end);
@@ -180,13 +180,13 @@ impl Child {
     }
 
     fn kill(&mut self, reason: Death) {
-        // SAFETY: a plain system call; the pid is ours until `bury` has waited for it.
+        // SAFETY: a plain system call; the pid is ours until `reap` has waited for it.
         unsafe { libc::kill(self.pid, libc::SIGKILL) };
         self.killed.get_or_insert(reason);
     }
 
     /// Reaps the process, and returns its result and resource usage.
-    fn bury<R: DeserializeOwned>(mut self) -> Finished<R> {
+    fn reap<R: DeserializeOwned>(mut self) -> Finished<R> {
         let mut status = 0;
         // SAFETY: `rusage` is plain data for which zeros are valid.
         let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
@@ -236,7 +236,7 @@ impl Child {
 const MAXRSS_UNIT: u64 = if cfg!(target_os = "macos") { 1 } else { 1024 };
 
 /// The main function of a child. It never returns to the parent's code.
-fn live_and_die<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce() -> R) -> ! {
+fn child_main<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce() -> R) -> ! {
     let code = catch_unwind(AssertUnwindSafe(|| {
         // SAFETY: plain system calls on descriptors that are open.
         unsafe {
@@ -252,7 +252,7 @@ fn live_and_die<R: Serialize>(output: &File, mut pipe: File, work: impl FnOnce()
                 libc::mallopt(libc::M_TOP_PAD, HEAP_STEP_BYTES);
             }
         }
-        panics::note_them();
+        panics::install_hook();
         let json = serde_json::to_vec(&work()).expect("a result can be written as JSON");
         let sent = pipe.write_all(&(json.len() as u64).to_le_bytes()).and_then(|()| pipe.write_all(&json));
         if sent.is_ok() { 0 } else { EXIT_PIPE }
@@ -341,8 +341,8 @@ pub fn dies_with_its_parent(command: &mut Command) {
 }
 
 /// Disables address space layout randomization for the process that `command` starts, so that its layout differs from
-/// that of a randomized parent. This works only on Linux and only where it is permitted. [`Place::here`] reports the
-/// actual layout.
+/// that of a randomized parent. This works only on Linux and only where it is permitted. [`ProcessLayout::here`]
+/// reports the actual layout.
 pub fn with_fixed_layout(command: &mut Command) {
     #[cfg(target_os = "linux")]
     {
@@ -380,7 +380,7 @@ pub fn program_file() -> io::Result<File> {
 
 /// The memory layout and hash salt of a process. No run may depend on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct ProcessLayout {
     /// Address of a function.
     pub code: usize,
     /// Address of a local variable.
@@ -402,12 +402,12 @@ pub fn displace_heap() {
     }
 }
 
-impl Place {
+impl ProcessLayout {
     /// Returns the layout and salt of this process.
-    pub fn here() -> Place {
+    pub fn here() -> ProcessLayout {
         let local = Box::new(0u8);
-        Place {
-            code: Place::here as fn() -> Place as usize,
+        ProcessLayout {
+            code: ProcessLayout::here as fn() -> ProcessLayout as usize,
             stack: &raw const local as usize,
             heap: &raw const *local as usize,
             salt: salt(),

@@ -13,7 +13,7 @@ use signal_hook::flag;
 static ASKED: OnceLock<Arc<AtomicBool>> = OnceLock::new();
 
 /// Installs the handler. From then on, the first Ctrl-C only sets the flag that [`is_asked`] returns.
-pub fn heed() -> io::Result<()> {
+pub fn install_handler() -> io::Result<()> {
     let asked = ASKED.get_or_init(Arc::default);
     flag::register_conditional_default(SIGINT, Arc::clone(asked))?;
     flag::register(SIGINT, Arc::clone(asked))?;

@@ -31,7 +31,7 @@ pub fn unwritable(path: &Path, error: &io::Error) -> Error {
 
 /// Creates a temporary file in `folder` with normal permissions, to be renamed over its destination once it is
 /// complete.
-pub fn beside(folder: &Path) -> std::io::Result<tempfile::NamedTempFile> {
+pub fn temp_file_in(folder: &Path) -> std::io::Result<tempfile::NamedTempFile> {
     tempfile::Builder::new().permissions(Permissions::from_mode(0o666)).tempfile_in(folder)
 }
 

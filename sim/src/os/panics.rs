@@ -7,7 +7,7 @@ use std::sync::Mutex;
 static FIRST: Mutex<Option<String>> = Mutex::new(None);
 
 /// Installs a panic hook that records the first panic and prints each panic as one line on standard error.
-pub fn note_them() {
+pub fn install_hook() {
     panic::set_hook(Box::new(|info| {
         let note = describe(info);
         // Ignore write errors, because a panic inside the hook would abort the process.

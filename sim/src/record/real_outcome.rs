@@ -6,7 +6,7 @@ use super::RunReport;
 
 /// The request to the helper process, which reads it as one JSON object from standard input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Orders {
+pub struct RealRunRequest {
     /// The path of the server binary.
     pub server: String,
     /// The scenario file.
@@ -28,7 +28,7 @@ pub struct Skipped {
 
 /// The result of a run against real servers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Played {
+pub struct RealRunResult {
     /// The report, in the same form as for a simulated run, but with wall-clock times.
     pub report: RunReport,
     /// The parts of the scenario that were skipped or not evaluated.

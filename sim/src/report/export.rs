@@ -186,7 +186,7 @@ fn ndjson(model: &Model, out: &mut dyn Write) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::record::trace_reader::Line;
-    use crate::report::html::model::understand;
+    use crate::report::html::model::parse_trace;
 
     fn model() -> Model {
         let lines = [
@@ -199,7 +199,7 @@ mod tests {
             json!({"n": 3, "at_ns": 40, "event": "call", "op": 1, "client": 3, "node": 2, "detail": {"text": "put k", "keys": ["k"]}}),
         ];
         let lines: Vec<Line> = lines.into_iter().map(|line| serde_json::from_value(line).unwrap()).collect();
-        understand(&lines)
+        parse_trace(&lines)
     }
 
     fn text(format: Format) -> String {

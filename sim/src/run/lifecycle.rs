@@ -17,13 +17,13 @@ use serde_json::json;
 use super::summary;
 use crate::catalog::mutant_config;
 use crate::cluster::connection::{Connection, ROOT};
-use crate::cluster::{self, Cluster, Ground};
+use crate::cluster::{self, Cluster, ClusterEnv};
 use crate::env::rng::Draws;
 use crate::env::timer::Time;
 use crate::nemesis::admin;
 use crate::nemesis::probes::RunProbes;
-use crate::nemesis::steps::{DRIFT_BORNE, Power, Stage};
-use crate::observe::coverage::Stands;
+use crate::nemesis::steps::{DRIFT_TOLERATED, Nemesis, Power};
+use crate::observe::coverage::MemberState;
 use crate::observe::run_log::{MISSED, RunLog, TXN};
 use crate::record::{INCONCLUSIVE, SharedRecorder};
 use crate::workload::client::{self, Client, Shared};
@@ -51,7 +51,7 @@ mod final_checks;
 
 /// A failed check or expectation.
 #[derive(Clone, Debug)]
-pub struct Broken {
+pub struct RunFailure {
     /// The name of the checker or expectation.
     pub what: String,
     /// When the failure was detected.
@@ -60,11 +60,11 @@ pub struct Broken {
     pub message: String,
 }
 
-impl Broken {
+impl RunFailure {
     /// Converts a checker's violation. A search that gave up is reported as inconclusive, because it is a limit of the
     /// checker and not a bug in the server.
-    fn by(violation: &Violation) -> Broken {
-        Broken {
+    fn by(violation: &Violation) -> RunFailure {
+        RunFailure {
             what: if violation.inconclusive { INCONCLUSIVE } else { violation.oracle }.to_owned(),
             at: Duration::from_nanos(violation.at.nanos),
             message: violation.to_string(),
@@ -76,7 +76,7 @@ impl Broken {
 #[derive(Debug)]
 pub struct Ended {
     /// The first failure, if any.
-    pub broken: Option<Broken>,
+    pub broken: Option<RunFailure>,
     /// The elapsed simulated time.
     pub simulated: Duration,
     /// The outcome of each expectation.
@@ -95,11 +95,11 @@ pub async fn run(
     metrics: Vec<(String, Expr)>,
     decisions: Decisions,
     recorder: SharedRecorder,
-    ground: Ground,
+    cluster_env: ClusterEnv,
 ) -> Ended {
     if let Some(what) = not_simulated(&resolved) {
         return Ended {
-            broken: Some(Broken { what: "not simulated yet".into(), at: Duration::ZERO, message: what }),
+            broken: Some(RunFailure { what: "not simulated yet".into(), at: Duration::ZERO, message: what }),
             simulated: Duration::ZERO,
             outcomes: Vec::new(),
             metrics: BTreeMap::new(),
@@ -107,23 +107,23 @@ pub async fn run(
             coverage: Vec::new(),
         };
     }
-    let mut course = Course::begin(resolved, Draws::new(decisions), recorder, &ground);
-    let broken = course.play().await;
+    let mut run = Run::begin(resolved, Draws::new(decisions), recorder, &cluster_env);
+    let broken = run.play().await;
     let broken = match broken {
         Some(broken) => Some(broken),
-        None => course.close().await,
+        None => run.close().await,
     };
-    let cluster = Arc::clone(&course.cluster);
-    let ended = course.end(broken, metrics);
+    let cluster = Arc::clone(&run.cluster);
+    let ended = run.end(broken, metrics);
     cluster.end().await;
     ended
 }
 
-struct Course {
+struct Run {
     resolved: Resolved,
     run_log: RunLog,
     cluster: Arc<Cluster>,
-    stage: Arc<Stage>,
+    nemesis: Arc<Nemesis>,
     view: RunProbes,
     shared: Arc<Shared>,
     stop: tokio::sync::watch::Sender<bool>,
@@ -136,8 +136,8 @@ struct Course {
     loaded: Option<Duration>,
 }
 
-impl Course {
-    fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, ground: &Ground) -> Course {
+impl Run {
+    fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, cluster_env: &ClusterEnv) -> Run {
         let time = Time::current();
         let oracles = Oracles::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
@@ -150,7 +150,7 @@ impl Course {
             }
         }
         let joiners = admin::joiners(&resolved.steps);
-        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, ground));
+        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, cluster_env));
         // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
         // the leader.
         let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
@@ -189,21 +189,21 @@ impl Course {
             users: Arc::new(Users::of(&resolved)),
             bound: Arc::clone(&bound),
         });
-        let mut stage =
-            Stage::new(Arc::clone(&cluster), run_log.clone(), draws.clone(), connections, bound, view.clone(), power);
-        stage.users = shared.users.clone();
-        let stage = Arc::new(stage);
+        let mut nemesis =
+            Nemesis::new(Arc::clone(&cluster), run_log.clone(), draws.clone(), connections, bound, view.clone(), power);
+        nemesis.users = shared.users.clone();
+        let nemesis = Arc::new(nemesis);
         let monitors = resolved.default_expects().iter().chain(&resolved.expects).map(Monitor::new).collect();
         let load = Vec::new();
         let (calm_since, loaded) = Default::default();
-        Course { resolved, run_log, cluster, stage, view, shared, stop, finish, load, monitors, calm_since, loaded }
+        Run { resolved, run_log, cluster, nemesis, view, shared, stop, finish, load, monitors, calm_since, loaded }
     }
 
     /// Runs the workload and the steps for the length of the scenario, or until the first failure.
-    async fn play(&mut self) -> Option<Broken> {
+    async fn play(&mut self) -> Option<RunFailure> {
         // Start the steps before the members, because a step may wait for a failpoint that a member reaches during
         // startup. The steps run on the client machine, because some of them send requests.
-        let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.stage).play(step.clone()));
+        let play = |step: &Step| self.cluster.spawn(Arc::clone(&self.nemesis).play(step.clone()));
         let mut script: Vec<_> = self.resolved.steps.iter().map(play).collect();
         for number in self.cluster.numbers() {
             self.cluster.start(number);
@@ -251,7 +251,7 @@ impl Course {
             self.note_state();
             let now = self.run_log.now();
             if revived + REVIVE_INTERVAL <= now {
-                self.stage.revive();
+                self.nemesis.revive();
                 revived = now;
             }
             script.retain(|task| !task.is_finished());
@@ -276,17 +276,17 @@ impl Course {
 
     /// Reports an undecided run if the scenario has a `quiesce` step that never fired, because recovery was then not
     /// tested.
-    fn never_calm(&self, at: Duration) -> Option<Broken> {
+    fn never_calm(&self, at: Duration) -> Option<RunFailure> {
         let calms = |step: &&Step| matches!(step.action, Action::Quiesce(_));
-        let step = self.resolved.steps.iter().find(calms).filter(|_| !self.stage.is_calm())?;
+        let step = self.resolved.steps.iter().find(calms).filter(|_| !self.nemesis.is_quiesced())?;
         let message = format!("the run ended before step {} started", step.id);
-        Some(Broken { what: UNDECIDED.to_owned(), at, message })
+        Some(RunFailure { what: UNDECIDED.to_owned(), at, message })
     }
 
     fn note_state(&self) {
         let stands = |machine: &cluster::Machine| {
             let up = machine.is_up();
-            machine.look.with(|seen| Stands {
+            machine.look.with(|seen| MemberState {
                 up,
                 role: seen.standing.role,
                 term: seen.standing.term.0,
@@ -302,18 +302,19 @@ impl Course {
     /// administrative operation is pending.
     fn settled(&mut self, now: Duration) -> bool {
         let Some(settle) = self.resolved.settle else { return false };
-        if !self.stage.is_calm() {
+        if !self.nemesis.is_quiesced() {
             return false;
         }
         let since = *self.calm_since.get_or_insert(now);
-        let waits = self.monitors.iter().any(Monitor::waits) || self.stage.anybody_leaves() || self.stage.is_operated();
+        let waits =
+            self.monitors.iter().any(Monitor::waits) || self.nemesis.anybody_leaves() || self.nemesis.is_operated();
         since + settle.to_std() <= now && !waits
     }
 
     /// Records in the trace which random choices were made since the last call, so that tools can override them.
     fn tell_draws(&self, before: &mut BTreeMap<String, u64>) {
         self.run_log.aside("draws", || {
-            self.stage.draws.with(|decisions| {
+            self.nemesis.draws.with(|decisions| {
                 let new = decisions.drawn().filter(|(label, count)| before.get(*label) != Some(count));
                 let new: BTreeMap<String, u64> = new.map(|(label, count)| (label.to_owned(), count)).collect();
                 before.extend(new.clone());
@@ -323,18 +324,18 @@ impl Course {
     }
 
     /// Returns the first violation found by a checker, or a response that the server must never send.
-    fn judged(&self) -> Option<Broken> {
+    fn judged(&self) -> Option<RunFailure> {
         // A black-box run ignores the members' internal state, because no client can see it.
         let sees_inside = cluster::FROM_OUTSIDE || !self.resolved.is_black_box();
         if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
-            return Some(Broken { what: oracle.to_owned(), at: self.run_log.now(), message });
+            return Some(RunFailure { what: oracle.to_owned(), at: self.run_log.now(), message });
         }
         if let Some((stray, cluster)) = self.shared.names.stray() {
             let message = format!("a response has cluster ID {stray:x}, but the first response had {cluster:x}");
-            return Some(Broken { what: "cluster id".into(), at: self.run_log.now(), message });
+            return Some(RunFailure { what: "cluster id".into(), at: self.run_log.now(), message });
         }
         if let Some(violation) = self.run_log.violation() {
-            return Some(Broken::by(&violation));
+            return Some(RunFailure::by(&violation));
         }
         // `DataLoss` is the correct response for a corrupt value, so allow it if the scenario corrupts a disk.
         let rots = |step: &Step| matches!(&step.action, Action::DiskStep(disk) if disk.rot.is_some() || disk.damaged.is_some());
@@ -342,35 +343,35 @@ impl Course {
         if let Some((code, message)) = told
             && !(code == tonic::Code::DataLoss && self.resolved.steps.iter().any(rots))
         {
-            return Some(Broken { what: "answers".into(), at: self.run_log.now(), message });
+            return Some(RunFailure { what: "answers".into(), at: self.run_log.now(), message });
         }
         None
     }
 
-    fn look(&mut self) -> Option<Broken> {
+    fn look(&mut self) -> Option<RunFailure> {
         if let Some(broken) = self.judged() {
             return Some(broken);
         }
-        if let Some(message) = self.stage.overstays() {
-            return Some(Broken { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
+        if let Some(message) = self.nemesis.removed_member_still_running() {
+            return Some(RunFailure { what: OVERSTAYS.to_owned(), at: self.run_log.now(), message });
         }
         for monitor in &mut self.monitors {
             match monitor.observe(&self.view) {
                 Ok(None) => {}
                 Ok(Some(violation)) => {
                     let at = violation.at.to_std();
-                    return Some(Broken { what: violation.expect, at, message: violation.message });
+                    return Some(RunFailure { what: violation.expect, at, message: violation.message });
                 }
                 Err(error) => {
                     let what = monitor.id().to_owned();
-                    return Some(Broken { what, at: self.run_log.now(), message: error.to_string() });
+                    return Some(RunFailure { what, at: self.run_log.now(), message: error.to_string() });
                 }
             }
         }
         None
     }
 
-    fn end(mut self, mut broken: Option<Broken>, metrics: Vec<(String, Expr)>) -> Ended {
+    fn end(mut self, mut broken: Option<RunFailure>, metrics: Vec<(String, Expr)>) -> Ended {
         // Stop the clients after a failure too. Once the sender is dropped, they would no longer pause between calls.
         self.stop.send_replace(true);
         // A run that stopped at a failure says nothing about what would have happened later.
@@ -395,7 +396,7 @@ impl Course {
                         // be served.
                         let is_late = monitor.has_deadline() && self.loaded.is_some_and(|loaded| loaded < at);
                         let what = if is_late && !cluster::FROM_OUTSIDE { UNDECIDED.to_owned() } else { id.clone() };
-                        broken = Some(Broken { what, at, message: violation.message.clone() });
+                        broken = Some(RunFailure { what, at, message: violation.message.clone() });
                     }
                     // A run that ended too early is reported as undecided, not under the expectation's name. Otherwise
                     // the shrinker could mistake a run that it cut too short for the original failure.
@@ -404,18 +405,18 @@ impl Course {
                         && !cluster::FROM_OUTSIDE
                     {
                         let message = format!("{id}: {why}");
-                        broken = Some(Broken { what: UNDECIDED.to_owned(), at: self.run_log.now(), message });
+                        broken = Some(RunFailure { what: UNDECIDED.to_owned(), at: self.run_log.now(), message });
                     }
                     outcomes.push((id, outcome));
                 }
                 Err(error) if broken.is_none() => {
-                    broken = Some(Broken { what: id, at: self.run_log.now(), message: error.to_string() });
+                    broken = Some(RunFailure { what: id, at: self.run_log.now(), message: error.to_string() });
                 }
                 Err(_) => {}
             }
         }
         outcomes.extend(self.stepped(broke_off));
-        if let Some(Broken { what, at, message }) = &broken {
+        if let Some(RunFailure { what, at, message }) = &broken {
             self.run_log.broken(what, *at, message);
         }
         let mut memory = eval::Memory::default();
@@ -521,7 +522,7 @@ fn oracle_config(resolved: &Resolved) -> OracleConfig {
         _ => None,
     });
     // Deadlines apply only while no fault is active. An almost stopped clock is such a fault, so its drift is excluded.
-    let crawls = |drift: &f64| *drift < -DRIFT_BORNE;
+    let crawls = |drift: &f64| *drift < -DRIFT_TOLERATED;
     let drifts: Vec<f64> =
         steps_drift.filter(|drift| !crawls(drift)).chain([clock.drift.low, clock.drift.high]).collect();
     // A black-box check cannot tell whether an added voter has started, and without that voter there may be no quorum.

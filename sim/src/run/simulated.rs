@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::lifecycle;
 use crate::catalog::{limits, mutants};
-use crate::cluster::Ground;
+use crate::cluster::ClusterEnv;
 use crate::env::runtime::{self, RuntimeOptions};
 use crate::record::{RunEnd, RunInput, Verdict, World};
 
@@ -15,7 +15,7 @@ pub const WORLD: World = World {
     mutants: mutants::names,
     switches: mutants::names,
     limits: limits::all,
-    points: evenkeel::env::points::POINTS,
+    points: evenkeel::env::failpoints::POINTS,
 };
 
 /// A run that exceeds its scenario's length by this much simulated time is considered endless.
@@ -36,7 +36,7 @@ fn run(input: RunInput) -> RunEnd {
     let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
     let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();
-    let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, Ground));
+    let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ClusterEnv));
     let verdict = match ended.broken {
         None => Verdict::Pass,
         Some(broken) => Verdict::Violation {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_leaders_is_timed_by_what_ended_the_reign() {
+    fn a_change_of_leaders_is_timed_by_what_ended_the_leader_term() {
         let told = [
             at(100, "elected", 1),
             clean(1000, 1),

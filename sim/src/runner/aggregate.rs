@@ -19,7 +19,7 @@ pub struct Scope {
 }
 
 /// The result of one expectation, with what is needed to decide whether to print it.
-pub struct Told {
+pub struct Evaluation {
     /// The result of the expectation.
     pub judgement: Judgement,
     /// Whether the expectation spans several runs.
@@ -28,7 +28,7 @@ pub struct Told {
     own: bool,
 }
 
-impl Told {
+impl Evaluation {
     /// Whether this is one of the scenario's own expectations and no run exercised it.
     pub fn is_untested(&self) -> bool {
         self.own && self.judgement.holds && !self.judgement.asked
@@ -41,7 +41,7 @@ impl Told {
 }
 
 /// Evaluates the expectations of one file, as far as `scope` allows.
-pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<Told> {
+pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<Evaluation> {
     let tell = |judgement: Judgement| {
         let spec = file.scenario.expects.iter().find(|spec| spec.id == judgement.expect);
         let kind = spec.map(|spec| &spec.kind);
@@ -52,7 +52,7 @@ pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<
         // Steps that `[swarm]` generated do not count as the scenario's own.
         let step = judgement.expect.strip_prefix(STEP_CLAIM);
         let own = spec.is_some() || file.scenario.steps.iter().any(|own| Some(own.id.as_str()) == step);
-        possible.then_some(Told { judgement, about_many: across || over_seeds, own })
+        possible.then_some(Evaluation { judgement, about_many: across || over_seeds, own })
     };
     judge(&file.scenario, runs).into_iter().filter_map(tell).collect()
 }

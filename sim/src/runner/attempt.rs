@@ -39,7 +39,7 @@ impl Attempt {
 
     /// Executes the run once, and also returns all of its events. The report holds the first [`LOG_EVENTS_MAX`] as
     /// text.
-    pub fn run_told(&self, world: &World) -> io::Result<(RunReport, Vec<Event>)> {
+    pub fn run_with_events(&self, world: &World) -> io::Result<(RunReport, Vec<Event>)> {
         let trace = tempfile::NamedTempFile::new()?;
         let window: Window = 0..LOG_EVENTS_MAX;
         let extras = Extras { trace: Some(trace.path().to_owned()), window: Some(window) };

@@ -57,7 +57,7 @@ pub fn run_jobs(
 }
 
 /// A generated single-run scenario and its seed.
-pub struct Made {
+pub struct Generated {
     /// The scenario, with the name that its file would have.
     pub scenario: Scenario,
     /// The seed.
@@ -66,17 +66,17 @@ pub struct Made {
 
 /// Works like [`run_jobs`], for scenarios that `make` generates in the child process. `name` returns the file name and
 /// seed to report if that process dies.
-pub fn run_made<J>(
+pub fn run_generated<J>(
     jobs: impl IntoIterator<Item = J>,
     parallel: usize,
-    make: impl Fn(&J) -> Made,
+    make: impl Fn(&J) -> Generated,
     name: impl Fn(&J) -> (String, u64),
     world: &World,
     mut done: impl FnMut(J, RunReport),
 ) {
     let whole = Cell::default();
     let work = |job: &J| {
-        let Made { scenario, seed } = make(job);
+        let Generated { scenario, seed } = make(job);
         run_here(&scenario, &whole, Decisions::new(seed), &Extras::default(), world)
     };
     run_all(jobs, Limits { jobs: parallel, wall: MADE_WALL_LIMIT }, work, |job, finished| {

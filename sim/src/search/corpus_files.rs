@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::error::Error;
 use crate::generate::Corpus;
 use crate::generate::corpus::Entry;
-use crate::os::output::beside;
+use crate::os::output::temp_file_in;
 
 /// The file of scenarios: one JSON object per line, oldest first.
 const ENTRIES: &str = "entries.ndjson";
@@ -20,7 +20,7 @@ const PLACES: &str = "places.json";
 pub fn save(corpus: &Corpus, dir: &Path) -> Result<(), Error> {
     fs::create_dir_all(dir)?;
     let replace = |name: &str, write: &dyn Fn(&mut dyn Write) -> std::io::Result<()>| {
-        let mut file = beside(dir)?;
+        let mut file = temp_file_in(dir)?;
         write(&mut file)?;
         file.persist(dir.join(name)).map_err(|error| error.error).map(drop)
     };

@@ -4,7 +4,7 @@ use evenkeel_scenario::stats::Proportion;
 
 /// The number of detections, and the number of runs that they took.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UntilFound {
+pub struct DetectionRate {
     /// Trials that detected the mutant.
     pub finds: u64,
     /// Runs of all trials.
@@ -13,7 +13,7 @@ pub struct UntilFound {
     pub given_up: bool,
 }
 
-impl UntilFound {
+impl DetectionRate {
     /// The maximum-likelihood estimate of detections per run. Stopping at a detection biases it upward, by a fraction
     /// of about 1/`finds`. The unbiased estimator is not used, because it gives 0 for a single detection.
     pub fn share(self) -> f64 {
@@ -50,7 +50,7 @@ mod tests {
             (0, 10, true, 0.0, 0.30850),
             (0, 0, false, 0.0, 1.0),
         ] {
-            let (l, h) = UntilFound { finds, runs, given_up }.interval();
+            let (l, h) = DetectionRate { finds, runs, given_up }.interval();
             assert!((l - low).abs() < 1e-4, "{finds}/{runs}: {l} is not {low}");
             assert!((h - high).abs() < 1e-4, "{finds}/{runs}: {h} is not {high}");
         }
@@ -63,7 +63,7 @@ mod tests {
         let mut probability = p.powi(finds as i32);
         let mut held = 0.0;
         for runs in finds..2_000 {
-            let (low, high) = UntilFound { finds, runs, given_up: false }.interval();
+            let (low, high) = DetectionRate { finds, runs, given_up: false }.interval();
             held += if low <= p && p <= high { probability } else { 0.0 };
             probability *= (1.0 - p) * runs as f64 / (runs - finds + 1) as f64;
         }

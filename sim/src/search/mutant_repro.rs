@@ -5,8 +5,8 @@ use std::time::Duration;
 use evenkeel_scenario::Decisions;
 use serde_json::{Value, json};
 
-use super::mutant_trial::{Box, Find, Source, plant_in};
-use crate::catalog::mutants::Plant;
+use super::mutant_trial::{CheckerMode, Detection, Source, plant_in};
+use crate::catalog::mutants::MutantInfo;
 use crate::generate;
 use crate::record::World;
 use crate::triage::shrink::{Limits, shrink_resolved};
@@ -32,8 +32,8 @@ impl Shrunk {
 /// Shrinks the run of `find` for at most `time`, with the same checkers. Returns `None` if it cannot be shrunk, for
 /// example because the failure does not recur.
 pub fn shrunk(
-    (plant, judged): (&Plant, Box),
-    find: &Find,
+    (plant, judged): (&MutantInfo, CheckerMode),
+    find: &Detection,
     time: Duration,
     parallel: usize,
     source: Source<'_>,

@@ -10,9 +10,9 @@ use std::time::Duration;
 use evenkeel_scenario::cluster::{Plant as Planting, Planted};
 use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 
-use super::mutant_rate::UntilFound;
+use super::mutant_rate::DetectionRate;
 use super::unfinished::Unfinished;
-use crate::catalog::mutants::{self, Plant};
+use crate::catalog::mutants::{self, MutantInfo};
 use crate::error::Error;
 use crate::generate::scenario::{ENDS, parse};
 use crate::generate::{Corpus, Guide, Guided, Profile};
@@ -30,7 +30,7 @@ const HOPELESS_TRIALS: usize = 2;
 
 /// The checkers that are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Box {
+pub enum CheckerMode {
     /// All checkers, including those that inspect the members' internal state.
     White,
     /// Only the checkers that use what clients observe.
@@ -87,7 +87,7 @@ pub struct Effort {
 
 /// A run that detected the mutant.
 #[derive(Clone, Debug)]
-pub struct Find {
+pub struct Detection {
     /// Its seed.
     pub seed: u64,
     /// The run.
@@ -108,7 +108,7 @@ pub struct Score {
     /// Runs in which the mutant changed the behavior.
     pub diverged: u64,
     /// For each trial, the CPU time spent and the run that detected the mutant, if any.
-    pub trials: Vec<(Duration, Option<Find>)>,
+    pub trials: Vec<(Duration, Option<Detection>)>,
     /// Runs that detected the mutant.
     pub hits: u64,
     /// The number of detections by each check.
@@ -126,12 +126,12 @@ impl Score {
     }
 
     /// The detection rate.
-    pub fn share(&self) -> UntilFound {
-        UntilFound { finds: self.hits, runs: self.runs, given_up: self.found() < self.trials.len() }
+    pub fn share(&self) -> DetectionRate {
+        DetectionRate { finds: self.hits, runs: self.runs, given_up: self.found() < self.trials.len() }
     }
 
     /// The first detection.
-    pub fn first(&self) -> Option<&Find> {
+    pub fn first(&self) -> Option<&Detection> {
         self.trials.iter().find_map(|(_, find)| find.as_ref())
     }
 
@@ -148,7 +148,7 @@ impl Score {
         self.by.iter().max_by_key(|(_, count)| **count).map(|(by, _)| by.as_str())
     }
 
-    fn add(&mut self, plant: &Plant, job: Job, report: &RunReport) -> Option<Find> {
+    fn add(&mut self, plant: &MutantInfo, job: Job, report: &RunReport) -> Option<Detection> {
         self.runs += 1;
         let counted = |counter: String| u64::from(report.counters.get(&counter).is_some_and(|count| 0 < *count));
         self.reached += counted(mutants::reached_counter(plant.name));
@@ -167,11 +167,11 @@ impl Score {
             Verdict::Violation { message, .. } | Verdict::Panic { message, .. } => message.clone(),
         };
         let by = broken_by(&report.verdict)?;
-        Some(Find { seed: job.seed, job, by, message })
+        Some(Detection { seed: job.seed, job, by, message })
     }
 
     /// Counts a detection, unless the run also fails without the mutant.
-    fn confirm(&mut self, find: &Find, without: Option<String>) -> bool {
+    fn confirm(&mut self, find: &Detection, without: Option<String>) -> bool {
         if let Some(what) = without {
             self.own.push(format!("seed {}: also fails without the mutant: {what}", find.seed));
             return false;
@@ -193,12 +193,12 @@ pub fn broken_by(verdict: &Verdict) -> Option<String> {
 }
 
 /// Enables the mutant in a run, in all members or in one.
-pub fn plant_in(resolved: &mut Resolved, plant: Option<&Plant>, judged: Box) {
+pub fn plant_in(resolved: &mut Resolved, plant: Option<&MutantInfo>, judged: CheckerMode) {
     let (seed, nodes) = (resolved.seed, resolved.cluster.nodes);
     let mixed = seed % MIXED_EVERY == MIXED_EVERY - 1 && 1 < nodes;
     let on = if mixed { Selector::Node(1 + seed / MIXED_EVERY % nodes) } else { Selector::All };
     resolved.cluster.mutants.0.extend(plant.map(|plant| Planting::new(plant.name, on)));
-    if judged == Box::Black {
+    if judged == CheckerMode::Black {
         resolved.opt_out.push(WHITE_BOX.to_owned());
         resolved.expects.retain(|expect| expect.id != ENDS);
     }
@@ -206,7 +206,7 @@ pub fn plant_in(resolved: &mut Resolved, plant: Option<&Plant>, judged: Box) {
 
 /// Runs each job in its own process, with or without a mutant.
 fn run_jobs(
-    (plant, judged): (Option<&Plant>, Box),
+    (plant, judged): (Option<&MutantInfo>, CheckerMode),
     jobs: impl Iterator<Item = Job>,
     parallel: usize,
     source: Source<'_>,
@@ -230,7 +230,7 @@ fn run_jobs(
 
 /// Runs these seeds.
 pub fn run_seeds(
-    what: (Option<&Plant>, Box),
+    what: (Option<&MutantInfo>, CheckerMode),
     seeds: impl IntoIterator<Item = u64>,
     parallel: usize,
     source: Source<'_>,
@@ -241,7 +241,7 @@ pub fn run_seeds(
 }
 
 /// The check that fails when the same run is repeated without the mutant, if any.
-fn control(judged: Box, job: &Job, source: Source<'_>, world: &World) -> Option<String> {
+fn control(judged: CheckerMode, job: &Job, source: Source<'_>, world: &World) -> Option<String> {
     let mut broken = None;
     let jobs = std::iter::once(job.clone());
     run_jobs((None, judged), jobs, 1, source, world, |_, report| broken = broken_by(&report.verdict));
@@ -291,7 +291,7 @@ impl Trial<'_> {
     }
 
     /// The next detection among the finished runs.
-    fn find(&mut self, plant: &Plant, score: &mut Score) -> Option<Find> {
+    fn find(&mut self, plant: &MutantInfo, score: &mut Score) -> Option<Detection> {
         while let Some((job, report)) = self.order.pop() {
             self.spent += Duration::from_nanos(report.cpu_ns);
             let find = score.add(plant, job, &report);
@@ -306,13 +306,13 @@ impl Trial<'_> {
 
 /// Runs one trial. Returns the CPU time spent and the detection, if any.
 fn trial(
-    (plant, judged): (&Plant, Box),
+    (plant, judged): (&MutantInfo, CheckerMode),
     mut trial: Trial<'_>,
     parallel: usize,
     source: Source<'_>,
     world: &World,
     score: &mut Score,
-) -> Result<(Duration, Option<Find>), Error> {
+) -> Result<(Duration, Option<Detection>), Error> {
     loop {
         while let Some(find) = trial.find(plant, score) {
             if score.confirm(&find, control(judged, &find.job, source, world)) {
@@ -331,7 +331,13 @@ fn trial(
 }
 
 /// Runs all trials of one mutant.
-pub fn try_out(plant: &Plant, judged: Box, effort: Effort, source: Source<'_>, world: &World) -> Result<Score, Error> {
+pub fn run_trials(
+    plant: &MutantInfo,
+    judged: CheckerMode,
+    effort: Effort,
+    source: Source<'_>,
+    world: &World,
+) -> Result<Score, Error> {
     let unplanted = Planted::default();
     let mut score = Score::default();
     for number in 0..effort.trials {
@@ -363,8 +369,8 @@ pub fn try_out(plant: &Plant, judged: Box, effort: Effort, source: Source<'_>, w
 mod tests {
     use super::*;
 
-    fn ended(millis: u64, found: bool) -> (Duration, Option<Find>) {
-        let find = || Find { seed: 0, job: Job::of(0), by: "raft".into(), message: String::new() };
+    fn ended(millis: u64, found: bool) -> (Duration, Option<Detection>) {
+        let find = || Detection { seed: 0, job: Job::of(0), by: "raft".into(), message: String::new() };
         (Duration::from_millis(millis), found.then(find))
     }
 

@@ -50,7 +50,7 @@ fn program() -> std::io::Result<String> {
 
 /// The fingerprint of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Print {
+struct Fingerprint {
     /// The hash of its events.
     events: [u64; 2],
     /// A checksum of its simulated length and its failure signature.
@@ -84,7 +84,7 @@ pub struct Difference {
 /// The runs of several files.
 #[derive(Clone, Debug, Default)]
 pub struct Repeats {
-    runs: BTreeMap<(Campaign, Origin), BTreeMap<u64, Print>>,
+    runs: BTreeMap<(Campaign, Origin), BTreeMap<u64, Fingerprint>>,
 }
 
 impl Repeats {
@@ -101,19 +101,20 @@ impl Repeats {
         let signature = line.failure.as_ref().map_or("", |failure| &failure.signature);
         let end = crc32c::crc32c_append(crc32c::crc32c(signature.as_bytes()), &line.simulated_ns.to_le_bytes());
         let file = u32::try_from(file).expect("files are arguments, and those are few");
-        let print = Print { events: [(hash >> 64) as u64, hash as u64], end, file };
+        let print = Fingerprint { events: [(hash >> 64) as u64, hash as u64], end, file };
         let key = (line.campaign.clone(), line.origin.clone());
         match self.runs.entry(key).or_default().entry(line.seed) {
             Entry::Vacant(entry) => {
                 entry.insert(print);
                 Repeat::Incomparable
             }
-            Entry::Occupied(first) if Print { file: print.file, ..*first.get() } == print => Repeat::Same,
+            Entry::Occupied(first) if Fingerprint { file: print.file, ..*first.get() } == print => Repeat::Same,
             Entry::Occupied(first) => Repeat::Different(Box::new(Difference {
                 campaign: line.campaign.clone(),
                 seed: line.seed,
-                runs: [first.get(), &print]
-                    .map(|Print { events: [high, low], file, .. }| (*file as usize, format!("{high:016x}{low:016x}"))),
+                runs: [first.get(), &print].map(|Fingerprint { events: [high, low], file, .. }| {
+                    (*file as usize, format!("{high:016x}{low:016x}"))
+                }),
             })),
         }
     }

@@ -174,7 +174,7 @@ pub struct Sums {
 
 /// The cumulative results of the first runs of a campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Grown {
+pub struct GrowthPoint {
     /// The number of runs.
     pub runs: usize,
     /// The number of coverage features reached.
@@ -265,7 +265,7 @@ impl Summary {
     }
 
     /// The cumulative results in seed order, sampled at up to `moments` points.
-    pub fn growth(&self, moments: usize) -> Vec<Grown> {
+    pub fn growth(&self, moments: usize) -> Vec<GrowthPoint> {
         fn sorted<'s>(firsts: impl Iterator<Item = &'s Key>) -> Vec<(&'s Campaign, u64)> {
             let mut firsts: Vec<_> = firsts.map(|key| (&*key.campaign, key.seed)).collect();
             firsts.sort_unstable();
@@ -277,7 +277,7 @@ impl Summary {
         let every = runs.div_ceil(moments).max(1);
         let keys = self.runs.iter().flat_map(|(campaign, seeds)| seeds.iter().map(move |seed| (&**campaign, *seed)));
         let until = |firsts: &[(&Campaign, u64)], key: (&Campaign, u64)| firsts.partition_point(|first| *first <= key);
-        let grown = |(number, key): (usize, (&Campaign, u64))| Grown {
+        let grown = |(number, key): (usize, (&Campaign, u64))| GrowthPoint {
             runs: number,
             places: until(&places, key),
             failures: until(&failures, key),
@@ -326,7 +326,7 @@ mod tests {
         assert_eq!((groups[0].signature.as_str(), groups[0].runs, groups[0].first.seed), ("b", 2, 3));
         assert_eq!(groups[0].message, "b 3");
         assert_eq!(there.seen(), &[("event 0".to_owned(), 2), ("event 1".to_owned(), 2)].into());
-        let grown = |runs, places, failures| Grown { runs, places, failures };
+        let grown = |runs, places, failures| GrowthPoint { runs, places, failures };
         assert_eq!(there.growth(10), [grown(1, 1, 0), grown(2, 2, 1), grown(3, 2, 2), grown(4, 3, 2)]);
         assert_eq!(there.growth(2), [grown(2, 2, 1), grown(4, 3, 2)]);
         assert_eq!(back.growth(10), there.growth(10));

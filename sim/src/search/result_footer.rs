@@ -17,7 +17,7 @@ const BEGINNING: &str = "{\"ended\":";
 /// Why a part came to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Why {
+pub enum EndReason {
     /// All its seeds were run.
     Whole,
     /// Its time limit was reached.
@@ -46,9 +46,9 @@ pub struct Shard {
 /// The closing line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Closing {
+pub struct Footer {
     /// Why the part ended.
-    pub ended: Why,
+    pub ended: EndReason,
     /// The number of runs before this line.
     pub runs: u64,
     /// The shards that the runs belong to, if the campaign is sharded.
@@ -56,9 +56,9 @@ pub struct Closing {
     pub shards: Vec<Shard>,
 }
 
-impl Closing {
+impl Footer {
     /// Parses `line` if it is a closing line.
-    pub fn read(line: &str) -> Option<Result<Closing, serde_json::Error>> {
+    pub fn read(line: &str) -> Option<Result<Footer, serde_json::Error>> {
         line.starts_with(BEGINNING).then(|| serde_json::from_str(line))
     }
 }
@@ -69,7 +69,7 @@ pub struct Part {
     /// The number of runs.
     pub runs: u64,
     /// The line that follows them.
-    pub closing: Option<Closing>,
+    pub closing: Option<Footer>,
 }
 
 impl Part {
@@ -81,20 +81,20 @@ impl Part {
             Some(closing) if closing.runs != *runs => {
                 Some(format!("contains {runs} runs, but its closing line counts {}", closing.runs))
             }
-            Some(Closing { ended: Why::Failure, .. }) => {
+            Some(Footer { ended: EndReason::Failure, .. }) => {
                 Some(format!("stopped at a failure, after {runs} runs (--stop)"))
             }
-            Some(Closing { ended: Why::GaveUp, .. }) => {
+            Some(Footer { ended: EndReason::GaveUp, .. }) => {
                 Some(format!("was aborted after {runs} runs, because runs could not be finished: rerun it"))
             }
-            Some(Closing { ended: Why::Whole | Why::Time | Why::Merged, .. }) => None,
+            Some(Footer { ended: EndReason::Whole | EndReason::Time | EndReason::Merged, .. }) => None,
         }
     }
 }
 
 /// Tracks what is missing from a campaign that is merged from files.
 #[derive(Debug, Default)]
-pub struct Lack {
+pub struct MissingResults {
     /// Warnings about incomplete parts.
     told: Vec<String>,
     /// The shards that are present.
@@ -103,23 +103,23 @@ pub struct Lack {
     is_by_time: bool,
 }
 
-impl Lack {
+impl MissingResults {
     /// Records the parts of one file.
     pub fn note(&mut self, path: &Path, parts: &[Part]) {
         self.told.extend(parts.iter().filter_map(Part::told).map(|what| format!("{} {what}", path.display())));
         let closings = parts.iter().filter_map(|part| part.closing.as_ref());
         self.shards.extend(closings.flat_map(|closing| closing.shards.iter().cloned()));
-        let is_by_time = |part: &Part| part.closing.as_ref().is_some_and(|closing| closing.ended == Why::Time);
+        let is_by_time = |part: &Part| part.closing.as_ref().is_some_and(|closing| closing.ended == EndReason::Time);
         self.is_by_time |= parts.iter().any(is_by_time);
     }
 
     /// The closing line of the merged file, given the number of seeds that are `missing` within its range. Returns
     /// `None` if a part is incomplete, or if neither a time limit nor an absent shard explains the missing seeds.
-    pub fn closing(&self, runs: u64, missing: u64) -> Option<Closing> {
-        let ended = if self.is_by_time { Why::Time } else { Why::Merged };
+    pub fn closing(&self, runs: u64, missing: u64) -> Option<Footer> {
+        let ended = if self.is_by_time { EndReason::Time } else { EndReason::Merged };
         let shards = self.shards.iter().cloned().collect();
         let explained = missing == 0 || self.is_by_time || !self.absent().is_empty();
-        (self.told.is_empty() && explained).then_some(Closing { ended, runs, shards })
+        (self.told.is_empty() && explained).then_some(Footer { ended, runs, shards })
     }
 
     /// Whether the campaign is complete.
@@ -155,25 +155,25 @@ mod tests {
 
     #[test]
     fn a_closing_line_reads_back_and_is_no_run() {
-        let closing = Closing { ended: Why::GaveUp, runs: 7, shards: Vec::new() };
+        let closing = Footer { ended: EndReason::GaveUp, runs: 7, shards: Vec::new() };
         let line = serde_json::to_string(&closing).unwrap();
         assert_eq!(line, "{\"ended\":\"gave-up\",\"runs\":7}");
-        assert_eq!(Closing::read(&line).unwrap().unwrap(), closing);
-        assert!(Closing::read("{\"profile\":\"p\",\"seed\":1}").is_none());
-        assert!(Closing::read("{\"ended\":\"who").unwrap().is_err());
+        assert_eq!(Footer::read(&line).unwrap().unwrap(), closing);
+        assert!(Footer::read("{\"profile\":\"p\",\"seed\":1}").is_none());
+        assert!(Footer::read("{\"ended\":\"who").unwrap().is_err());
     }
 
     #[test]
     fn a_part_says_what_it_lacks() {
         let part = |runs, closing| Part { runs, closing };
-        let closed = |ended, runs| Some(Closing { ended, runs, shards: Vec::new() });
+        let closed = |ended, runs| Some(Footer { ended, runs, shards: Vec::new() });
         for (part, told) in [
             (part(3, None), Some("ended early, after 3 runs")),
-            (part(3, closed(Why::Whole, 4)), Some("contains 3 runs, but its closing line counts 4")),
-            (part(3, closed(Why::Failure, 3)), Some("stopped at a failure, after 3 runs")),
-            (part(3, closed(Why::GaveUp, 3)), Some("was aborted after 3 runs")),
-            (part(3, closed(Why::Whole, 3)), None),
-            (part(0, closed(Why::Time, 0)), None),
+            (part(3, closed(EndReason::Whole, 4)), Some("contains 3 runs, but its closing line counts 4")),
+            (part(3, closed(EndReason::Failure, 3)), Some("stopped at a failure, after 3 runs")),
+            (part(3, closed(EndReason::GaveUp, 3)), Some("was aborted after 3 runs")),
+            (part(3, closed(EndReason::Whole, 3)), None),
+            (part(0, closed(EndReason::Time, 0)), None),
         ] {
             let said = part.told();
             assert_eq!(said.is_some(), told.is_some(), "{said:?}");

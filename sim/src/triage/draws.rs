@@ -48,7 +48,7 @@ pub fn moments(drawn: &[Drawn], failed_ns: u64, most: usize) -> Vec<&Drawn> {
 
 /// Returns the index, in each trace, of the first line that differs. The `draws` asides are skipped in each trace
 /// independently, because they are not events and their positions depend on the random choices.
-pub fn parting(ours: &[Line], theirs: &[Line]) -> Option<(usize, usize)> {
+pub fn divergence(ours: &[Line], theirs: &[Line]) -> Option<(usize, usize)> {
     fn told(lines: &[Line]) -> impl Iterator<Item = (usize, &Line)> {
         lines.iter().enumerate().filter(|(_, line)| line.aside.as_deref() != Some("draws"))
     }
@@ -86,7 +86,7 @@ mod tests {
             ("a draws b", "draws draws a b c", Some((3, 4))),
             ("a b", "c b", Some((0, 0))),
         ] {
-            assert_eq!(parting(&told(ours), &told(theirs)), places, "{ours} | {theirs}");
+            assert_eq!(divergence(&told(ours), &told(theirs)), places, "{ours} | {theirs}");
         }
     }
 }

@@ -26,7 +26,7 @@ pub fn said(say: &str, term: u64, text: &str) -> String {
 
 /// Describes an event or an aside (an unhashed trace line). The text has no subject, because the caller shows the
 /// member next to it.
-pub fn happening(kind: &str, line: &Line) -> String {
+pub fn describe_event(kind: &str, line: &Line) -> String {
     let number = |name: &str| line.number(name);
     let text = |name: &str| line.text(name);
     match kind {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use super::draws::{self, Drawn};
-use super::variants::{Change, Ground};
+use super::variants::{Change, FailingRun};
 
 /// The number of replays from each moment.
 pub const REPLAYS: u64 = 10;
@@ -41,13 +41,13 @@ impl Point {
 }
 
 /// Computes the curve for the report page: how many replays from each moment fail like the original run.
-pub fn likelihood(ground: &Ground<'_>, drawn: &[Drawn], until: Instant) -> Value {
-    let moments = draws::moments(drawn, ground.at.as_nanos() as u64, MOMENTS_SEEN);
-    let points = points(moments.len(), ground.jobs, until, |places, until| {
+pub fn likelihood(failing: &FailingRun<'_>, drawn: &[Drawn], until: Instant) -> Value {
+    let moments = draws::moments(drawn, failing.at.as_nanos() as u64, MOMENTS_SEEN);
+    let points = points(moments.len(), failing.jobs, until, |places, until| {
         let mut points: Vec<Point> = places.iter().map(|place| Point { place: *place, failed: 0, runs: 0 }).collect();
         let jobs = (0..points.len()).flat_map(|point| (1..=REPLAYS).map(move |seed| (point, seed)));
-        let anew = |(point, seed): &(usize, u64)| vec![Change::Anew(moments[places[*point]].count, *seed)];
-        ground.try_all(jobs, anew, until, |(point, _), _, same| {
+        let anew = |(point, seed): &(usize, u64)| vec![Change::Resample(moments[places[*point]].count, *seed)];
+        failing.try_all(jobs, anew, until, |(point, _), _, same| {
             points[point].failed += u64::from(same);
             points[point].runs += 1;
             true
@@ -60,7 +60,7 @@ pub fn likelihood(ground: &Ground<'_>, drawn: &[Drawn], until: Instant) -> Value
     let told: Vec<(u64, u64, u64)> = points.iter().map(|point| (at(point), point.failed, point.runs)).collect();
     let replays: u64 = points.iter().map(|point| point.runs).sum();
     let ends =
-        why_it_ends(points.last().map(&at), moments.last().map(|drawn| drawn.at_ns), ground.at.as_nanos() as u64);
+        why_it_ends(points.last().map(&at), moments.last().map(|drawn| drawn.at_ns), failing.at.as_nanos() as u64);
     json!({"points": told, "turn_ns": turn.map(|(_, from, to)| [from, to]), "replays": replays, "ends": ends})
 }
 

@@ -14,7 +14,7 @@ use evenkeel_scenario::cluster::Planted;
 use evenkeel_scenario::{Nanos, Resolved};
 use serde_json::{Value, json};
 
-use super::variants::{Change, Ground};
+use super::variants::{Change, FailingRun};
 use super::{draws, trace_diff};
 use crate::error::Error;
 use crate::record::trace_reader::{self, Line};
@@ -34,14 +34,14 @@ const MOVES: [Nanos; 4] =
 const SEEDS: u64 = 100;
 
 /// Returns the nearest passing run and the statistics of the search, for the report page.
-pub fn find_twin(
-    ground: &Ground<'_>,
+pub fn find_nearest_pass(
+    failing: &FailingRun<'_>,
     resolved: &Resolved,
     lines: &[Line],
     drawn: &[draws::Drawn],
     until: Instant,
 ) -> Result<Value, Error> {
-    let stages = stages(ground, resolved, drawn);
+    let stages = stages(failing, resolved, drawn);
     let (mut tried, mut same, mut left) = (0, 0, stages.len() as u32);
     for candidates in stages {
         // Each stage gets an equal share of the remaining time.
@@ -52,7 +52,7 @@ pub fn find_twin(
         let (mut next, mut nearest) = (0, None);
         while nearest.is_none() && next < candidates.len() && Instant::now() < part {
             let mut passing: Vec<usize> = Vec::new();
-            ground.try_all(next..candidates.len(), change, part, |place, verdict, fails_so| {
+            failing.try_all(next..candidates.len(), change, part, |place, verdict, fails_so| {
                 tried += 1;
                 same += usize::from(fails_so);
                 if verdict.passed() {
@@ -62,31 +62,31 @@ pub fn find_twin(
             });
             let Some(place) = passing.into_iter().min() else { break };
             // That run stopped shortly after the time of the original failure. Check that it does not fail later.
-            nearest = Some(&candidates[place]).filter(|change| ground.passes(change));
+            nearest = Some(&candidates[place]).filter(|change| failing.passes(change));
             next = place + 1;
         }
         let Some(change) = nearest else { continue };
         let scratch = tempfile::tempdir()?;
         let path = scratch.path().join("twin.ndjson");
-        ground.trace(std::slice::from_ref(change), &path);
+        failing.trace(std::slice::from_ref(change), &path);
         let theirs = trace_reader::read(&path)?;
-        let at = draws::parting(lines, &theirs).unwrap_or((lines.len(), theirs.len()));
+        let at = draws::divergence(lines, &theirs).unwrap_or((lines.len(), theirs.len()));
         return Ok(trace_diff::side_by_side(lines, &theirs, at, &change.words(resolved), tried));
     }
     Ok(json!({"found": false, "tried": tried, "same": same}))
 }
 
 /// Returns the changes to try, grouped into stages. Within a stage, the first change that passes is the nearest.
-fn stages(ground: &Ground<'_>, resolved: &Resolved, drawn: &[draws::Drawn]) -> Vec<Vec<Change>> {
+fn stages(failing: &FailingRun<'_>, resolved: &Resolved, drawn: &[draws::Drawn]) -> Vec<Vec<Change>> {
     let mut stages = Vec::new();
     if resolved.cluster.mutants != Planted::default() {
-        stages.push(vec![Change::Unplanted]);
+        stages.push(vec![Change::WithoutMutants]);
     }
-    stages.push(draws(drawn, ground.at.as_nanos() as u64));
-    let items: Vec<_> = ground.items().into_iter().take(ITEMS).collect();
+    stages.push(draws(drawn, failing.at.as_nanos() as u64));
+    let items: Vec<_> = failing.items().into_iter().take(ITEMS).collect();
     stages.push(items.iter().map(|item| Change::Without(*item)).collect());
     stages.push(items.iter().flat_map(|item| MOVES.map(|by| Change::Moved(*item, by))).collect());
-    let first = ground.decisions.seed();
+    let first = failing.decisions.seed();
     stages.push((1..=SEEDS).map(|more| Change::Seed(first.wrapping_add(more))).collect());
     stages.retain(|stage: &Vec<Change>| !stage.is_empty());
     stages

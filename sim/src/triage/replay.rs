@@ -11,7 +11,7 @@ pub enum Sameness {
     /// The runs are identical up to the last event.
     Same,
     /// The runs diverge within this range of events.
-    Parted {
+    Diverged {
         /// The first event that is not known to be identical.
         from: u64,
         /// The runs have diverged by this event at the latest.
@@ -29,8 +29,8 @@ pub fn compare(recorded: &Chain, report: &RunReport) -> Sameness {
     if let Some(marks) = recorded.marks() {
         // If all marks match, the runs diverge after the last mark, or where the shorter run ends.
         let reach = marks.reach(&now.marks);
-        let (from, end) = marks.parting(&now.marks).unwrap_or((reach, last));
-        return Sameness::Parted { from, to: end.min(last).max(1) - 1 };
+        let (from, end) = marks.divergence(&now.marks).unwrap_or((reach, last));
+        return Sameness::Diverged { from, to: end.min(last).max(1) - 1 };
     }
     let marks: Vec<&str> = recorded.marks.split_whitespace().collect();
     let lines: Vec<String> = report.window.chunks(MARK_LINES).map(mark).collect();
@@ -38,12 +38,12 @@ pub fn compare(recorded: &Chain, report: &RunReport) -> Sameness {
         let same = marks.iter().zip(&lines).take_while(|(recorded, now)| **recorded == now.as_str()).count();
         if same < marks.len().max(lines.len()) {
             let from = (same * MARK_LINES) as u64;
-            return Sameness::Parted { from, to: (from + MARK_LINES as u64 - 1).min(last.max(1) - 1) };
+            return Sameness::Diverged { from, to: (from + MARK_LINES as u64 - 1).min(last.max(1) - 1) };
         }
     }
     let same = recorded.checkpoints.iter().zip(&now.checkpoints).take_while(|(a, b)| a == b).count() as u64;
     let from = same * CHECKPOINT_EVENTS;
-    Sameness::Parted { from, to: (from + CHECKPOINT_EVENTS - 1).min(last.max(1) - 1) }
+    Sameness::Diverged { from, to: (from + CHECKPOINT_EVENTS - 1).min(last.max(1) - 1) }
 }
 
 /// Whether the run ended as the `today` key of the repro file says it should.

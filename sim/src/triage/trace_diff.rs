@@ -46,8 +46,8 @@ fn rows(lines: &[Line], at: usize) -> (Vec<Value>, usize) {
                 "ok" => format!("op{} returns: {}", line.number("op"), line.text("text")),
                 _ => format!("op{} ends: {}", line.number("op"), line.text("text")),
             },
-            "happened" => format!("{} {}", node(line), event_text::happening(line.text("what"), line)),
-            kind => format!("{} {}", node(line), event_text::happening(kind, line)),
+            "happened" => format!("{} {}", node(line), event_text::describe_event(line.text("what"), line)),
+            kind => format!("{} {}", node(line), event_text::describe_event(kind, line)),
         };
         Some(json!([line.at_ns, text.trim()]))
     };

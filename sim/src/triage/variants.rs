@@ -40,7 +40,7 @@ pub enum Item {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Change {
     /// Disables all mutants.
-    Unplanted,
+    WithoutMutants,
     /// Omits one item.
     Without(Item),
     /// Moves one item by this offset, which is negative for an earlier time.
@@ -50,14 +50,14 @@ pub enum Change {
     /// Overrides one random choice, given as its label, its occurrence and the new value.
     Draw(String, u64, u64),
     /// After the given number of random choices, continues with the given seed.
-    Anew(u64, u64),
+    Resample(u64, u64),
 }
 
 impl Change {
     /// Describes the change as a sentence without a final period.
     pub fn words(&self, resolved: &Resolved) -> String {
         match self {
-            Change::Unplanted => {
+            Change::WithoutMutants => {
                 let names = |planted: &Planted| planted.0.iter().map(|plant| plant.name.clone()).collect::<Vec<_>>();
                 format!("The mutant ({}) is disabled", names(&resolved.cluster.mutants).join(", "))
             }
@@ -68,7 +68,7 @@ impl Change {
             }
             Change::Seed(seed) => format!("The run uses seed {seed}"),
             Change::Draw(label, occurrence, value) => draw_words(label, *occurrence, *value),
-            Change::Anew(count, seed) => {
+            Change::Resample(count, seed) => {
                 format!("All random choices after the first {count} are resampled with seed {seed}")
             }
         }
@@ -131,7 +131,7 @@ fn draw_words(label: &str, occurrence: u64, value: u64) -> String {
 }
 
 /// A failing run from which variants are derived.
-pub struct Ground<'a> {
+pub struct FailingRun<'a> {
     /// The scenario.
     pub scenario: &'a Scenario,
     /// The matrix cell.
@@ -148,7 +148,7 @@ pub struct Ground<'a> {
     pub jobs: usize,
 }
 
-impl Ground<'_> {
+impl FailingRun<'_> {
     /// Resolves the scenario and applies `changes`. Also returns the source of the remaining random choices.
     fn prepare(&self, changes: &[Change], is_cut: bool) -> (Resolved, Decisions) {
         let mut decisions = self.decisions.clone();
@@ -177,10 +177,10 @@ impl Ground<'_> {
                         *at = Nanos(at.0.saturating_add(by.0).max(0));
                     }
                 }
-                Change::Unplanted => resolved.cluster.mutants = Planted::default(),
+                Change::WithoutMutants => resolved.cluster.mutants = Planted::default(),
                 Change::Seed(_) => {}
                 Change::Draw(label, occurrence, value) => decisions.set_override(label, *occurrence, *value),
-                Change::Anew(count, seed) => decisions.anew_after(*count, *seed),
+                Change::Resample(count, seed) => decisions.anew_after(*count, *seed),
             }
         }
         let end = Nanos((self.at + GRACE).as_nanos() as i64);

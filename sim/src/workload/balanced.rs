@@ -66,7 +66,8 @@ impl Client {
     /// is recorded as a cancellation, for which compaction is the only valid reason.
     async fn read_watch(&self, watch: WatchKey, create: pb::WatchCreateRequest) -> Result<(), Error> {
         let run_log = &self.shared.run_log;
-        let signed = |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.signer(it));
+        let signed =
+            |header: Option<&pb::ResponseHeader>| convert::header(header, |it| self.shared.names.responder(it));
         let (watcher, mut answers) = self.balancer().watch(create).await?;
         let mut last = signed(Some(watcher.header()));
         run_log.observe(Observation::WatchCreated { watch, watch_id: 0, header: last });

@@ -39,7 +39,7 @@ const RETRIES_MAX: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// A client that continues without waiting for a response adds this to its ID, so that each ID has at most one
 /// outstanding operation.
-pub const LINE: u64 = 10_000;
+pub const CLIENT_ID_STRIDE: u64 = 10_000;
 
 /// State that all clients of a run share.
 pub struct Shared {
@@ -242,8 +242,8 @@ impl Client {
         let op = shared.run_log.call(self.group_index, self.id, member, &request);
         shared.names.called(op, &request);
         let connection = self.connection(op, member, &request);
-        let patience = self.group.knobs.timeout.to_std();
-        let outcome = connection.call(&request, patience, &|header| shared.names.signer(header)).await;
+        let timeout = self.group.knobs.timeout.to_std();
+        let outcome = connection.call(&request, timeout, &|header| shared.names.responder(header)).await;
         if let Outcome::Ok(_, Body::LeaseGrant { lease, .. }) = &outcome {
             shared.leases.granted(*lease);
         }
@@ -251,7 +251,7 @@ impl Client {
             shared.newest.fetch_max(header.revision.0, Ordering::Relaxed);
         }
         shared.run_log.returned(op, outcome.clone());
-        self.heed(&outcome).await;
+        self.log_in_if_required(&outcome).await;
         (op, outcome)
     }
 
@@ -266,7 +266,7 @@ impl Client {
     pub async fn run(mut self) {
         let per_second = self.group.knobs.rate / self.group.knobs.count as f64;
         let interval = Duration::from_secs_f64(1.0 / per_second);
-        self.aims(&self.group.knobs.on).await;
+        self.wait_until_bound(&self.group.knobs.on).await;
         let mut member = self.member();
         self.pause(self.between("start", Duration::ZERO, interval)).await;
         let mut due = self.shared.run_log.now();
@@ -275,7 +275,7 @@ impl Client {
             let moves = match self.answered(member).await {
                 Some(ended) => matches!(ended, Outcome::Unknown(_)) || self.chance("move", MOVES),
                 None => {
-                    self.id = ClientId(self.id.0 + LINE);
+                    self.id = ClientId(self.id.0 + CLIENT_ID_STRIDE);
                     true
                 }
             };
@@ -329,7 +329,7 @@ impl Client {
     async fn step(&self, member: MemberId) -> Outcome {
         let prev_kv = self.chance("prev_kv", 0.2);
         // Once all faults have ended, first send the requests that must now succeed.
-        match self.shared.run_log.owed(self.group_index) {
+        match self.shared.run_log.unserved(self.group_index) {
             Some(Asked::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
             Some(Asked::Read) => {
                 let read = Request::Range(Range::of(KeyRange::one(self.key())));

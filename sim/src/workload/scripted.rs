@@ -27,7 +27,7 @@ pub async fn play(client: Client, op: Op, leases: Leases) {
     }
     // An operation that names no member uses its group's selector.
     let on = if op.on == Selector::Any { &client.group.knobs.on } else { &op.on };
-    client.aims(on).await;
+    client.wait_until_bound(on).await;
     let member = if op.on == Selector::Any { client.member() } else { client.one_of(on) };
     let scripted = Scripted { client, member, leases };
     scripted.ask(op.ask).await;

@@ -44,7 +44,7 @@ impl Client {
 
     /// Waits until all names in `selector` are bound. Stops waiting once all faults have ended, because no step binds a
     /// name after that. An unbound name then matches any voter.
-    pub(super) async fn aims(&self, selector: &Selector) {
+    pub(super) async fn wait_until_bound(&self, selector: &Selector) {
         while !self.is_bound(selector) && !self.stopped() && self.shared.run_log.lock().healed().is_none() {
             self.pause(LOOK_INTERVAL).await;
         }

@@ -80,7 +80,7 @@ impl Client {
     }
 
     /// Logs in if the outcome says that a login is required, and records denied requests.
-    pub(super) async fn heed(&self, outcome: &Outcome) {
+    pub(super) async fn log_in_if_required(&self, outcome: &Outcome) {
         match (outcome, &self.group.knobs.user) {
             (Outcome::DefinitelyNot(Refusal::NotLoggedIn), Some(user)) => Box::pin(self.log_in(&user.0)).await,
             (Outcome::DefinitelyNot(Refusal::Denied), _) => _ = self.shared.run_log.happened("denied", None),

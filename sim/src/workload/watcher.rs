@@ -119,7 +119,7 @@ pub async fn audit(client: Client, member: MemberId) {
     let mut request = WatchRequest { keys: KeyRange::all(), start: Revision(1), ..WatchRequest::default() };
     let mut before = None;
     while !client.finished() {
-        let mut follow = Follow::new(&client, Pace::STEADY, true);
+        let mut follow = WatchStream::new(&client, Pace::STEADY, true);
         follow.open(member, &[(request.clone(), before.take())]);
         let end = follow.run(member.0, Duration::MAX).await;
         let line = &follow.lines[0];
@@ -147,7 +147,7 @@ pub async fn follow(
         join_all(requests.into_iter().map(|request| client.watch_anywhere(request, until))).await;
         return;
     }
-    let mut follow = Follow::new(client, pace, false);
+    let mut follow = WatchStream::new(client, pace, false);
     let mut wanted: Vec<(WatchRequest, Option<WatchKey>)> =
         requests.into_iter().map(|request| (request, None)).collect();
     for round in 0..RESUMES_MAX {
@@ -165,7 +165,8 @@ pub async fn follow(
             End::Broken if client.finished() || until <= client.shared.run_log.now() => break,
             End::Broken => {
                 let left = follow.lines.iter().filter(|line| !line.cancelled && !line.unwanted);
-                let again = |line: &Line| (WatchRequest { start: line.next, ..line.request.clone() }, Some(line.key));
+                let again =
+                    |line: &WatchState| (WatchRequest { start: line.next, ..line.request.clone() }, Some(line.key));
                 wanted = left.map(again).collect();
                 if wanted.is_empty() {
                     break;
@@ -179,7 +180,7 @@ pub async fn follow(
 }
 
 /// One watch of a stream.
-struct Line {
+struct WatchState {
     key: WatchKey,
     request: WatchRequest,
     /// The watch ID that the server assigned, once the watch is created.
@@ -191,7 +192,7 @@ struct Line {
     cancelled: bool,
 }
 
-struct Follow<'a> {
+struct WatchStream<'a> {
     client: &'a Client,
     stream: StreamId,
     /// The first watch of the first stream, which identifies the streams across resumptions. `None` for an audit.
@@ -201,7 +202,7 @@ struct Follow<'a> {
     pace: Pace,
     /// Whether this is an audit, which reads without pausing and records the revision that it has reached.
     audits: bool,
-    lines: Vec<Line>,
+    lines: Vec<WatchState>,
     /// The indexes in `lines` of the watches whose creation the server has not confirmed yet, in request order.
     created: VecDeque<usize>,
     /// The compact revision in the latest cancellation.
@@ -213,9 +214,9 @@ struct Follow<'a> {
     fragmented: bool,
 }
 
-impl<'a> Follow<'a> {
-    fn new(client: &'a Client, pace: Pace, audits: bool) -> Follow<'a> {
-        Follow {
+impl<'a> WatchStream<'a> {
+    fn new(client: &'a Client, pace: Pace, audits: bool) -> WatchStream<'a> {
+        WatchStream {
             client,
             stream: StreamId(0),
             first: None,
@@ -255,7 +256,7 @@ impl<'a> Follow<'a> {
         shared.run_log.observe(Observation::WatchOpen { watch, stream, member, request: request.clone(), resumes });
         self.created.push_back(self.lines.len());
         let next = request.start;
-        self.lines.push(Line { key: watch, request, id: None, next, unwanted: false, cancelled: false });
+        self.lines.push(WatchState { key: watch, request, id: None, next, unwanted: false, cancelled: false });
     }
 
     /// Cancels a random watch, with the probability that the group configures.
@@ -290,11 +291,11 @@ impl<'a> Follow<'a> {
         let shared = &self.client.shared;
         let time = shared.run_log.time();
         let connection = &shared.connections[member as usize - 1];
-        let impatient = !shared.quiet.load(Ordering::Relaxed);
+        let can_time_out = !shared.quiet.load(Ordering::Relaxed);
         let opened = tokio::select! {
             biased;
             opened = connection.watch() => opened,
-            () = time.sleep(SILENCE_MAX), if impatient => return End::Broken,
+            () = time.sleep(SILENCE_MAX), if can_time_out => return End::Broken,
         };
         let (requests, mut incoming) = match opened {
             Ok(opened) => opened,
@@ -320,7 +321,7 @@ impl<'a> Follow<'a> {
             if until <= now {
                 return End::Wanted;
             }
-            let silence = if impatient { heard + SILENCE_MAX } else { until };
+            let silence = if can_time_out { heard + SILENCE_MAX } else { until };
             let alarm = ping.min(silence).min(until);
             tokio::select! {
                 biased;
@@ -350,7 +351,7 @@ impl<'a> Follow<'a> {
                 },
                 () = time.alarm(alarm) => {
                     let now = shared.run_log.now();
-                    if heard + SILENCE_MAX <= now && impatient {
+                    if heard + SILENCE_MAX <= now && can_time_out {
                         return End::Broken;
                     }
                     if ping <= now {
@@ -364,7 +365,7 @@ impl<'a> Follow<'a> {
     }
 
     /// Returns the watch with the server-assigned ID `id`.
-    fn line(&mut self, id: i64) -> Option<&mut Line> {
+    fn line(&mut self, id: i64) -> Option<&mut WatchState> {
         self.lines.iter_mut().rev().find(|line| line.id == Some(id))
     }
 
@@ -388,7 +389,7 @@ impl<'a> Follow<'a> {
     fn note(&mut self, message: pb::WatchResponse) -> Option<End> {
         let client = self.client;
         let (run_log, names) = (&client.shared.run_log, &client.shared.names);
-        let header = convert::header(message.header.as_ref(), |header| names.signer(header));
+        let header = convert::header(message.header.as_ref(), |header| names.responder(header));
         if message.created
             && let Some(place) = self.created.pop_front()
         {

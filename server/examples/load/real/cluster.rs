@@ -18,7 +18,7 @@ use super::link::{Link, RANGE};
 use super::{Failure, Options};
 
 /// The timeout for a cluster to start serving.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 /// The kernel's unit of process times, in microseconds.
 pub const TICK_MICROS: f64 = 10_000.0;
 
@@ -82,7 +82,7 @@ impl Cluster {
             cluster.children.push(command.spawn().map_err(|error| format!("{}: {error}", program.display()))?);
             cluster.commands.push(command);
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for endpoint in &cluster.endpoints {
             while let Err(error) = ask_once(endpoint, cluster.tls.as_ref()).await {
                 if deadline < Instant::now() {
@@ -115,7 +115,7 @@ impl Cluster {
             self.link(0).await?.call::<()>(RANGE, request).await
         };
         while let Err(error) = read().await {
-            if PATIENCE < began.elapsed() {
+            if TIMEOUT < began.elapsed() {
                 return Err(format!("the member did not serve after its restart: {error}").into());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -28,7 +28,7 @@ const KEYS: u64 = 4_000;
 pub const COMES_BACK_AFTER: Duration = Duration::from_millis(100);
 const BYSTANDER_PAUSE: Duration = Duration::from_millis(5);
 /// The timeout for the bystanders' last responses.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
 pub enum Kind {
@@ -85,7 +85,7 @@ async fn row(cluster: &Cluster, kind: Kind, duration: Duration) -> Result<String
             }
         });
     }
-    let seen = timeout(duration + PATIENCE, stand_by(cluster, began + duration)).await;
+    let seen = timeout(duration + TIMEOUT, stand_by(cluster, began + duration)).await;
     let ended = ended.load(Ordering::Relaxed);
     apart.shutdown_background();
     let seen = seen.unwrap_or_else(|late| Err(late.into())).map(|waits| waits.map(quantiles).join(" | "));

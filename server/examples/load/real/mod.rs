@@ -4,13 +4,13 @@ mod backup;
 mod calls;
 mod cluster;
 mod crowd;
-mod figures;
 mod floods;
 mod frames;
 mod hogs;
 mod link;
 mod measure;
-mod siege;
+mod memory_pressure;
+mod results;
 mod standard;
 mod steady;
 mod table;
@@ -69,7 +69,7 @@ struct Options {
     /// If not empty, measures how these kinds of misbehaving connections affect other clients instead.
     floods: Vec<(&'static str, floods::Kind)>,
     /// If not empty, measures how `connections` connections of each kind affect a member with `memory` MiB instead.
-    siege: Vec<(&'static str, &'static [siege::Kind])>,
+    siege: Vec<(&'static str, &'static [memory_pressure::Kind])>,
     connections: usize,
     memory: u64,
 }
@@ -111,7 +111,7 @@ impl Options {
                 continue;
             }
             if name == "--siege" && value.is_none() {
-                options.siege = siege::rows();
+                options.siege = memory_pressure::rows();
                 continue;
             }
             if name == "--table" && value.is_none() {
@@ -139,7 +139,7 @@ impl Options {
                 "--crowd" => options.crowd = Some(value.parse()?),
                 "--phases" => options.phases = chosen(&crowd::PHASES, &value)?,
                 "--floods" => options.floods = chosen(&floods::KINDS, &value)?,
-                "--siege" => options.siege = chosen(&siege::rows(), &value)?,
+                "--siege" => options.siege = chosen(&memory_pressure::rows(), &value)?,
                 "--connections" => options.connections = value.parse()?,
                 "--memory" => options.memory = value.parse()?,
                 "--port" => options.port = value.parse()?,
@@ -201,7 +201,7 @@ async fn bench(options: &Options) -> Result<(), Failure> {
         return floods::bench(options).await;
     }
     if !options.siege.is_empty() {
-        return siege::bench(options).await;
+        return memory_pressure::bench(options).await;
     }
     if let Some(puts) = options.steady {
         return steady::bench(options, puts).await;

@@ -10,9 +10,9 @@ use evenkeel_proto::etcdserverpb as pb;
 
 use super::calls::{self, Operation};
 use super::cluster::Cluster;
-use super::figures::{Figures, Goal, around_table};
 use super::link::{COMPACT, TXN};
 use super::measure::{fill, measure, put_in_turn, worst_put};
+use super::results::{Figures, Goal, around_table};
 use super::{Failure, Options, watchers};
 
 /// The number of keys in the small store.

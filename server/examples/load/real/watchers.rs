@@ -24,7 +24,7 @@ use super::measure::{CONNECTIONS_MAX, Meters, Sample, WARM_UP};
 
 const KEY: &str = "9watched";
 /// The timeout for an event to reach all watchers.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The latency is sampled for one in this many events.
 const TIMED_SHARE: usize = 16;
 
@@ -100,7 +100,7 @@ pub async fn measure(
 
 /// Sends puts for `duration`, and waits until all watchers have received all events. Returns the number of puts.
 async fn write(link: &Link, heard: &Heard, duration: Duration) -> Result<usize, Failure> {
-    let room = async |puts| timeout(PATIENCE, heard.room.acquire_many(puts)).await.map_err(|_| "events are missing");
+    let room = async |puts| timeout(TIMEOUT, heard.room.acquire_many(puts)).await.map_err(|_| "events are missing");
     let (began, mut puts) = (Instant::now(), 0);
     while began.elapsed() < duration {
         room(1).await??.forget();

@@ -4,7 +4,7 @@
 
 use super::{Connection, Event, Phase, Received};
 use crate::floods::Flood;
-use crate::frame::{Head, PRIORITY_BYTES, flag, number_31};
+use crate::frame::{FrameHeader, PRIORITY_BYTES, flag, number_31};
 use crate::streams::{Expect, Stream};
 use crate::{Error, ErrorCode, StreamId};
 
@@ -44,7 +44,7 @@ impl Connection {
         self.unfinished.as_ref().map_or(0, |unfinished| unfinished.block.capacity())
     }
 
-    pub(super) fn on_headers(&mut self, head: Head, payload: &[u8]) -> Received {
+    pub(super) fn on_headers(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         let content = head.content(payload)?;
         let depends_on_itself =
             head.has(flag::PRIORITY) && number_31(&payload[content.start - PRIORITY_BYTES..]) == head.stream.0;
@@ -56,7 +56,7 @@ impl Connection {
         Ok(None)
     }
 
-    pub(super) fn on_continuation(&mut self, head: Head, payload: &[u8]) -> Received {
+    pub(super) fn on_continuation(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         let mut unfinished = self.unfinished.take().expect("the order of frames was checked");
         unfinished.small_frames += u32::from(payload.len() < SMALL_CONTINUATION_BYTES);
         if self.limits.small_continuations < unfinished.small_frames {
@@ -118,7 +118,7 @@ impl Connection {
         self.floods.note_traffic(0);
         if self.limits.streams as usize <= self.streams.len() {
             // A client that has not acknowledged our settings may not know the limit, so this is not a stream error.
-            self.count(if self.peer.knows_our_settings { Flood::StreamErrors } else { Flood::HastyResets })?;
+            self.count(if self.peer.knows_our_settings { Flood::StreamErrors } else { Flood::RapidResets })?;
             self.write_reset(id, ErrorCode::RefusedStream);
             return Ok(None);
         }

@@ -1,12 +1,12 @@
 //! Incoming control frames: all frames that carry neither headers nor data. Each counts toward a flood limit, except a
 //! reset of an open stream that is not a rapid reset.
 
-use super::lifetime::FAREWELL_PING;
-use super::{Connection, Event, Greeting, Phase, Received};
+use super::lifetime::SHUTDOWN_PING;
+use super::{Connection, Event, Phase, PrefaceState, Received};
 use crate::floods::Flood;
 use crate::frame::{
-    CONNECTION, Head, PAYLOAD_BYTES, PAYLOAD_BYTES_MAX, SETTING_BYTES, WINDOW_MAX, flag, kind, number, number_31,
-    setting,
+    CONNECTION, FrameHeader, PAYLOAD_BYTES, PAYLOAD_BYTES_MAX, SETTING_BYTES, WINDOW_MAX, flag, kind, number,
+    number_31, setting,
 };
 use crate::{Error, ErrorCode, StreamId};
 
@@ -26,12 +26,12 @@ impl Connection {
             return self.ignore();
         }
         if self.is_server && self.timers.is_young(stream) {
-            self.count(Flood::HastyResets)?;
+            self.count(Flood::RapidResets)?;
         }
         Ok(Some(Event::Reset { stream, code: number(payload).into() }))
     }
 
-    pub(super) fn on_settings(&mut self, head: Head, payload: &[u8]) -> Received {
+    pub(super) fn on_settings(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         self.count(Flood::Settings)?;
         if head.has(flag::ACK) {
             self.peer.knows_our_settings = true;
@@ -54,17 +54,17 @@ impl Connection {
                 _ => {}
             }
         }
-        self.peer.greeting = Greeting::Done;
+        self.peer.greeting = PrefaceState::Done;
         self.output.frame(kind::SETTINGS, flag::ACK, CONNECTION, &[]);
         Ok(Some(Event::Settings))
     }
 
-    pub(super) fn on_ping(&mut self, head: Head, payload: &[u8]) -> Received {
+    pub(super) fn on_ping(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         self.count(Flood::Pings)?;
         if !head.has(flag::ACK) {
             self.output.frame(kind::PING, flag::ACK, CONNECTION, payload);
-        } else if payload == FAREWELL_PING && matches!(self.phase, Phase::Leaving { .. }) {
-            self.take_no_more();
+        } else if payload == SHUTDOWN_PING && matches!(self.phase, Phase::Leaving { .. }) {
+            self.send_final_go_away();
         }
         Ok(None)
     }

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use super::send::Flow;
-use super::{Connection, Greeting};
+use super::{Connection, PrefaceState};
 use crate::frame::{CONNECTION, STREAM_MAX, kind};
 use crate::streams::Streams;
 use crate::{Error, ErrorCode, Headers, StreamId};
 
-pub(super) const FAREWELL_PING: &[u8; 8] = b"farewell";
+pub(super) const SHUTDOWN_PING: &[u8; 8] = b"farewell";
 const KEEP_ALIVE_PING: &[u8; 8] = b"anybody?";
 /// Buffers shrink to the size that they needed during this period.
 const TRIM_PERIOD: Duration = Duration::from_secs(5);
@@ -76,10 +76,10 @@ impl Connection {
             return;
         }
         if !self.is_server {
-            return self.take_no_more();
+            return self.send_final_go_away();
         }
         self.output.go_away(STREAM_MAX, ErrorCode::NoError, "");
-        self.output.frame(kind::PING, 0, CONNECTION, FAREWELL_PING);
+        self.output.frame(kind::PING, 0, CONNECTION, SHUTDOWN_PING);
         self.phase = Phase::Leaving { until: now.saturating_add(self.limits.go_away_timeout) };
     }
 
@@ -153,7 +153,7 @@ impl Connection {
             self.floods.note_traffic(0);
         }
         if has_come(self.farewell_due()) {
-            self.take_no_more();
+            self.send_final_go_away();
         }
         if has_come(self.trim_due()) {
             self.timers.trimmed = now;
@@ -180,7 +180,7 @@ impl Connection {
     }
 
     fn greeting_due(&self) -> Option<Duration> {
-        self.timers.began.checked_add(self.limits.preface_timeout).filter(|_| self.peer.greeting != Greeting::Done)
+        self.timers.began.checked_add(self.limits.preface_timeout).filter(|_| self.peer.greeting != PrefaceState::Done)
     }
 
     fn stall_due(&self) -> Option<Duration> {
@@ -215,7 +215,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn take_no_more(&mut self) {
+    pub(super) fn send_final_go_away(&mut self) {
         let last = self.last_taken();
         self.output.go_away(last, ErrorCode::NoError, "");
         self.phase = Phase::Gone { last };

@@ -62,7 +62,7 @@ type Received = Result<Option<Event>, Error>;
 
 /// The part of the peer's connection preface that is expected next.
 #[derive(Clone, Copy, PartialEq)]
-enum Greeting {
+enum PrefaceState {
     Preface,
     Settings,
     Done,
@@ -70,7 +70,7 @@ enum Greeting {
 
 /// The settings and state that the peer has announced.
 struct Peer {
-    greeting: Greeting,
+    greeting: PrefaceState,
     knows_our_settings: bool,
     streams: u32,
     stream_window: u32,
@@ -123,10 +123,10 @@ impl Connection {
         limits.frame_bytes = limits.frame_bytes.clamp(PAYLOAD_BYTES as u32, PAYLOAD_BYTES_MAX);
         Self {
             is_server,
-            output: first_words(is_server, &limits),
+            output: initial_output(is_server, &limits),
             limits,
             peer: Peer {
-                greeting: if is_server { Greeting::Preface } else { Greeting::Settings },
+                greeting: if is_server { PrefaceState::Preface } else { PrefaceState::Settings },
                 knows_our_settings: false,
                 streams: u32::MAX,
                 stream_window: FIRST_WINDOW,
@@ -169,7 +169,7 @@ impl Connection {
     }
 }
 
-fn first_words(is_server: bool, limits: &Limits) -> Output {
+fn initial_output(is_server: bool, limits: &Limits) -> Output {
     let mut output = Output::default();
     let mut settings = Vec::new();
     let mut set = |id: u16, value: u32| settings.extend(id.to_be_bytes().into_iter().chain(value.to_be_bytes()));

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Connection, Event, Greeting, Phase, Received};
+use super::{Connection, Event, Phase, PrefaceState, Received};
 use crate::floods::Flood;
-use crate::frame::{CONNECTION, FIRST_WINDOW, HEAD_BYTES, Head, PREFACE, WINDOW_MAX, flag, kind};
+use crate::frame::{CONNECTION, FIRST_WINDOW, FrameHeader, HEAD_BYTES, PREFACE, WINDOW_MAX, flag, kind};
 use crate::streams::Expect;
 use crate::{Error, ErrorCode, StreamId};
 
@@ -63,14 +63,14 @@ impl Connection {
             self.forget(stream);
             return Ok(Some(Event::Reset { stream, code: ErrorCode::RefusedStream }));
         }
-        if self.peer.greeting == Greeting::Preface {
+        if self.peer.greeting == PrefaceState::Preface {
             if !input.starts_with(PREFACE) {
                 return if PREFACE.starts_with(input) { Ok(None) } else { Err(Error::Preface) };
             }
             input.advance(PREFACE.len());
-            self.peer.greeting = Greeting::Settings;
+            self.peer.greeting = PrefaceState::Settings;
         }
-        while let Some(head) = input.first_chunk().map(Head::parse) {
+        while let Some(head) = input.first_chunk().map(FrameHeader::parse) {
             self.check(head)?;
             let Some(payload) = input.get(HEAD_BYTES..HEAD_BYTES + head.len) else { break };
             let event = if head.kind == kind::DATA {
@@ -92,8 +92,8 @@ impl Connection {
     }
 
     /// Checks that a frame with this header is allowed in the current state.
-    fn check(&self, head: Head) -> Result<(), Error> {
-        if self.peer.greeting != Greeting::Done && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
+    fn check(&self, head: FrameHeader) -> Result<(), Error> {
+        if self.peer.greeting != PrefaceState::Done && (head.kind != kind::SETTINGS || head.has(flag::ACK)) {
             return Err(Error::Preface);
         }
         if self.unfinished.as_ref().map(|block| block.stream())
@@ -114,7 +114,7 @@ impl Connection {
         if is_idle { Err(Error::protocol("a frame on a stream that was never opened")) } else { Ok(()) }
     }
 
-    fn on_frame(&mut self, head: Head, payload: &[u8]) -> Received {
+    fn on_frame(&mut self, head: FrameHeader, payload: &[u8]) -> Received {
         match head.kind {
             kind::HEADERS => self.on_headers(head, payload),
             kind::CONTINUATION => self.on_continuation(head, payload),
@@ -128,7 +128,7 @@ impl Connection {
         }
     }
 
-    fn on_data(&mut self, head: Head, data: Bytes) -> Received {
+    fn on_data(&mut self, head: FrameHeader, data: Bytes) -> Received {
         let (id, end) = (head.stream, head.has(flag::END_STREAM));
         self.unrenewed += head.len as u32;
         if self.limits.connection_window / UPDATES_PER_WINDOW <= self.unrenewed {

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use crate::wire::{Fields, REQUEST, RESPONSE};
 
 /// Reached only when both ends wait for each other.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 struct Call {
@@ -187,7 +187,7 @@ async fn our_end(case: &Case, is_server: bool, pipe: DuplexStream) {
 async fn their_client(case: &Case, pipe: DuplexStream) {
     let mut builder = h2::client::Builder::new();
     builder.initial_window_size(case.their_window).header_table_size(case.their_table).max_header_list_size(1 << 20);
-    let (mut client, connection) = builder.reset_stream_duration(PATIENCE).handshake(pipe).await.unwrap();
+    let (mut client, connection) = builder.reset_stream_duration(TIMEOUT).handshake(pipe).await.unwrap();
     let connection = tokio::spawn(connection);
     let mut calls = Vec::new();
     for call in &case.calls {
@@ -230,7 +230,7 @@ async fn their_server(case: &Case, pipe: DuplexStream) {
 
 fn run(both: impl Future) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, both).await }).expect("both ends wait");
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT, both).await }).expect("both ends wait");
 }
 
 proptest! {

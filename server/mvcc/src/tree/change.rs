@@ -1,6 +1,6 @@
 //! Insert, update and remove. Each copies shared nodes on the way down and updates summaries on the way back up.
 
-use super::fetch::by_halves;
+use super::fetch::binary_search;
 use super::*;
 
 /// The summary of the changed entry before and after a change, for updating its ancestors.
@@ -70,7 +70,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
     inserted: &mut bool,
 ) -> Upserted<K, V, R> {
     match Arc::make_mut(node) {
-        Node::Leaf(entries) => match find_by_halves(entries, key) {
+        Node::Leaf(entries) => match find_by_binary_search(entries, key) {
             Ok(found) => {
                 let value = &mut entries[found].1;
                 let old = value.summarize();
@@ -91,7 +91,7 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
             }
         },
         Node::Inner(children) => {
-            let at = by_halves(children.len(), |at| key < children[at].first.borrow());
+            let at = binary_search(children.len(), |at| key < children[at].first.borrow());
             let below = &mut children[at];
             let (right, delta, result) = upsert(&mut below.node, key, change, inserted);
             if delta.split || !below.summary.replace(&delta.old, &delta.new) {
@@ -108,8 +108,8 @@ fn upsert<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized, R>(
 }
 
 /// Like [`find`], but uses binary search, which reads the cache lines that [`Tree::fetch`] has prefetched.
-fn find_by_halves<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
-    let at = by_halves(entries.len(), |at| key < entries[at].0.borrow());
+fn find_by_binary_search<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
+    let at = binary_search(entries.len(), |at| key < entries[at].0.borrow());
     match entries.get(at).map(|(found, _)| key.cmp(found.borrow())) {
         Some(Ordering::Equal) => Ok(at),
         Some(Ordering::Greater) => Err(at + 1),
@@ -159,14 +159,14 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Summarize + Clone, Q: Ord + ?Sized>(nod
             if !below.summary.replace(&removed.summarize(), &V::Summary::empty()) {
                 below.summary = below.node.summary();
             }
-            mend(children, at);
+            rebalance(children, at);
             removed
         }
     }
 }
 
 /// Drops a child that became empty; merges one that became small with a neighbour when both fit in one node.
-fn mend<K: Ord + Clone, V: Summarize + Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
+fn rebalance<K: Ord + Clone, V: Summarize + Clone>(children: &mut Vec<Child<K, V>>, at: usize) {
     let len = children[at].node.len();
     if len == 0 {
         children.remove(at);

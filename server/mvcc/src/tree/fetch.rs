@@ -31,7 +31,7 @@ impl Halves {
 
 /// Binary search: returns the last index below `len` for which `is_above` is false, or 0 if there is none. `is_above`
 /// is never called for index 0.
-pub(super) fn by_halves(len: usize, is_above: impl Fn(usize) -> bool) -> usize {
+pub(super) fn binary_search(len: usize, is_above: impl Fn(usize) -> bool) -> usize {
     let mut halves = Halves { start: 0, len };
     while let Some(middle) = halves.middle() {
         halves.keep(middle, is_above(middle));

@@ -187,9 +187,9 @@ fn tell(scope: &Scope, path: &Arc<Path>) -> Vec<String> {
 
 /// An identity hasher, because fingerprints are already hashes.
 #[derive(Default)]
-struct AsItIs(u64);
+struct IdentityHasher(u64);
 
-impl Hasher for AsItIs {
+impl Hasher for IdentityHasher {
     fn write(&mut self, _: &[u8]) {
         unreachable!("only fingerprints are kept");
     }
@@ -201,4 +201,4 @@ impl Hasher for AsItIs {
     }
 }
 
-type Seen = HashSet<u64, BuildHasherDefault<AsItIs>>;
+type Seen = HashSet<u64, BuildHasherDefault<IdentityHasher>>;

@@ -16,8 +16,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use evenkeel_raft_model::explore::{EVERYTHING, Limits, Report, explore};
-use evenkeel_raft_model::scope::{Luck, Scope};
-use evenkeel_raft_model::scopes::{self, PREY, Prey};
+use evenkeel_raft_model::scope::{EventKind, Scope};
+use evenkeel_raft_model::scopes::{self, MUTANT_CASES, MutantCase};
 
 /// The number of scopes that `--check` explores in parallel.
 const THREADS: usize = 2;
@@ -49,7 +49,7 @@ fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
         match option.as_str() {
             "--config" => {
                 scopes.extend(scopes::all().into_iter().filter(|scope| value == "all" || scope.name == value));
-                scopes.extend(PREY.iter().filter(|prey| prey.name == value).map(Prey::scope));
+                scopes.extend(MUTANT_CASES.iter().filter(|prey| prey.name == value).map(MutantCase::scope));
             }
             "--allow" => allowed.push(allowance(value)?),
             "--depth" => limits.depth = value.parse().ok()?,
@@ -65,9 +65,9 @@ fn parse(arguments: &[String]) -> Option<(Vec<Scope>, Limits)> {
 }
 
 /// Parses an `--allow` value such as `campaign=3`.
-fn allowance(text: &str) -> Option<(Luck, u8)> {
+fn allowance(text: &str) -> Option<(EventKind, u8)> {
     let (name, count) = text.split_once('=')?;
-    let (_, luck) = Luck::NAMES.iter().find(|(other, _)| *other == name)?;
+    let (_, luck) = EventKind::NAMES.iter().find(|(other, _)| *other == name)?;
     Some((*luck, count.parse().ok()?))
 }
 
@@ -80,15 +80,15 @@ fn usage() -> ExitCode {
         eprintln!("  {:<16} {}", scope.name, scope.about);
     }
     let names = |names: Vec<&str>| names.join(" ");
-    eprintln!("kinds: {}", names(Luck::NAMES.iter().map(|(name, _)| *name).collect()));
-    eprintln!("mutants: {}", names(PREY.iter().map(|prey| prey.name).collect()));
+    eprintln!("kinds: {}", names(EventKind::NAMES.iter().map(|(name, _)| *name).collect()));
+    eprintln!("mutants: {}", names(MUTANT_CASES.iter().map(|prey| prey.name).collect()));
     ExitCode::from(2)
 }
 
 /// Checks that every scope is fully explored without a violation, and that every mutant is detected.
 fn check() -> ExitCode {
     let scopes = scopes::all().into_iter().map(Job::Holds);
-    let jobs = Mutex::new(scopes.chain(PREY.iter().map(Job::Finds)).collect::<Vec<_>>().into_iter());
+    let jobs = Mutex::new(scopes.chain(MUTANT_CASES.iter().map(Job::Finds)).collect::<Vec<_>>().into_iter());
     let failures = Mutex::new(0_u32);
     let next = || jobs.lock().expect("no thread panics").next();
     std::thread::scope(|threads| {
@@ -105,7 +105,7 @@ fn check() -> ExitCode {
 
 enum Job {
     Holds(Scope),
-    Finds(&'static Prey),
+    Finds(&'static MutantCase),
 }
 
 impl Job {

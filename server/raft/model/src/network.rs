@@ -33,7 +33,7 @@ pub struct Network {
 
 /// What happens to a delivered message and to the earlier messages on its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Delivery {
     /// The earlier messages are lost.
     InOrder,
     /// The earlier messages stay in flight.
@@ -90,7 +90,7 @@ impl Network {
     }
 
     /// Delivers the message at `at`. Returns it with the messages that were lost as a result.
-    pub fn deliver(&mut self, at: usize, fate: Fate) -> (Arc<Packet>, Vec<Arc<Packet>>) {
+    pub fn deliver(&mut self, at: usize, fate: Delivery) -> (Arc<Packet>, Vec<Arc<Packet>>) {
         let packet = self.packets[at].1.clone();
         let mut lost = Vec::new();
         let mut position = 0;
@@ -99,13 +99,13 @@ impl Network {
             let is_older = position < at && (other.from, other.to) == (packet.from, packet.to);
             position += 1;
             match fate {
-                Fate::Overtakes => !is_chosen,
-                Fate::InOrder | Fate::Repeats if is_older => {
+                Delivery::Overtakes => !is_chosen,
+                Delivery::InOrder | Delivery::Repeats if is_older => {
                     lost.push(other.clone());
                     false
                 }
-                Fate::InOrder => !is_chosen,
-                Fate::Repeats => true,
+                Delivery::InOrder => !is_chosen,
+                Delivery::Repeats => true,
             }
         });
         (packet, lost)

@@ -6,7 +6,7 @@
 
 use evenkeel_raft::{NodeId, Role, quorum};
 
-use crate::scope::{Budget, Luck, Scope};
+use crate::scope::{Budget, EventKind, Scope};
 use crate::world::{Action, Outcome, World};
 
 /// The number of rounds within which a leader must be elected and all members must catch up.
@@ -15,7 +15,7 @@ const TURNS_MAX: usize = 24;
 /// Checks that the cluster recovers from this state.
 pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(), String> {
     let mut world = world.clone();
-    let mut act = |world: &mut World, luck: Luck, action: Action| {
+    let mut act = |world: &mut World, luck: EventKind, action: Action| {
         world.set_budget(Budget::of(&[(luck, 1)]));
         world.act(scope, action, outcome);
         if !world.settle(scope, outcome) {
@@ -26,17 +26,17 @@ pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(
     for turn in 0..TURNS_MAX {
         let leaders: Vec<NodeId> = world.ids().filter(|&id| world.member(id).role() == Role::Leader).collect();
         for &leader in &leaders {
-            act(&mut world, Luck::Beat, Action::Beat(leader))?;
+            act(&mut world, EventKind::Beat, Action::Beat(leader))?;
         }
         match leader(&world) {
-            Some(leader) if turn == TURNS_MAX / 2 => act(&mut world, Luck::Propose, Action::Propose(leader))?,
+            Some(leader) if turn == TURNS_MAX / 2 => act(&mut world, EventKind::Propose, Action::Propose(leader))?,
             Some(_) => {}
             None => {
                 let members: Vec<NodeId> = world.ids().collect();
                 for &id in &members {
-                    act(&mut world, Luck::Lapse, Action::Lapse(id))?;
+                    act(&mut world, EventKind::Lapse, Action::Lapse(id))?;
                 }
-                act(&mut world, Luck::Campaign, Action::Campaign(members[turn / 2 % members.len()]))?;
+                act(&mut world, EventKind::Campaign, Action::Campaign(members[turn / 2 % members.len()]))?;
             }
         }
     }

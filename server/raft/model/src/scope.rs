@@ -4,7 +4,7 @@ use evenkeel_raft::*;
 
 /// An event that uses budget. In-order deliveries, message loss and write completions are unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Luck {
+pub enum EventKind {
     /// A member's election timeout expires.
     Campaign,
     /// A leader's clock ticks. It sends heartbeats on every tick and checks its quorum on every second tick.
@@ -33,26 +33,26 @@ pub enum Luck {
     Suspect,
 }
 
-impl Luck {
+impl EventKind {
     /// All events, with their names on the command line.
-    pub const NAMES: [(&str, Luck); KINDS] = [
-        ("campaign", Luck::Campaign),
-        ("beat", Luck::Beat),
-        ("propose", Luck::Propose),
-        ("read", Luck::Read),
-        ("crash", Luck::Crash),
-        ("overtake", Luck::Overtake),
-        ("repeat", Luck::Repeat),
-        ("lapse", Luck::Lapse),
-        ("compact", Luck::Compact),
-        ("unreachable", Luck::Unreachable),
-        ("change", Luck::Change),
-        ("transfer", Luck::Transfer),
-        ("suspect", Luck::Suspect),
+    pub const NAMES: [(&str, EventKind); KINDS] = [
+        ("campaign", EventKind::Campaign),
+        ("beat", EventKind::Beat),
+        ("propose", EventKind::Propose),
+        ("read", EventKind::Read),
+        ("crash", EventKind::Crash),
+        ("overtake", EventKind::Overtake),
+        ("repeat", EventKind::Repeat),
+        ("lapse", EventKind::Lapse),
+        ("compact", EventKind::Compact),
+        ("unreachable", EventKind::Unreachable),
+        ("change", EventKind::Change),
+        ("transfer", EventKind::Transfer),
+        ("suspect", EventKind::Suspect),
     ];
 }
 
-const KINDS: usize = Luck::Suspect as usize + 1;
+const KINDS: usize = EventKind::Suspect as usize + 1;
 
 /// How often each event may still occur.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -60,7 +60,7 @@ pub struct Budget([u8; KINDS]);
 
 impl Budget {
     /// Creates a budget with these counts, and zero for all other events.
-    pub fn of(parts: &[(Luck, u8)]) -> Budget {
+    pub fn of(parts: &[(EventKind, u8)]) -> Budget {
         let mut budget = Budget::default();
         parts.iter().for_each(|&(luck, count)| budget.0[luck as usize] = count);
         budget
@@ -68,18 +68,18 @@ impl Budget {
 
     /// Returns this budget with the count for `luck` replaced.
     #[must_use]
-    pub fn with(mut self, luck: Luck, count: u8) -> Budget {
+    pub fn with(mut self, luck: EventKind, count: u8) -> Budget {
         self.0[luck as usize] = count;
         self
     }
 
     /// Returns how often the event may still occur.
-    pub fn left(&self, luck: Luck) -> u8 {
+    pub fn left(&self, luck: EventKind) -> u8 {
         self.0[luck as usize]
     }
 
     /// Uses up one occurrence of the event.
-    pub fn spend(&mut self, luck: Luck) {
+    pub fn spend(&mut self, luck: EventKind) {
         self.0[luck as usize] -= 1;
     }
 }

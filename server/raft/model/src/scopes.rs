@@ -3,12 +3,12 @@
 use evenkeel_raft::MemberChange::*;
 use evenkeel_raft::*;
 
-use crate::scope::Luck::*;
-use crate::scope::{Budget, Luck, Scope};
+use crate::scope::EventKind::*;
+use crate::scope::{Budget, EventKind, Scope};
 
 /// Returns all scopes. Each can be fully explored in seconds, and `--allow` enlarges its budget.
 pub fn all() -> Vec<Scope> {
-    let led = |name, about, budget: &[(Luck, u8)]| Scope {
+    let led = |name, about, budget: &[(EventKind, u8)]| Scope {
         budget: Budget::of(budget),
         leader: Some(NodeId(1)),
         ..Scope::new(name, about)
@@ -102,7 +102,7 @@ pub fn all() -> Vec<Scope> {
 }
 
 /// A Raft mutant, and the scope that detects it.
-pub struct Prey {
+pub struct MutantCase {
     /// The name for `--config`.
     pub name: &'static str,
     /// The mutant to enable.
@@ -110,7 +110,7 @@ pub struct Prey {
     /// The name of the scope that detects it.
     pub scope: &'static str,
     /// Overrides for the scope's budget.
-    pub allow: &'static [(Luck, u8)],
+    pub allow: &'static [(EventKind, u8)],
     /// The mutant must be detected by its consequences, without the durability checks.
     pub consequences_only: bool,
     /// The mutant breaks liveness, so the recovery check detects it. All other mutants must break safety.
@@ -118,7 +118,7 @@ pub struct Prey {
 }
 
 /// The mutants that the model checker must detect.
-pub const PREY: &[Prey] = &[
+pub const MUTANT_CASES: &[MutantCase] = &[
     prey("vote-not-durable", Mutant::VoteNotDurable, "votes", &[]).by_consequences(),
     prey("ack-before-fsync", Mutant::AckBeforeFsync, "overwrite", &[(Crash, 2)]).by_consequences(),
     prey("read-without-confirm", Mutant::ReadWithoutConfirm, "reads", &[]),
@@ -133,17 +133,22 @@ pub const PREY: &[Prey] = &[
     prey("prevote-term-echo", Mutant::PreVoteTermEcho, "pre-votes", &[]).of_liveness(),
 ];
 
-const fn prey(name: &'static str, mutant: Mutant, scope: &'static str, allow: &'static [(Luck, u8)]) -> Prey {
-    Prey { name, mutant, scope, allow, consequences_only: false, is_liveness: false }
+const fn prey(
+    name: &'static str,
+    mutant: Mutant,
+    scope: &'static str,
+    allow: &'static [(EventKind, u8)],
+) -> MutantCase {
+    MutantCase { name, mutant, scope, allow, consequences_only: false, is_liveness: false }
 }
 
-impl Prey {
-    const fn by_consequences(self) -> Prey {
-        Prey { consequences_only: true, ..self }
+impl MutantCase {
+    const fn by_consequences(self) -> MutantCase {
+        MutantCase { consequences_only: true, ..self }
     }
 
-    const fn of_liveness(self) -> Prey {
-        Prey { is_liveness: true, ..self }
+    const fn of_liveness(self) -> MutantCase {
+        MutantCase { is_liveness: true, ..self }
     }
 
     /// Returns the scope for this mutant, with the mutant enabled.

@@ -14,39 +14,39 @@ use evenkeel_raft::*;
 use crate::hash::fingerprint;
 use crate::history::History;
 use crate::member::Member;
-use crate::network::{Fate, Network, Packet};
-use crate::scope::{Budget, Luck, Scope};
+use crate::network::{Delivery, Network, Packet};
+use crate::scope::{Budget, EventKind, Scope};
 use crate::show;
 
 /// A transition from one state to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// See [`Luck::Campaign`].
+    /// See [`EventKind::Campaign`].
     Campaign(NodeId),
-    /// See [`Luck::Beat`].
+    /// See [`EventKind::Beat`].
     Beat(NodeId),
-    /// See [`Luck::Lapse`].
+    /// See [`EventKind::Lapse`].
     Lapse(NodeId),
-    /// See [`Luck::Propose`].
+    /// See [`EventKind::Propose`].
     Propose(NodeId),
-    /// See [`Luck::Read`].
+    /// See [`EventKind::Read`].
     Read(NodeId),
-    /// See [`Luck::Compact`].
+    /// See [`EventKind::Compact`].
     Compact(NodeId),
     /// The member's oldest pending write becomes durable, and the member is notified.
     Persist(NodeId),
-    /// See [`Luck::Crash`]. The number says how many pending writes still reach the disk.
+    /// See [`EventKind::Crash`]. The number says how many pending writes still reach the disk.
     Crash(NodeId, u8),
-    /// See [`Luck::Unreachable`].
+    /// See [`EventKind::Unreachable`].
     Unreachable(NodeId, NodeId),
-    /// See [`Luck::Change`]. The number is an index into the scope's changes.
+    /// See [`EventKind::Change`]. The number is an index into the scope's changes.
     Change(NodeId, u8),
-    /// See [`Luck::Transfer`].
+    /// See [`EventKind::Transfer`].
     Transfer(NodeId, NodeId),
-    /// See [`Luck::Suspect`].
+    /// See [`EventKind::Suspect`].
     Suspect(NodeId),
     /// The message at this position arrives.
-    Deliver(u8, Fate),
+    Deliver(u8, Delivery),
 }
 
 /// A state of the cluster.
@@ -95,7 +95,7 @@ impl World {
         let mut world = World {
             members: (1..=scope.members()).map(NodeId).map(member).collect(),
             network: Network::default(),
-            budget: Budget::of(&[(Luck::Campaign, 1)]),
+            budget: Budget::of(&[(EventKind::Campaign, 1)]),
             history: Arc::default(),
             is_symmetric: false,
         };
@@ -119,7 +119,7 @@ impl World {
             let action = match self.ids().find(writes) {
                 Some(id) => Action::Persist(id),
                 None if self.network.is_empty() => return true,
-                None => Action::Deliver(0, Fate::InOrder),
+                None => Action::Deliver(0, Delivery::InOrder),
             };
             self.act(scope, action, outcome);
         }
@@ -174,12 +174,12 @@ impl World {
             if self.network.has_equal_before(at) {
                 continue;
             }
-            actions.push(Action::Deliver(at as u8, Fate::InOrder));
-            if may(Luck::Repeat) {
-                actions.push(Action::Deliver(at as u8, Fate::Repeats));
+            actions.push(Action::Deliver(at as u8, Delivery::InOrder));
+            if may(EventKind::Repeat) {
+                actions.push(Action::Deliver(at as u8, Delivery::Repeats));
             }
-            if may(Luck::Overtake) && self.network.has_older(at) {
-                actions.push(Action::Deliver(at as u8, Fate::Overtakes));
+            if may(EventKind::Overtake) && self.network.has_older(at) {
+                actions.push(Action::Deliver(at as u8, Delivery::Overtakes));
             }
         }
         // The members are initially interchangeable, so only n1 needs to be the first candidate.
@@ -187,29 +187,29 @@ impl World {
         for id in self.ids() {
             let member = self.member(id);
             let leads = member.role() == Role::Leader;
-            let mut offer = |luck: Luck, action: Action| {
+            let mut offer = |luck: EventKind, action: Action| {
                 if may(luck) {
                     actions.push(action);
                 }
             };
             if leads {
-                offer(Luck::Beat, Action::Beat(id));
-                offer(Luck::Propose, Action::Propose(id));
+                offer(EventKind::Beat, Action::Beat(id));
+                offer(EventKind::Propose, Action::Propose(id));
                 for peer in self.ids().filter(|&peer| peer != id) {
-                    offer(Luck::Unreachable, Action::Unreachable(id, peer));
-                    offer(Luck::Transfer, Action::Transfer(id, peer));
+                    offer(EventKind::Unreachable, Action::Unreachable(id, peer));
+                    offer(EventKind::Transfer, Action::Transfer(id, peer));
                 }
-                (0..scope.changes.len() as u8).for_each(|which| offer(Luck::Change, Action::Change(id, which)));
+                (0..scope.changes.len() as u8).for_each(|which| offer(EventKind::Change, Action::Change(id, which)));
             } else if !is_untouched || id == NodeId(1) {
-                offer(Luck::Campaign, Action::Campaign(id));
-                offer(Luck::Lapse, Action::Lapse(id));
-                offer(Luck::Suspect, Action::Suspect(id));
+                offer(EventKind::Campaign, Action::Campaign(id));
+                offer(EventKind::Lapse, Action::Lapse(id));
+                offer(EventKind::Suspect, Action::Suspect(id));
             }
-            offer(Luck::Read, Action::Read(id));
-            offer(Luck::Compact, Action::Compact(id));
-            if may(Luck::Crash) {
+            offer(EventKind::Read, Action::Read(id));
+            offer(EventKind::Compact, Action::Compact(id));
+            if may(EventKind::Crash) {
                 let writes = member.writes.len() as u8;
-                (0..=writes).for_each(|survive| offer(Luck::Crash, Action::Crash(id, survive)));
+                (0..=writes).for_each(|survive| offer(EventKind::Crash, Action::Crash(id, survive)));
             }
             if !member.writes.is_empty() {
                 actions.push(Action::Persist(id));
@@ -251,9 +251,9 @@ impl World {
             Action::Deliver(position, fate) => {
                 let (packet, lost) = step.network.deliver(position.into(), fate);
                 match fate {
-                    Fate::InOrder => {}
-                    Fate::Overtakes => self.budget.spend(Luck::Overtake),
-                    Fate::Repeats => self.budget.spend(Luck::Repeat),
+                    Delivery::InOrder => {}
+                    Delivery::Overtakes => self.budget.spend(EventKind::Overtake),
+                    Delivery::Repeats => self.budget.spend(EventKind::Repeat),
                 }
                 for lost in lost.iter().filter(|lost| is_snapshot(lost)) {
                     let sender = Arc::make_mut(&mut self.members[at(lost.from)]);
@@ -294,12 +294,12 @@ impl World {
                         step.drain(id, member);
                     }
                     Action::Propose(_) => {
-                        let value = [b'a' - 1 + nth(Luck::Propose) as u8];
+                        let value = [b'a' - 1 + nth(EventKind::Propose) as u8];
                         let _ = member.raft.propose(Data::from(value), false);
                         step.drain(id, member);
                     }
                     Action::Read(_) => {
-                        let context = ReadContext(nth(Luck::Read));
+                        let context = ReadContext(nth(EventKind::Read));
                         step.history.read_began(id, context);
                         step.input(id, member, Input::Read { context });
                     }
@@ -346,19 +346,19 @@ fn is_snapshot(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Snapshot { .. })
 }
 
-fn luck_of(action: Action) -> Option<Luck> {
+fn luck_of(action: Action) -> Option<EventKind> {
     match action {
-        Action::Campaign(_) => Some(Luck::Campaign),
-        Action::Beat(_) => Some(Luck::Beat),
-        Action::Lapse(_) => Some(Luck::Lapse),
-        Action::Propose(_) => Some(Luck::Propose),
-        Action::Read(_) => Some(Luck::Read),
-        Action::Compact(_) => Some(Luck::Compact),
-        Action::Crash(..) => Some(Luck::Crash),
-        Action::Unreachable(..) => Some(Luck::Unreachable),
-        Action::Change(..) => Some(Luck::Change),
-        Action::Transfer(..) => Some(Luck::Transfer),
-        Action::Suspect(_) => Some(Luck::Suspect),
+        Action::Campaign(_) => Some(EventKind::Campaign),
+        Action::Beat(_) => Some(EventKind::Beat),
+        Action::Lapse(_) => Some(EventKind::Lapse),
+        Action::Propose(_) => Some(EventKind::Propose),
+        Action::Read(_) => Some(EventKind::Read),
+        Action::Compact(_) => Some(EventKind::Compact),
+        Action::Crash(..) => Some(EventKind::Crash),
+        Action::Unreachable(..) => Some(EventKind::Unreachable),
+        Action::Change(..) => Some(EventKind::Change),
+        Action::Transfer(..) => Some(EventKind::Transfer),
+        Action::Suspect(_) => Some(EventKind::Suspect),
         Action::Persist(_) | Action::Deliver(..) => None,
     }
 }
@@ -458,9 +458,9 @@ impl fmt::Display for Titled<'_> {
             Action::Suspect(id) => write!(f, "n{id} gets a leader-down hint"),
             Action::Deliver(at, fate) => {
                 let how = match fate {
-                    Fate::InOrder => "arrives",
-                    Fate::Overtakes => "arrives before older ones",
-                    Fate::Repeats => "arrives and is duplicated",
+                    Delivery::InOrder => "arrives",
+                    Delivery::Overtakes => "arrives before older ones",
+                    Delivery::Repeats => "arrives and is duplicated",
                 };
                 write!(f, "{how}: {}", show::packet(world.network.get((*at).into())))
             }

@@ -2,7 +2,7 @@
 //! detected. For the full check, run `cargo run --release -p evenkeel-raft-model -- --check`.
 
 use evenkeel_raft_model::explore::{EVERYTHING, Limits, explore};
-use evenkeel_raft_model::scopes::{self, PREY};
+use evenkeel_raft_model::scopes::{self, MUTANT_CASES};
 
 #[test]
 fn nothing_is_wrong_near_the_beginning() {
@@ -17,7 +17,7 @@ fn nothing_is_wrong_near_the_beginning() {
 #[test]
 fn planted_bugs_are_found() {
     // The one that is left out takes half a minute of a release build.
-    for prey in PREY.iter().filter(|prey| prey.name != "commit-old-term") {
+    for prey in MUTANT_CASES.iter().filter(|prey| prey.name != "commit-old-term") {
         let report = explore(&prey.scope(), Limits { states: 40_000, ..EVERYTHING });
         let found = report.violation.unwrap_or_else(|| panic!("{} survives {} states", prey.name, report.states));
         assert!(!found.trace.is_empty(), "{}: {} without a trace", prey.name, found.claim);

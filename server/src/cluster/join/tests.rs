@@ -12,7 +12,7 @@ use evenkeel_storage::real::RealDisk;
 use prost::Message;
 
 use super::*;
-use crate::cluster::introduction::{is_recorded, is_superseded};
+use crate::cluster::first_start::{is_recorded, is_superseded};
 use crate::env::queue::Sender;
 use crate::env::secrets::RealSecrets;
 use crate::env::{Clock, Inbound, MessageKind, Network, Nobody, Peer};
@@ -256,7 +256,7 @@ async fn a_cluster_is_founded_only_when_it_cannot_have_run_with_this_member() {
     ];
     for (row, (says, expected)) in rows.iter().enumerate() {
         let (_dir, config, env) = world(says);
-        assert_eq!(refusal(may_found(&config, &env, OURS).await), *expected, "row {row}");
+        assert_eq!(refusal(may_bootstrap(&config, &env, OURS).await), *expected, "row {row}");
     }
 }
 

@@ -9,7 +9,7 @@ use evenkeel_storage::bbolt::{ReadError, Reader, Source};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use super::{dormant, schema};
+use super::{ignored_grants, schema};
 use crate::state::from_wire;
 
 const SHA_BYTES: u64 = 32;
@@ -170,12 +170,12 @@ impl Contents {
                 // already been read.
                 let (mut user, now) =
                     (authpb::User::decode(value).ok().filter(|user| user.name == key)?, self.auth.revision);
-                dormant::drop_root_role(&mut user, &mut self.dropped_grants);
+                ignored_grants::drop_root_role(&mut user, &mut self.dropped_grants);
                 self.auth.users.push(storepb::User { user: Some(user), added_at: now, logins_from: now });
             }
             (schema::ROLES, _) => {
                 let mut role = authpb::Role::decode(value).ok().filter(|role| role.name == key)?;
-                dormant::drop_permissions(&mut role, &mut self.dropped_grants);
+                ignored_grants::drop_permissions(&mut role, &mut self.dropped_grants);
                 self.auth.roles.push(role);
             }
             (schema::LEASE, _) => {

@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::schema::{self, Lease, Rows};
 use crate::env::Context;
-use crate::env::bulky::Bulky;
+use crate::env::blocking_drop::BlockingDrop;
 use crate::error::RequestError;
 use crate::state::shared::Shared;
 use crate::state::{State, to_wire};
@@ -36,7 +36,7 @@ pub struct Backup {
     context: Arc<Context>,
     shared: Arc<Shared>,
     /// Contains all versions up to `revision`, and possibly later ones.
-    pinned: Bulky<(Store, Hold)>,
+    pinned: BlockingDrop<(Store, Hold)>,
     revision: Revision,
     /// The revision of the newest row written so far.
     written: Revision,
@@ -75,7 +75,7 @@ impl Backup {
             version: schema::storage_version(&state),
             small: schema::small_buckets(&state),
             leases,
-            pinned: shared.for_long((state.store, hold)),
+            pinned: shared.drop_off_thread((state.store, hold)),
             written: Revision::EMPTY_STORE,
             layout: None,
             writer: Writer::new(Layout::default()),
@@ -170,7 +170,7 @@ impl Backup {
             // meantime.
             let changes = newest.0.version_count().abs_diff(self.pinned.0.version_count());
             let old = std::mem::replace(&mut *self.pinned, newest);
-            drop(Bulky::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes || !old.0.is_swept(), old));
+            drop(BlockingDrop::new(&self.context.env.clock, QUICKLY_FREED_CHANGES < changes || !old.0.is_swept(), old));
         }
     }
 

@@ -17,7 +17,7 @@ use prost::Message;
 use serde_json::json;
 
 use crate::state::auth::stored;
-use crate::state::{State, level, to_wire};
+use crate::state::{State, feature_gates, to_wire};
 
 pub const KEY: &str = "key";
 pub const LEASE: &str = "lease";
@@ -49,7 +49,7 @@ pub type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The storage version recorded in a backup. It is `None` at cluster version 3.5.
 pub fn storage_version(state: &State) -> Option<&'static str> {
-    Some(state.cluster().level()).filter(|at| level::STORAGE_VERSION <= *at).map(|at| at.cluster())
+    Some(state.cluster().level()).filter(|at| feature_gates::STORAGE_VERSION <= *at).map(|at| at.cluster())
 }
 
 /// All buckets except the key and lease buckets.

@@ -22,14 +22,14 @@ const IDS: Ids = Ids { cluster: 7, member: 2 };
 const IDENTITY: Identity = Identity { cluster_id: IDS.cluster, member_id: IDS.member };
 
 /// A member that has joined, and received nothing yet.
-async fn joined(dir: &TempDir) -> (Arc<Stored>, Writer) {
+async fn joined(dir: &TempDir) -> (Arc<Checkpoints>, Writer) {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path(), true).unwrap());
     let config = Config { listen_peer_urls: Vec::new(), listen_client_urls: Vec::new(), ..Config::default() };
     let options = Options { segment_bytes: 1 << 20, identity: IDENTITY, cache_bytes: 1 << 20, mutants: Mutants::NONE };
     let wal = Wal::create(Arc::clone(&disk), options).await.unwrap();
     let state = State::new(Store::new(), Cluster { members: members(), ..Cluster::default() });
     let level = state.cluster().level();
-    found(&disk, IDS, &state, LogStart::BEGINNING).await.unwrap();
+    write_initial(&disk, IDS, &state, LogStart::BEGINNING).await.unwrap();
     let network = Arc::new(RealNetwork::bind(&config).unwrap());
     let env = Env {
         disk,
@@ -41,7 +41,7 @@ async fn joined(dir: &TempDir) -> (Arc<Stored>, Writer) {
     };
     let context = Context::new(IDS, config, env);
     let (shared, writer) = Shared::open(&context, state, wal.values()).unwrap();
-    (Stored::new(&context, &shared, level), writer)
+    (Checkpoints::new(&context, &shared, level), writer)
 }
 
 fn members() -> BTreeMap<u64, MemberInfo> {
@@ -50,7 +50,7 @@ fn members() -> BTreeMap<u64, MemberInfo> {
 }
 
 /// Who a restart would think takes part.
-async fn voters(stored: &Stored) -> Vec<NodeId> {
+async fn voters(stored: &Checkpoints) -> Vec<NodeId> {
     let found = newest(&*stored.context.env.disk, IDENTITY, Mutants::NONE).await.unwrap().expect("there is one");
     found.state.cluster().configuration.voters.iter().copied().collect()
 }
@@ -60,7 +60,7 @@ async fn what_a_cluster_was_founded_with_is_durable_once_a_snapshot_of_entry_0_i
     let dir = TempDir::new().unwrap();
     let (stored, writer) = joined(&dir).await;
     assert_eq!(voters(&stored).await, []);
-    let snapshot = State::new(Store::new(), Cluster::founded(members()));
+    let snapshot = State::new(Store::new(), Cluster::bootstrap(members()));
     let written = write(&stored, &snapshot).await.unwrap();
     assert_eq!(written.map(|start| start.index), Some(Index(0)));
     assert_eq!(voters(&stored).await, [NodeId(1), NodeId(2)]);

@@ -3,7 +3,7 @@
 use evenkeel_mvcc::{Command, LeaseCheckpoint, LeaseId, Store, Values};
 
 use super::*;
-use crate::state::level;
+use crate::state::feature_gates;
 
 /// No value is read here.
 struct Nothing;
@@ -26,12 +26,12 @@ fn state(version: Release) -> State {
     let mut state = State::new(Store::new(), cluster);
     let checkpoint = LeaseCheckpoint { id: LeaseId(7), remaining_seconds: 40, granted_at: None };
     let mut commands = vec![Command::LeaseGrant { id: LeaseId(7), ttl_seconds: 60 }];
-    commands.extend((level::LEASE_TIME <= version).then(|| Command::LeaseCheckpoint(vec![checkpoint])));
+    commands.extend((feature_gates::LEASE_TIME <= version).then(|| Command::LeaseCheckpoint(vec![checkpoint])));
     for (index, command) in (1..).zip(commands) {
         let outcome = state.store.apply(index, 1, &command, &Nothing).expect("nothing is read");
         assert!(outcome.result.is_ok());
     }
-    level::compacted(&mut state, version);
+    feature_gates::compacted(&mut state, version);
     state
 }
 

@@ -1,6 +1,6 @@
 //! A point-in-time view of a member, for health probes and metrics scrapes.
 
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::release::Release;
 
 /// Values that are read on demand instead of being counted.
@@ -35,7 +35,7 @@ pub struct Facts {
     /// The memory used by the key index, recent events, cached values, retained Raft entries and free buffers.
     pub memory_bytes: [u64; 5],
     /// The free space on this member's disk.
-    pub room: Room,
+    pub room: FreeSpace,
     pub data_format: u32,
     pub auth_revision: u64,
     pub keys: u64,

@@ -28,7 +28,7 @@ mod snapshots;
 pub use peers::{PeerIn, PeerMetrics, PeerOut};
 pub use requests::{Durations, RequestKind};
 pub use rpc::RpcGuard;
-pub use snapshots::{SnapshotUnderWay, Snapshots};
+pub use snapshots::{SnapshotTransfer, Snapshots};
 
 /// Registers metric families. Every name appears once, so registration cannot fail.
 struct Maker<'a>(&'a Registry);

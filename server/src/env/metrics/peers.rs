@@ -95,7 +95,7 @@ impl PeerMetrics {
     }
 
     /// Registers the families in `metrics`.
-    pub fn show_in(&self, metrics: &Metrics) {
+    pub fn register_metrics(&self, metrics: &Metrics) {
         for family in [&self.sent_bytes, &self.sent_failures, &self.received_bytes, &self.received_failures] {
             metrics.register(Box::new(family.clone()));
         }
@@ -148,7 +148,7 @@ mod tests {
     #[test]
     fn strangers_without_end_share_one_series() {
         let (metrics, peers) = (Metrics::new(), PeerMetrics::new());
-        peers.show_in(&metrics);
+        peers.register_metrics(&metrics);
         (1..=NAMED_MAX as u64 + 100).for_each(|id| peers.inbound(id).received_bytes.inc());
         peers.inbound(1).received_bytes.inc();
         assert_eq!(peers.received_bytes.with_label_values(&["1"]).get(), 2);

@@ -9,7 +9,7 @@ use prometheus::TextEncoder;
 
 use super::facts::Facts;
 use super::{Metrics, RequestKind, as_gauge};
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 
 /// The measured memory cost of a watcher, and of a watch stream without its watchers.
 const WATCHER_BYTES: u64 = 500;
@@ -44,8 +44,8 @@ impl Metrics {
             .with_label_values(&["watchers"])
             .set(as_gauge(facts.watchers * WATCHER_BYTES + facts.watch_streams * STREAM_BYTES));
         self.memory.with_label_values(&["calls"]).set(self.limits.bytes_in_flight.used.get());
-        self.disk_full.set(i64::from(facts.room != Room::Enough));
-        self.log_full.set(i64::from(facts.room == Room::None));
+        self.disk_full.set(i64::from(facts.room != FreeSpace::Enough));
+        self.log_full.set(i64::from(facts.room == FreeSpace::None));
         self.data_format.set(facts.data_format.into());
         self.auth_revision.set(as_gauge(facts.auth_revision));
         self.keys.set(as_gauge(facts.keys));

@@ -40,30 +40,30 @@ impl Snapshots {
     }
 
     /// Records the start of a transfer.
-    pub fn begin(&self, peer: u64, now: Duration) -> SnapshotUnderWay {
+    pub fn begin(&self, peer: u64, now: Duration) -> SnapshotTransfer {
         let peer = format!("{peer:x}");
         self.under_way.with_label_values(&[&peer]).inc();
-        SnapshotUnderWay { families: self.clone(), peer, began: now, ended: None }
+        SnapshotTransfer { families: self.clone(), peer, began: now, ended: None }
     }
 }
 
 /// A transfer in progress. It counts as failed if it is dropped before it is [marked
-/// complete](SnapshotUnderWay::whole).
-pub struct SnapshotUnderWay {
+/// complete](SnapshotTransfer::whole).
+pub struct SnapshotTransfer {
     families: Snapshots,
     peer: String,
     began: Duration,
     ended: Option<Duration>,
 }
 
-impl SnapshotUnderWay {
+impl SnapshotTransfer {
     /// Marks the transfer as complete: its last chunk has arrived.
     pub fn whole(mut self, now: Duration) {
         self.ended = Some(now);
     }
 }
 
-impl Drop for SnapshotUnderWay {
+impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
         let (Snapshots { whole, failed, under_way, duration }, peer) = (&self.families, &[&self.peer]);
         under_way.with_label_values(peer).dec();

@@ -16,12 +16,12 @@ use evenkeel_mvcc::{Command, Lease, LeaseCheckpoint, LeaseId, Store};
 /// The deadline of each lease. Empty unless this member is the leader.
 #[derive(Default)]
 pub struct Deadlines {
-    reign: Mutex<Option<Timetable>>,
+    leader_term: Mutex<Option<Timetable>>,
 }
 
 /// The lease timing parameters for one leader term.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
+pub struct LeaseTiming {
     /// Extra time that makes up for the period without a leader. `None` is for a mutant, and expires all leases at
     /// once.
     pub grace: Option<Duration>,
@@ -35,7 +35,7 @@ pub struct Terms {
 
 struct Timetable {
     term: u64,
-    terms: Terms,
+    terms: LeaseTiming,
     /// Whether an entry of this term has been applied. Until then, the state may lack entries of earlier leaders.
     caught_up: bool,
     use_remaining: bool,
@@ -64,7 +64,7 @@ struct Timed {
 impl Timed {
     /// Whether a pending renewal delays the expiry. The delay is bounded, because a client may never collect its
     /// response.
-    fn is_held(&self, terms: &Terms, now: Duration) -> bool {
+    fn is_held(&self, terms: &LeaseTiming, now: Duration) -> bool {
         0 < self.renewing && now < self.deadline + terms.hold
     }
 }
@@ -75,12 +75,12 @@ pub struct Renewing<'a> {
     leases: &'a Deadlines,
     term: u64,
     id: LeaseId,
-    came: Came,
+    came: Arrival,
 }
 
 /// When a renewal arrived, relative to the lease's deadline.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Came {
+enum Arrival {
     /// Before the leader had loaded the leases.
     Early,
     /// Before the deadline of the lease that was granted at this log index.
@@ -92,26 +92,28 @@ enum Came {
 impl Renewing<'_> {
     /// Whether the renewal arrived before the lease's deadline.
     pub fn in_time(&self) -> bool {
-        self.came != Came::Late
+        self.came != Arrival::Late
     }
 
     fn is_for(&self, timed: &Timed) -> bool {
-        self.came == Came::Early || self.came == Came::InTime(timed.granted_at)
+        self.came == Arrival::Early || self.came == Arrival::InTime(timed.granted_at)
     }
 }
 
 impl Drop for Renewing<'_> {
     fn drop(&mut self) {
-        let mut reign = self.leases.lock();
-        let Some(reign) = reign.as_mut().filter(|reign| reign.term == self.term) else { return };
-        if !reign.caught_up {
-            if let Some(early) = reign.early.get_mut(&self.id) {
+        let mut leader_term = self.leases.lock();
+        let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.term == self.term) else {
+            return;
+        };
+        if !leader_term.caught_up {
+            if let Some(early) = leader_term.early.get_mut(&self.id) {
                 *early = early.saturating_sub(1);
                 if *early == 0 {
-                    reign.early.remove(&self.id);
+                    leader_term.early.remove(&self.id);
                 }
             }
-        } else if let Some(timed) = reign.leases.get_mut(&self.id).filter(|timed| self.is_for(timed)) {
+        } else if let Some(timed) = leader_term.leases.get_mut(&self.id).filter(|timed| self.is_for(timed)) {
             timed.renewing = timed.renewing.saturating_sub(1);
         }
     }
@@ -155,11 +157,11 @@ pub struct Due {
 
 impl Deadlines {
     fn lock(&self) -> MutexGuard<'_, Option<Timetable>> {
-        self.reign.lock().expect("not poisoned")
+        self.leader_term.lock().expect("not poisoned")
     }
 
     /// Starts a leader term. The table has no leases until [`Deadlines::caught_up`] is called.
-    pub fn reign_began(&self, term: u64, terms: Terms) {
+    pub fn leader_term_began(&self, term: u64, terms: LeaseTiming) {
         *self.lock() = Some(Timetable::new(term, terms));
     }
 
@@ -169,10 +171,12 @@ impl Deadlines {
     /// grace period. If too many leases would then expire at once, some deadlines are extended. Checkpointed TTLs are
     /// ignored unless `use_remaining` is set.
     pub fn caught_up(&self, term: u64, store: &Store, use_remaining: bool, now: Duration) {
-        let mut reign = self.lock();
-        if let Some(reign) = reign.as_mut().filter(|reign| reign.term == term && !reign.caught_up) {
-            reign.use_remaining = use_remaining;
-            reign.begin(store, now);
+        let mut leader_term = self.lock();
+        if let Some(leader_term) =
+            leader_term.as_mut().filter(|leader_term| leader_term.term == term && !leader_term.caught_up)
+        {
+            leader_term.use_remaining = use_remaining;
+            leader_term.begin(store, now);
         }
     }
 
@@ -183,32 +187,35 @@ impl Deadlines {
 
     /// Rebuilds the table after a Raft snapshot has replaced the state.
     pub fn replaced(&self, store: &Store, now: Duration) {
-        let mut reign = self.lock();
-        if let Some(reign) = reign.as_mut().filter(|reign| reign.caught_up) {
-            *reign = Timetable { use_remaining: reign.use_remaining, ..Timetable::new(reign.term, reign.terms) };
-            reign.begin(store, now);
+        let mut leader_term = self.lock();
+        if let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.caught_up) {
+            *leader_term = Timetable {
+                use_remaining: leader_term.use_remaining,
+                ..Timetable::new(leader_term.term, leader_term.terms)
+            };
+            leader_term.begin(store, now);
         }
     }
 
     /// Updates the table after `command` was applied. `store` is the resulting state.
     pub fn applied(&self, command: &Command, store: &Store, now: Duration) {
-        let mut reign = self.lock();
-        let Some(reign) = reign.as_mut().filter(|reign| reign.caught_up) else { return };
+        let mut leader_term = self.lock();
+        let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.caught_up) else { return };
         if let Command::LeaseGrant { id, .. } | Command::LeaseRevoke { id, .. } = command {
-            reign.follow(*id, store, now);
+            leader_term.follow(*id, store, now);
         }
     }
 
     /// Registers the arrival of a renewal.
     pub fn asked(&self, id: LeaseId, term: u64, now: Duration) -> Renewing<'_> {
-        let mut came = Came::Late;
-        if let Some(reign) = self.lock().as_mut().filter(|reign| reign.term == term) {
-            if !reign.caught_up {
-                *reign.early.entry(id).or_default() += 1;
-                came = Came::Early;
-            } else if let Some(timed) = reign.leases.get_mut(&id).filter(|timed| now < timed.deadline) {
+        let mut came = Arrival::Late;
+        if let Some(leader_term) = self.lock().as_mut().filter(|leader_term| leader_term.term == term) {
+            if !leader_term.caught_up {
+                *leader_term.early.entry(id).or_default() += 1;
+                came = Arrival::Early;
+            } else if let Some(timed) = leader_term.leases.get_mut(&id).filter(|timed| now < timed.deadline) {
                 timed.renewing += 1;
-                came = Came::InTime(timed.granted_at);
+                came = Arrival::InTime(timed.granted_at);
             }
         }
         Renewing { leases: self, term, id, came }
@@ -218,11 +225,13 @@ impl Deadlines {
     /// this renewal.
     pub fn renew(&self, renewing: &Renewing<'_>, lease: &Lease, now: Duration) -> Renewal {
         let (id, term) = (renewing.id, renewing.term);
-        let mut reign = self.lock();
-        let Some(reign) = reign.as_mut().filter(|reign| reign.term == term) else { return Renewal::NotLeader };
-        match reign.leases.get_mut(&id) {
+        let mut leader_term = self.lock();
+        let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.term == term) else {
+            return Renewal::NotLeader;
+        };
+        match leader_term.leases.get_mut(&id) {
             Some(timed) if timed.granted_at == lease.granted_at => {
-                let held = timed.is_held(&reign.terms, now);
+                let held = timed.is_held(&leader_term.terms, now);
                 if timed.deadline <= now && !(held && renewing.is_for(timed)) {
                     // A pending on-time renewal may still save the lease, and then this renewal succeeds too.
                     return if held { Renewal::Changed } else { Renewal::Expired };
@@ -235,7 +244,7 @@ impl Deadlines {
                 }
                 timed.renewed = now;
                 let deadline = now + timed.ttl;
-                reign.move_deadline(id, deadline);
+                leader_term.move_deadline(id, deadline);
                 Renewal::Renewed
             }
             _ => Renewal::Changed,
@@ -244,12 +253,12 @@ impl Deadlines {
 
     /// Implements the `RenewalKeepsRemaining` mutant: renews a lease without clearing its checkpoint.
     pub(super) fn renew_planted(&self, id: LeaseId, now: Duration) {
-        let mut reign = self.lock();
-        let Some(reign) = reign.as_mut() else { return };
-        if let Some(timed) = reign.leases.get_mut(&id) {
+        let mut leader_term = self.lock();
+        let Some(leader_term) = leader_term.as_mut() else { return };
+        if let Some(timed) = leader_term.leases.get_mut(&id) {
             timed.renewed = now;
             let deadline = now + timed.ttl;
-            reign.move_deadline(id, deadline);
+            leader_term.move_deadline(id, deadline);
         }
     }
 
@@ -266,41 +275,42 @@ impl Deadlines {
 
     /// Returns the first `max` expired leases that no pending renewal holds, or `None` if there are none.
     pub fn due(&self, now: Duration, max: usize) -> Option<Vec<Due>> {
-        let reign = self.lock();
-        let reign = reign.as_ref()?;
-        let past = reign.due.iter().take_while(|(deadline, _)| *deadline <= now);
-        let past = past.filter(|(_, id)| !reign.leases[id].is_held(&reign.terms, now)).take(max);
-        let due: Vec<Due> = past.map(|(_, id)| Due { id: *id, granted_at: reign.leases[id].granted_at }).collect();
+        let leader_term = self.lock();
+        let leader_term = leader_term.as_ref()?;
+        let past = leader_term.due.iter().take_while(|(deadline, _)| *deadline <= now);
+        let past = past.filter(|(_, id)| !leader_term.leases[id].is_held(&leader_term.terms, now)).take(max);
+        let due: Vec<Due> =
+            past.map(|(_, id)| Due { id: *id, granted_at: leader_term.leases[id].granted_at }).collect();
         (!due.is_empty()).then_some(due)
     }
 
     /// Whether the same lease still exists and is still expired. A renewal may have arrived in the meantime.
     pub fn is_due(&self, due: Due, now: Duration) -> bool {
-        let reign = self.lock();
-        let Some(reign) = reign.as_ref() else { return false };
-        let timed = reign.leases.get(&due.id).filter(|timed| timed.granted_at == due.granted_at);
-        timed.is_some_and(|timed| timed.deadline <= now && !timed.is_held(&reign.terms, now))
+        let leader_term = self.lock();
+        let Some(leader_term) = leader_term.as_ref() else { return false };
+        let timed = leader_term.leases.get(&due.id).filter(|timed| timed.granted_at == due.granted_at);
+        timed.is_some_and(|timed| timed.deadline <= now && !timed.is_held(&leader_term.terms, now))
     }
 
     /// Selects up to `max` leases to checkpoint: those whose TTL exceeds the checkpoint interval and that were neither
     /// renewed nor checkpointed during it. They cannot be renewed until [`Deadlines::checkpointed`] is called.
     pub fn take_checkpoints(&self, term: u64, now: Duration, max: usize) -> Option<Vec<LeaseCheckpoint>> {
-        let mut reign = self.lock();
-        let reign = reign.as_mut().filter(|reign| reign.term == term)?;
-        let interval = reign.terms.checkpoint_interval?;
+        let mut leader_term = self.lock();
+        let leader_term = leader_term.as_mut().filter(|leader_term| leader_term.term == term)?;
+        let interval = leader_term.terms.checkpoint_interval?;
         let mut taken = Vec::new();
         while taken.len() < max
-            && let Some((at, id)) = reign.unchecked.first().copied()
+            && let Some((at, id)) = leader_term.unchecked.first().copied()
             && at <= now
         {
-            reign.unchecked.remove(&(at, id));
-            let timed = reign.leases.get_mut(&id).expect("`unchecked` lists only existing leases");
+            leader_term.unchecked.remove(&(at, id));
+            let timed = leader_term.leases.get_mut(&id).expect("`unchecked` lists only existing leases");
             let left = timed.deadline.saturating_sub(now);
             let renewed = now < timed.renewed + interval;
             let next = if renewed { timed.renewed + interval } else { now + interval };
-            let goes_on = !left.is_zero() || timed.is_held(&reign.terms, now);
+            let goes_on = !left.is_zero() || timed.is_held(&leader_term.terms, now);
             timed.check_at = goes_on.then_some(next);
-            reign.unchecked.extend(timed.check_at.map(|next| (next, id)));
+            leader_term.unchecked.extend(timed.check_at.map(|next| (next, id)));
             if renewed || left.is_zero() {
                 continue;
             }
@@ -325,10 +335,10 @@ impl Deadlines {
     }
 
     fn mark(&self, term: u64, checkpoints: &[LeaseCheckpoint], from: Checkpoint, to: Checkpoint) {
-        let mut reign = self.lock();
-        let Some(reign) = reign.as_mut().filter(|reign| reign.term == term) else { return };
+        let mut leader_term = self.lock();
+        let Some(leader_term) = leader_term.as_mut().filter(|leader_term| leader_term.term == term) else { return };
         for checkpoint in checkpoints {
-            let timed = reign.leases.get_mut(&checkpoint.id);
+            let timed = leader_term.leases.get_mut(&checkpoint.id);
             let timed =
                 timed.filter(|timed| Some(timed.granted_at) == checkpoint.granted_at && timed.checkpoint == from);
             timed.into_iter().for_each(|timed| timed.checkpoint = to);
@@ -337,7 +347,7 @@ impl Deadlines {
 }
 
 impl Timetable {
-    fn new(term: u64, terms: Terms) -> Timetable {
+    fn new(term: u64, terms: LeaseTiming) -> Timetable {
         let (leases, early, due, unchecked) = Default::default();
         Timetable { term, terms, caught_up: false, use_remaining: true, leases, early, due, unchecked }
     }

@@ -15,11 +15,11 @@ use super::Leases;
 use super::deadlines::Due;
 use crate::config::limits::Limits;
 use crate::consensus::waiters::Reply;
-use crate::env::{Event, point};
+use crate::env::{Event, failpoint};
 use crate::error::RequestError;
-use crate::leader::reign::Reign;
+use crate::leader::leader_term::LeaderTerm;
 use crate::release::Release;
-use crate::state::level;
+use crate::state::feature_gates;
 
 /// The maximum number of leases revoked per second.
 pub fn revoked_per_second(limits: &Limits) -> usize {
@@ -27,26 +27,26 @@ pub fn revoked_per_second(limits: &Limits) -> usize {
 }
 
 /// Revokes expired leases and checkpoints long-lived ones, until this member loses leadership.
-pub async fn run(leases: Arc<Leases>, reign: Reign) {
+pub async fn run(leases: Arc<Leases>, leader_term: LeaderTerm) {
     let revoking = async {
-        while next_turn(&leases, &reign).await {
-            revoke_due(&leases, &reign).await;
+        while next_turn(&leases, &leader_term).await {
+            revoke_due(&leases, &leader_term).await;
         }
     };
     let checkpointing = async {
-        while next_turn(&leases, &reign).await {
-            checkpoint_long(&leases, &reign).await;
+        while next_turn(&leases, &leader_term).await {
+            checkpoint_long(&leases, &leader_term).await;
         }
     };
     futures_util::future::join(revoking, checkpointing).await;
 }
 
 /// Waits for the next round. Returns false if this member has lost leadership or is stopping.
-async fn next_turn(leases: &Leases, reign: &Reign) -> bool {
-    leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok() && reign.lasts()
+async fn next_turn(leases: &Leases, leader_term: &LeaderTerm) -> bool {
+    leases.context.sleep(leases.context.config.limits.lease_look).await.is_ok() && leader_term.lasts()
 }
 
-async fn revoke_due(leases: &Leases, reign: &Reign) {
+async fn revoke_due(leases: &Leases, leader_term: &LeaderTerm) {
     if leases.context.space.refuses_writes() || leases.context.damage.differs() {
         return; // They are revoked later, once there is disk space or a healthy leader.
     }
@@ -57,22 +57,22 @@ async fn revoke_due(leases: &Leases, reign: &Reign) {
     // The mutant skips both checks below, and lets any leader accept the proposal.
     let believes = leases.context.config.mutants.on(Mutant::OldLeaderRevokes);
     // Another leader may be renewing these leases by now, so confirm leadership after finding them expired.
-    if !believes && reign.confirm().await.is_err() {
+    if !believes && leader_term.confirm().await.is_err() {
         return;
     }
-    point!(leases.context, "lease.before_revoke");
+    failpoint!(leases.context, "lease.before_revoke");
     for chunk in due.chunks(at_once) {
         let known = chunk.iter().filter(|due| believes || leases.deadlines.is_due(**due, leases.now()));
-        let only_in_term = (!believes).then_some(reign.term());
+        let only_in_term = (!believes).then_some(leader_term.term());
         let revocations = futures_util::future::join_all(known.map(|due| revoke(leases, *due, only_in_term)));
         let outcomes = tokio::select! {
             biased;
             outcomes = revocations => outcomes,
             // A proposal that a deposed leader has not committed may never complete.
-            () = reign.ended(), if !believes => return,
-            () = leases.context.life.stopped() => return,
+            () = leader_term.ended(), if !believes => return,
+            () = leases.context.lifecycle.stopped() => return,
         };
-        point!(leases.context, "lease.revoked");
+        failpoint!(leases.context, "lease.revoked");
         for error in outcomes.into_iter().filter_map(Result::err) {
             tracing::warn!(%error, "failed to revoke an expired lease; will retry");
         }
@@ -93,28 +93,30 @@ async fn revoke(leases: &Leases, due: Due, only_in_term: Option<u64>) -> Result<
     outcome
 }
 
-async fn checkpoint_long(leases: &Leases, reign: &Reign) {
+async fn checkpoint_long(leases: &Leases, leader_term: &LeaderTerm) {
     if leases.context.space.refuses_writes() || leases.context.damage.differs() {
         return;
     }
-    if Release::turned_on_by(leases.shared.published().cluster_version()) < level::LEASE_TIME {
+    if Release::turned_on_by(leases.shared.published().cluster_version()) < feature_gates::LEASE_TIME {
         return;
     }
-    let Some(taken) =
-        leases.deadlines.take_checkpoints(reign.term(), leases.now(), leases.context.config.limits.lease_checkpoints)
-    else {
+    let Some(taken) = leases.deadlines.take_checkpoints(
+        leader_term.term(),
+        leases.now(),
+        leases.context.config.limits.lease_checkpoints,
+    ) else {
         return;
     };
-    point!(leases.context, "lease.before_checkpoint");
+    failpoint!(leases.context, "lease.before_checkpoint");
     let outcome = tokio::select! {
         biased;
-        outcome = reign.propose(request(&taken)) => outcome.map(|_| ()),
-        () = reign.ended() => Ok(()),
-        () = leases.context.life.stopped() => return,
+        outcome = leader_term.propose(request(&taken)) => outcome.map(|_| ()),
+        () = leader_term.ended() => Ok(()),
+        () = leases.context.lifecycle.stopped() => return,
     };
     // Whatever the outcome, the checkpoint may be in the Raft log, ahead of this member's later proposals.
-    point!(leases.context, "lease.checkpointed");
-    leases.deadlines.checkpointed(reign.term(), &taken);
+    failpoint!(leases.context, "lease.checkpointed");
+    leases.deadlines.checkpointed(leader_term.term(), &taken);
     if let Err(error) = outcome {
         tracing::warn!(%error, "failed to checkpoint the remaining TTL of leases; will retry");
     }

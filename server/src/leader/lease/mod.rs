@@ -25,18 +25,18 @@ use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant};
 use tokio::sync::watch;
 
-use super::reign::Reign;
+use super::leader_term::LeaderTerm;
 use crate::consensus::Consensus;
-use crate::env::{Context, Event, point};
+use crate::env::{Context, Event, failpoint};
 use crate::error::RequestError;
-use crate::peers::ask::LeaseTtl;
+use crate::peers::rpcs::LeaseTtl;
 use crate::state::auth::authorise_as_leader;
 use crate::state::shared::Shared;
 
 pub mod deadlines;
 pub mod expiry;
 
-use deadlines::{Deadlines, Renewal, Renewing, Terms};
+use deadlines::{Deadlines, LeaseTiming, Renewal, Renewing};
 
 /// Lease timekeeping, which is active while this member is the leader.
 pub struct Leases {
@@ -72,7 +72,7 @@ impl Leases {
     }
 
     /// Resets the deadlines when this member becomes the leader.
-    pub(super) fn reign_began(&self, reign: &Reign) {
+    pub(super) fn leader_term_began(&self, leader_term: &LeaderTerm) {
         let no_grace = self.context.config.mutants.on(Mutant::LeaseNoGrace);
         let grace = if no_grace { None } else { Some(self.context.config.election_timeout) };
         // Stay below the revocation rate, so that a backlog leaves capacity for leases that expire on schedule.
@@ -80,30 +80,30 @@ impl Leases {
         let ending_per_second = (!self.context.config.mutants.on(Mutant::LeasesAllAtOnce)).then_some(most);
         let (checkpoint_interval, hold) =
             (self.context.config.lease_checkpoint_interval, self.context.request_timeout());
-        let terms = Terms { grace, ending_per_second, checkpoint_interval, hold };
-        self.deadlines.reign_began(reign.term(), terms);
+        let terms = LeaseTiming { grace, ending_per_second, checkpoint_interval, hold };
+        self.deadlines.leader_term_began(leader_term.term(), terms);
     }
 
     /// Renews a lease as the leader, if `caller` is allowed to.
     pub async fn renew(&self, caller: &Caller, lease: i64) -> Result<i64, RequestError> {
-        let Some(reign) = Reign::current(&self.consensus) else { return Err(RequestError::NotLeader) };
+        let Some(leader_term) = LeaderTerm::current(&self.consensus) else { return Err(RequestError::NotLeader) };
         let id = LeaseId(lease);
-        let renewing = self.deadlines.asked(id, reign.term(), self.now());
-        let _told = Told::begin(&self.context, lease);
-        self.confirm_renewal(caller, id, &reign, &renewing).await
+        let renewing = self.deadlines.asked(id, leader_term.term(), self.now());
+        let _told = RenewalObserver::begin(&self.context, lease);
+        self.confirm_renewal(caller, id, &leader_term, &renewing).await
     }
 
     async fn confirm_renewal(
         &self,
         caller: &Caller,
         id: LeaseId,
-        reign: &Reign,
+        leader_term: &LeaderTerm,
         renewing: &Renewing<'_>,
     ) -> Result<i64, RequestError> {
         // Concurrent renewals share one round of leadership confirmation.
         self.consensus.lease_barrier().await?;
         authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseKeepAliveRequest { id: id.0 })?;
-        point!(self.context, "lease.renewal_confirmed");
+        failpoint!(self.context, "lease.renewal_confirmed");
         let give_up = self.context.now() + self.context.request_timeout();
         let mut applied = self.shared.applied();
         loop {
@@ -129,7 +129,7 @@ impl Leases {
                     self.deadlines.renew_planted(id, self.now());
                     return Ok(ttl_seconds);
                 }
-                Renewal::Checkpointed => self.take_back_checkpoint(id, granted_at, reign).await?,
+                Renewal::Checkpointed => self.take_back_checkpoint(id, granted_at, leader_term).await?,
             }
             // The mutant skips the second check that the lease exists.
             if self.context.config.mutants.has(Mutant::RenewAfterRevoke) {
@@ -139,30 +139,35 @@ impl Leases {
         }
     }
 
-    /// Waits until the applied index advances, for at most `patience`.
-    async fn next_applied(&self, applied: &mut watch::Receiver<Index>, patience: Duration) -> Result<(), RequestError> {
+    /// Waits until the applied index advances, for at most `timeout`.
+    async fn next_applied(&self, applied: &mut watch::Receiver<Index>, timeout: Duration) -> Result<(), RequestError> {
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => Err(RequestError::Stopped),
+            () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),
             changed = applied.changed() => changed.map_err(|_| RequestError::Stopped),
-            () = self.context.timer(patience) => Err(RequestError::Timeout),
+            () = self.context.timer(timeout) => Err(RequestError::Timeout),
         }
     }
 
     /// Clears a lease's checkpointed remaining TTL through the Raft log.
-    async fn take_back_checkpoint(&self, id: LeaseId, granted_at: u64, reign: &Reign) -> Result<(), RequestError> {
+    async fn take_back_checkpoint(
+        &self,
+        id: LeaseId,
+        granted_at: u64,
+        leader_term: &LeaderTerm,
+    ) -> Result<(), RequestError> {
         let whole = LeaseCheckpoint { id, remaining_seconds: 0, granted_at: Some(granted_at) };
-        point!(self.context, "lease.before_take_back");
-        reign.propose(expiry::request(&[whole])).await?;
+        failpoint!(self.context, "lease.before_take_back");
+        leader_term.propose(expiry::request(&[whole])).await?;
         // One proposer's entries stay in order, so every earlier lease checkpoint of this term is applied or lost.
-        self.deadlines.uncheckpointed(reign.term(), whole);
+        self.deadlines.uncheckpointed(leader_term.term(), whole);
         Ok(())
     }
 
     /// Returns a lease's remaining TTL. This member must be the leader, and `caller` must have permission.
     pub async fn time_to_live(&self, caller: &Caller, lease: i64, keys: bool) -> Result<LeaseTtl, RequestError> {
-        let Some(reign) = Reign::current(&self.consensus) else { return Err(RequestError::NotLeader) };
-        reign.confirm().await?;
+        let Some(leader_term) = LeaderTerm::current(&self.consensus) else { return Err(RequestError::NotLeader) };
+        leader_term.confirm().await?;
         authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseTimeToLiveRequest { id: lease, keys })?;
         let id = LeaseId(lease);
         let view = self.shared.view();
@@ -177,19 +182,19 @@ impl Leases {
 }
 
 /// Reports the start of a renewal to the observer, and its end when dropped.
-struct Told<'a> {
+struct RenewalObserver<'a> {
     context: &'a Context,
     lease: i64,
 }
 
-impl<'a> Told<'a> {
-    fn begin(context: &'a Context, lease: i64) -> Told<'a> {
+impl<'a> RenewalObserver<'a> {
+    fn begin(context: &'a Context, lease: i64) -> RenewalObserver<'a> {
         context.observe(Event::RenewalAsked { lease });
-        Told { context, lease }
+        RenewalObserver { context, lease }
     }
 }
 
-impl Drop for Told<'_> {
+impl Drop for RenewalObserver<'_> {
     fn drop(&mut self) {
         self.context.observe(Event::RenewalAnswered { lease: self.lease });
     }

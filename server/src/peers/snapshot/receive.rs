@@ -17,16 +17,16 @@ use evenkeel_storage::checkpoint::BlockDecoder;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::assembly::Assembly;
+use super::reorder::ReorderBuffer;
 use super::send::PIECE_BYTES_MAX;
 use super::values::ArrivedValues;
-use super::window::Piece;
+use super::window::Chunk;
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
 use crate::disk::log::Log;
 use crate::disk::records::Rebuild;
-use crate::env::space::Room;
-use crate::env::{Context, Event, MessageKind, point};
+use crate::env::space::FreeSpace;
+use crate::env::{Context, Event, MessageKind, failpoint};
 use crate::peers::message;
 use crate::release;
 use crate::state::received::ReceivedSnapshot;
@@ -80,7 +80,7 @@ impl Receiver {
     pub fn chunk(&mut self, from: NodeId, chunk: pb::SnapshotChunk) {
         let (id, now) = ((from, chunk.transfer), self.context.now());
         // Drop chunks that cannot be stored. The sender retransmits, and eventually abandons the transfer.
-        if PIECE_BYTES_MAX < chunk.data.len() || self.context.space.room() == Room::None {
+        if PIECE_BYTES_MAX < chunk.data.len() || self.context.space.room() == FreeSpace::None {
             return;
         }
         if self.over.contains(&id) {
@@ -132,7 +132,7 @@ impl Receiver {
             name: self.context.env.seed.rotate_left(29).wrapping_add(self.tasks),
             decoder: BlockDecoder::new(index),
             rebuild: Rebuild::default(),
-            assembly: Assembly::new(limits.snapshot_pieces, 2 * limits.snapshot_bytes),
+            assembly: ReorderBuffer::new(limits.snapshot_pieces, 2 * limits.snapshot_bytes),
             pins: Vec::new(),
             done: false,
         };
@@ -177,7 +177,7 @@ struct Task {
     name: u64,
     decoder: BlockDecoder,
     rebuild: Rebuild,
-    assembly: Assembly,
+    assembly: ReorderBuffer,
     pins: Vec<Pin>,
     done: bool,
 }
@@ -192,14 +192,14 @@ impl Task {
                 term = term.max(more.term);
                 self.arrived(more);
             }
-            point!(self.context, "snapshot.piece_arrived");
+            failpoint!(self.context, "snapshot.piece_arrived");
             let error = self.take_in(&meta, term).await.err().unwrap_or_default();
             self.context.damage.state_arrives(self.assembly.received());
             if let Some(counted) = counted.take_if(|_| self.done) {
                 counted.whole(self.context.now());
             }
             let failed = !error.is_empty();
-            if failed && self.context.life.outcome().is_none() {
+            if failed && self.context.lifecycle.outcome().is_none() {
                 self.context.observe(Event::Distrusted { reason: &error });
             }
             let ack = pb::SnapshotAck {
@@ -219,7 +219,7 @@ impl Task {
 
     fn arrived(&mut self, chunk: pb::SnapshotChunk) {
         if crc32c::crc32c(&chunk.data) == chunk.crc {
-            self.assembly.take(Piece { offset: chunk.offset, data: chunk.data, last: chunk.last });
+            self.assembly.take(Chunk { offset: chunk.offset, data: chunk.data, last: chunk.last });
         }
     }
 
@@ -261,7 +261,7 @@ impl Task {
         }
         let pins = std::mem::take(&mut self.pins);
         let received = ReceivedSnapshot { from: self.from, term: Term(term), meta, state, pins };
-        point!(self.context, "snapshot.staged");
+        failpoint!(self.context, "snapshot.staged");
         let sent = self.consensus.inputs().send(Input::SnapshotArrived(Box::new(received))).await;
         self.done = sent.is_ok();
         sent.map_err(|_| "this member stops".into())

@@ -2,7 +2,7 @@
 //!
 //! The snapshot is a pinned copy of the state, so the transfer blocks nothing. Values are streamed from the WAL instead
 //! of being loaded into memory, and a [`Hold`] keeps their segments. Chunks are sent as ordinary messages and may be
-//! lost, duplicated or reordered. `window` handles retransmission, and [`Pace`] limits the rate.
+//! lost, duplicated or reordered. `window` handles retransmission, and [`RateLimiter`] limits the rate.
 //!
 //! A transfer is tied to the sending and receiving processes, not to a connection or a term. It resumes from what the
 //! receiver has after a broken connection, a pause of either side, or an election that this member wins again. It ends
@@ -28,12 +28,12 @@ use evenkeel_storage::checkpoint::BlockEncoder;
 use evenkeel_storage::{Hold, Purpose};
 use tokio::sync::mpsc;
 
-use super::window::{Next, Piece, Window};
+use super::window::{Chunk, Next, Window};
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
 use crate::disk::records;
-use crate::env::pace::Pace;
-use crate::env::{Context, Event, MessageKind, point};
+use crate::env::rate_limiter::RateLimiter;
+use crate::env::{Context, Event, MessageKind, failpoint};
 use crate::peers::message;
 use crate::state::State;
 use crate::state::shared::Shared;
@@ -64,7 +64,7 @@ pub struct Transfers {
     consensus: Arc<Consensus>,
     next: AtomicU64,
     running: Mutex<BTreeMap<NodeId, Running>>,
-    pace: Pace,
+    pace: RateLimiter,
     news: AtomicU64,
 }
 
@@ -83,7 +83,7 @@ impl Transfers {
             consensus: consensus.clone(),
             next: AtomicU64::new(0),
             running: Mutex::default(),
-            pace: Pace::default(),
+            pace: RateLimiter::default(),
             news: AtomicU64::new(0),
         })
     }
@@ -168,8 +168,8 @@ struct Sender {
 
 impl Sender {
     async fn run(mut self, state: State, hold: Hold) {
-        let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.for_long(state));
-        point!(self.context, "snapshot.before_send");
+        let (to, index, state) = (self.to, self.meta.index, self.transfers.shared.drop_off_thread(state));
+        failpoint!(self.context, "snapshot.before_send");
         let hold = (!self.context.config.mutants.on(Mutant::SnapshotNoHold)).then_some(hold);
         let counted = self.context.metrics.snapshots_sent.begin(to.0, self.context.now());
         let outcome = self.send(&state).await.map(|()| counted.whole(self.context.now()));
@@ -194,7 +194,7 @@ impl Sender {
                 )
             }
         }
-        point!(self.context, "snapshot.ended");
+        failpoint!(self.context, "snapshot.ended");
         let _ = self.transfers.consensus.inputs().send(Input::SnapshotDone { peer: to }).await;
     }
 
@@ -224,7 +224,7 @@ impl Sender {
                 self.pause = SILENCE_PAUSE;
                 return Err(format!("the receiver acknowledged nothing new for {} s", STALL_MAX.as_secs()));
             }
-            match self.reign()? {
+            match self.leader_term()? {
                 None => self.wait(None).await?,
                 Some(term) => match self.window.next(now) {
                     Next::Send { piece, again } => self.send_piece(term, piece, again).await?,
@@ -251,7 +251,7 @@ impl Sender {
 
     /// The term in which this member is the leader. Returns `None` if there is no leader, and an error if another
     /// member is the leader.
-    fn reign(&self) -> Result<Option<Term>, String> {
+    fn leader_term(&self) -> Result<Option<Term>, String> {
         let standing = self.transfers.consensus.standing();
         match standing.leader {
             Some(leader) if leader.0 == self.context.ids.member => Ok(Some(standing.term)),
@@ -260,19 +260,19 @@ impl Sender {
         }
     }
 
-    async fn send_piece(&mut self, term: Term, piece: Piece, again: bool) -> Result<(), String> {
+    async fn send_piece(&mut self, term: Term, piece: Chunk, again: bool) -> Result<(), String> {
         if again && self.context.config.mutants.on(Mutant::SnapshotRestart) {
             return Err("a chunk was lost".into());
         }
         let rate = self.context.config.snapshot_transfer_rate;
         let turn = self.transfers.pace.book(piece.data.len(), rate, self.context.now());
         while self.context.now() < turn {
-            if self.reign()?.is_none() {
+            if self.leader_term()?.is_none() {
                 return Ok(()); // The chunk is treated as lost.
             }
             self.wait(Some(turn)).await?;
         }
-        point!(self.context, "snapshot.before_piece");
+        failpoint!(self.context, "snapshot.before_piece");
         let chunk = pb::SnapshotChunk {
             transfer: self.transfer,
             term: term.0,
@@ -293,7 +293,7 @@ impl Sender {
         let pause = until.map_or(LOOK_INTERVAL, |until| until.saturating_sub(now)).min(LOOK_INTERVAL);
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => Err("this member is shutting down".into()),
+            () = self.context.lifecycle.stopped() => Err("this member is shutting down".into()),
             answer = self.answers.recv() => match answer {
                 Some(ack) => self.take(ack),
                 None => Err("a newer transfer replaced this one".into()),
@@ -352,7 +352,7 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
     }
 
     /// Returns the next chunk, or `None` after the last one. An error identifies the value that cannot be read.
-    async fn next(&mut self, reader: &ValueReader) -> Result<Option<Piece>, String> {
+    async fn next(&mut self, reader: &ValueReader) -> Result<Option<Chunk>, String> {
         if self.encoder.is_none() && self.ready.is_empty() {
             return Ok(None);
         }
@@ -377,6 +377,6 @@ impl<'a, I: Iterator<Item = records::Record<'a>>> Stream<I> {
         let data = self.ready.split_to(self.piece_bytes.min(self.ready.len())).freeze();
         let (offset, last) = (self.offset, self.encoder.is_none() && self.ready.is_empty());
         self.offset += data.len() as u64;
-        Ok(Some(Piece { offset, data, last }))
+        Ok(Some(Chunk { offset, data, last }))
     }
 }

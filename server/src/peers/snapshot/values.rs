@@ -14,7 +14,7 @@ use evenkeel_storage::Place;
 
 use crate::disk::log::Log;
 use crate::disk::records::Arrived;
-use crate::env::{Context, point};
+use crate::env::{Context, failpoint};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 
@@ -54,7 +54,7 @@ impl ArrivedValues {
             arrived.iter().zip(&found).filter(|(_, place)| place.is_none()).map(|(one, _)| one).collect();
         let mut stored = Vec::new().into_iter();
         if !missing.is_empty() {
-            point!(self.context, "snapshot.before_carry");
+            failpoint!(self.context, "snapshot.before_carry");
             let values = missing.iter().map(|one| one.bytes.clone()).collect();
             let (places, pin) = self.log.store(values, true).await.ok_or("this member stops")?;
             pins.push(pin);

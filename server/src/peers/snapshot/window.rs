@@ -15,12 +15,12 @@ use bytes::Bytes;
 /// The initial estimate of the round-trip time.
 const ROUND_TRIP_GUESS: Duration = Duration::from_millis(150);
 /// The bounds of the retransmission timeout, which is three round trips and grows with each retry.
-const PATIENCE_MIN: Duration = Duration::from_millis(200);
-const PATIENCE_MAX: Duration = Duration::from_secs(1);
+const RESEND_TIMEOUT_MIN: Duration = Duration::from_millis(200);
+const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// A chunk of the snapshot stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Piece {
+pub struct Chunk {
     /// The chunk's offset in the stream.
     pub offset: u64,
     /// The chunk's bytes.
@@ -29,14 +29,14 @@ pub struct Piece {
     pub last: bool,
 }
 
-impl Piece {
+impl Chunk {
     fn end(&self) -> u64 {
         self.offset + self.data.len() as u64
     }
 }
 
-struct UnderWay {
-    piece: Piece,
+struct InFlight {
+    piece: Chunk,
     /// Whether the chunk is waiting to be sent or retransmitted.
     due: bool,
     sent: u32,
@@ -51,7 +51,7 @@ pub enum Next {
     /// Send a chunk.
     Send {
         /// The chunk.
-        piece: Piece,
+        piece: Chunk,
         /// Whether this is a retransmission.
         again: bool,
     },
@@ -65,7 +65,7 @@ pub enum Next {
 pub struct Window {
     /// The maximum number of chunks and of bytes in flight.
     max: (usize, usize),
-    under_way: VecDeque<UnderWay>,
+    under_way: VecDeque<InFlight>,
     bytes: usize,
     acknowledged: u64,
     round_trip: Duration,
@@ -95,18 +95,18 @@ impl Window {
     }
 
     /// Adds the stream's next chunk to the window.
-    pub fn push(&mut self, piece: Piece) {
+    pub fn push(&mut self, piece: Chunk) {
         let expected = self.under_way.back().map_or(self.acknowledged, |before| before.piece.end());
         assert_eq!(piece.offset, expected, "chunks must be contiguous");
         self.bytes += piece.data.len();
-        self.under_way.push_back(UnderWay { piece, due: true, sent: 0, sent_at: Duration::ZERO, held: false });
+        self.under_way.push_back(InFlight { piece, due: true, sent: 0, sent_at: Duration::ZERO, held: false });
     }
 
     /// Returns the action that is due at `now`. A returned chunk counts as sent.
     pub fn next(&mut self, now: Duration) -> Next {
-        let patience = (3 * self.round_trip).max(PATIENCE_MIN) * (1 << self.tries.min(3));
+        let timeout = (3 * self.round_trip).max(RESEND_TIMEOUT_MIN) * (1 << self.tries.min(3));
         let Some(oldest) = self.under_way.front_mut() else { return Next::Idle };
-        let overdue_at = oldest.sent_at.max(self.waiting.unwrap_or_default()) + patience.min(PATIENCE_MAX);
+        let overdue_at = oldest.sent_at.max(self.waiting.unwrap_or_default()) + timeout.min(RESEND_TIMEOUT_MAX);
         if 0 < oldest.sent && !oldest.due && overdue_at <= now {
             oldest.due = true;
             self.tries += 1;
@@ -160,7 +160,7 @@ mod tests {
     use rand::{RngExt, SeedableRng};
 
     use super::*;
-    use crate::peers::snapshot::assembly::Assembly;
+    use crate::peers::snapshot::reorder::ReorderBuffer;
 
     fn at(millis: u64) -> Duration {
         Duration::from_millis(millis)
@@ -169,7 +169,7 @@ mod tests {
     fn window(pieces: u64) -> Window {
         let mut window = Window::new(16, 1_000);
         for place in 0..pieces {
-            window.push(Piece { offset: place * 10, data: vec![place as u8; 10].into(), last: place + 1 == pieces });
+            window.push(Chunk { offset: place * 10, data: vec![place as u8; 10].into(), last: place + 1 == pieces });
         }
         window
     }
@@ -191,7 +191,7 @@ mod tests {
         assert!(window.acknowledged(10, &[], at(1)));
         assert!(window.has_room());
         let mut window = Window::new(16, 1_000);
-        window.push(Piece { offset: 0, data: vec![0; 1_000].into(), last: false });
+        window.push(Chunk { offset: 0, data: vec![0; 1_000].into(), last: false });
         assert!(!window.has_room());
     }
 
@@ -246,13 +246,13 @@ mod tests {
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
             let mut draw = crate::env::random::Generator::seed_from_u64(pattern);
-            let (mut window, mut assembly) = (Window::new(16, 1_000), Assembly::new(16, 2_000));
-            let mut network: Vec<Piece> = Vec::new();
+            let (mut window, mut assembly) = (Window::new(16, 1_000), ReorderBuffer::new(16, 2_000));
+            let mut network: Vec<Chunk> = Vec::new();
             let (mut made, mut got, mut now) = (0u64, Vec::new(), at(0));
             while got.len() < 600 {
                 now += at(20);
                 while window.has_room() && made < 60 {
-                    window.push(Piece { offset: made * 10, data: vec![made as u8; 10].into(), last: made == 59 });
+                    window.push(Chunk { offset: made * 10, data: vec![made as u8; 10].into(), last: made == 59 });
                     made += 1;
                 }
                 while let Next::Send { piece, .. } = window.next(now) {

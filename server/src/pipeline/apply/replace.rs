@@ -6,13 +6,13 @@ use std::time::Duration;
 use evenkeel_storage::LogStart;
 
 use super::Applier;
-use crate::env::{Event, point};
+use crate::env::{Event, failpoint};
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 
 impl Applier {
     pub(super) async fn install(&mut self, received: ReceivedSnapshot, start: Option<LogStart>) {
-        point!(self.context, "apply.before_install");
+        failpoint!(self.context, "apply.before_install");
         let (index, revision, state_hash) =
             (received.meta.index, received.state.store.revision().0, received.state.hash());
         let term = received.meta.term;
@@ -21,7 +21,7 @@ impl Applier {
         self.checkpointer.installed(index, start, unused);
         self.shared.published().cluster_changed();
         self.context.metrics.snapshot_applying.set(0);
-        point!(self.context, "apply.installed");
+        failpoint!(self.context, "apply.installed");
         tracing::info!(
             incoming_leader_snapshot_index = index.0,
             incoming_leader_snapshot_term = term.0,

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Applier, ApplyWork};
-use crate::env::{block_in_place, point};
+use crate::env::{block_in_place, failpoint};
 
 /// The delay between steps while idle. It gives a reader that is blocked on the state's lock time to take it.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -16,7 +16,7 @@ impl Applier {
     /// member stops.
     pub(super) async fn next_work(&mut self) -> Option<ApplyWork> {
         while !self.shared.is_swept() {
-            point!(self.context, "compaction.sweeping");
+            failpoint!(self.context, "compaction.sweeping");
             tokio::select! {
                 biased;
                 work = self.works.recv() => return work,

@@ -10,7 +10,7 @@ use evenkeel_raft::ready::Input as RaftInput;
 use super::Driver;
 use crate::cluster::{query, version};
 use crate::env::Inbound;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::peers::message;
 use crate::pipeline::parking::Parked;
 
@@ -48,7 +48,7 @@ impl Driver {
             // A new member neither votes nor accepts entries before a quorum has recorded its start.
             message::Content::Raft(_) | message::Content::SnapshotChunk(_) if !self.introduction.is_done() => {}
             // Apply backpressure. The others continue without this member or, if they need it, at its pace.
-            message::Content::Raft(message) if self.has_enough_to_do() && brings_entries(&message) => {}
+            message::Content::Raft(message) if self.is_backlogged() && brings_entries(&message) => {}
             // The proposing member detects on its own that nothing is being committed.
             message::Content::Raft(Message { body: Body::Propose { .. }, .. }) if self.refuses_writes() => {}
             message::Content::Raft(Message { body: Body::Propose { data }, .. })
@@ -69,13 +69,13 @@ impl Driver {
             message::Content::SnapshotChunk(chunk) => self.receiver.chunk(from, chunk),
             message::Content::SnapshotAck(ack) => self.transfers.acknowledged(from, ack),
             message::Content::Ask(question) => (self.answer)(from, question),
-            message::Content::Answer(answer) => self.asks.answered(from, answer),
+            message::Content::Answer(answer) => self.peer_rpcs.answered(from, answer),
         }
     }
 
     /// Whether unapplied entries, or entries that are waiting for disk space, have reached their memory limit.
-    fn has_enough_to_do(&self) -> bool {
-        let waits = self.context.space.room() == Room::None;
+    fn is_backlogged(&self) -> bool {
+        let waits = self.context.space.room() == FreeSpace::None;
         let most = self.context.config.limits.unapplied_bytes;
         most < self.unapplied_bytes || waits && most + self.context.config.raft_log_bytes < self.raft.log_bytes()
     }

@@ -7,7 +7,7 @@ use evenkeel_raft::{Index, Mutant, NodeId, Term};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::leader::transfer;
 use crate::pipeline::parking::Parked;
@@ -20,15 +20,15 @@ impl Driver {
     /// durable first.
     pub(super) fn transfer_if_disk_hangs(&mut self, now: Duration) {
         self.completed(); // The process itself may have been paused, and not the disk.
-        let patience = self.context.config.limits.disk_patience;
-        let hangs = self.silent_since.is_some_and(|since| since + patience <= now);
+        let timeout = self.context.config.limits.disk_patience;
+        let hangs = self.silent_since.is_some_and(|since| since + timeout <= now);
         // A full disk is handled in `space.rs`.
-        let full = self.context.space.room() == Room::None;
+        let full = self.context.space.room() == FreeSpace::None;
         if !hangs || full || self.raft.standing().role != Role::Leader || self.raft.transferring().is_some() {
             return;
         }
         if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
-            let seconds = patience.as_secs();
+            let seconds = timeout.as_secs();
             tracing::error!(
                 %to,
                 "no WAL write has completed for {seconds} s; transferring leadership. Check this member's disk"
@@ -107,7 +107,7 @@ impl Driver {
         self.roster.lost(peer);
         if !self.context.config.mutants.on(Mutant::NoSuspicion) {
             self.raft.step(RaftInput::Suspect { peer });
-            self.asks.lost(peer);
+            self.peer_rpcs.lost(peer);
         }
     }
 }

@@ -7,8 +7,8 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::Driver;
 use super::repair::Repair;
-use crate::env::life::Stopped;
-use crate::env::{Event, point};
+use crate::env::lifecycle::Stopped;
+use crate::env::{Event, failpoint};
 use crate::peers::message;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;
@@ -18,7 +18,7 @@ const RECEIVED_MAX: usize = 2;
 
 impl Driver {
     /// Processes all of the core's pending output, including any that this processing causes.
-    pub(super) async fn discharge(&mut self) -> Result<(), Stopped> {
+    pub(super) async fn process_ready(&mut self) -> Result<(), Stopped> {
         loop {
             while let Some(ready) = self.raft.take_ready() {
                 self.carry_out(ready).await?;
@@ -38,12 +38,12 @@ impl Driver {
             self.reconfigured(&configuration);
         }
         message::send_all(&self.context, self.shared.published(), messages);
-        point!(self.context, "node.sent");
+        failpoint!(self.context, "node.sent");
         if let Some(write) = write {
             self.hand_to_log(write).await?;
         }
         if !committed.is_empty() {
-            point!(self.context, "node.committed");
+            failpoint!(self.context, "node.committed");
             self.release(committed);
         }
         reads.into_iter().for_each(|state| self.reads.resolve(state));
@@ -62,15 +62,15 @@ impl Driver {
             "raft term, role or leader changed"
         );
         self.led_by(standing.leader);
-        let reign_began = standing.role == Role::Leader && standing.term.0 != self.last_term;
+        let leader_term_began = standing.role == Role::Leader && standing.term.0 != self.last_term;
         if standing.role == Role::Leader {
             self.last_term = standing.term.0;
         }
         self.consensus.publish_standing(standing);
-        if reign_began {
-            self.duties.begin();
+        if leader_term_began {
+            self.leader_tasks.begin();
         } else if standing.role != Role::Leader {
-            self.duties.end();
+            self.leader_tasks.end();
         }
         if standing.leader.is_some() {
             self.unpark();
@@ -97,7 +97,7 @@ impl Driver {
         self.writing = seq;
         self.silent_since.get_or_insert_with(|| self.context.now());
         self.log.write(write, received).await?;
-        point!(self.context, "node.handed_to_log");
+        failpoint!(self.context, "node.handed_to_log");
         if self.context.config.mutants.on(Mutant::SyncInDriver) {
             self.wait_for_disk(seq).await;
         }

@@ -21,15 +21,15 @@ use evenkeel_raft::{Candidacy, Index, NodeId, quorum};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::leader::transfer;
 
 /// How long commits may stall before writes are rejected, if this member's disk is full. The other members' disks are
 /// then likely to be full too.
-const PATIENCE_WHEN_SHORT: Duration = Duration::from_secs(2);
+const STALL_TIMEOUT_LOW_SPACE: Duration = Duration::from_secs(2);
 /// The same timeout, if this member cannot store any more entries.
-const PATIENCE_WITHOUT_ROOM: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT_NO_SPACE: Duration = Duration::from_secs(1);
 /// For this long after a member has stopped leading, it is not chosen as the transferee because of a full disk.
 const LED_LATELY: Duration = Duration::from_secs(300);
 /// The same period for a member that was chosen as the transferee but did not become the leader.
@@ -39,7 +39,7 @@ const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The driver's state for handling full disks.
 #[derive(Default)]
-pub(super) struct Scarcity {
+pub(super) struct DiskFullState {
     leader: Option<NodeId>,
     /// The members to avoid as transferees.
     passed_over: BTreeMap<NodeId, PassedOver>,
@@ -67,9 +67,9 @@ impl Driver {
     /// Records the current leader, and marks the previous one as a member to avoid.
     pub(super) fn led_by(&mut self, leader: Option<NodeId>) {
         let Some(leader) = leader else { return };
-        if let Some(before) = self.scarcity.leader.replace(leader).filter(|before| *before != leader) {
+        if let Some(before) = self.disk_full.leader.replace(leader).filter(|before| *before != leader) {
             let at = self.context.now();
-            self.scarcity.passed_over.insert(before, PassedOver { at, until: at + LED_LATELY });
+            self.disk_full.passed_over.insert(before, PassedOver { at, until: at + LED_LATELY });
         }
     }
 
@@ -77,25 +77,25 @@ impl Driver {
         let (room, withholds) = (self.context.space.room(), self.context.damage.withholds());
         let alone = self.raft.configuration().voters.len() == 1;
         self.raft.set_candidacy(match room {
-            Room::Short | Room::Low if !alone => Candidacy::Reluctant,
-            Room::None if !alone => Candidacy::Unable,
+            FreeSpace::Short | FreeSpace::Low if !alone => Candidacy::Reluctant,
+            FreeSpace::None if !alone => Candidacy::Unable,
             _ if withholds && !alone => Candidacy::Reluctant,
             _ => Candidacy::Willing,
         });
         let leads = self.raft.standing().role == Role::Leader;
-        if (room != Room::Enough || withholds)
+        if (room != FreeSpace::Enough || withholds)
             && leads
             && self.raft.transferring().is_none()
-            && self.scarcity.transfer_at <= now
+            && self.disk_full.transfer_at <= now
         {
             self.transfer_for_room(room, now);
         }
         self.watch_commits(room, now);
     }
 
-    fn transfer_for_room(&mut self, room: Room, now: Duration) {
+    fn transfer_for_room(&mut self, room: FreeSpace, now: Duration) {
         let contacts = self.roster.contacts();
-        let Scarcity { passed_over, .. } = &mut self.scarcity;
+        let DiskFullState { passed_over, .. } = &mut self.disk_full;
         passed_over.retain(|_, one| now < one.until);
         // A member that has been out of contact since then did not give up leadership voluntarily.
         let gave_it_away =
@@ -104,39 +104,39 @@ impl Driver {
         let fresh = transfer::successor(&self.raft, contacts, now, gave_it_away);
         // If this leader holds the cluster back, any other voter is a better leader.
         let damaged = self.context.damage.withholds();
-        let hinders = damaged || room == Room::None && self.raft.persisted() < self.raft.committed();
+        let hinders = damaged || room == FreeSpace::None && self.raft.persisted() < self.raft.committed();
         if let Some(to) = if hinders { fresh.or(anybody) } else { fresh } {
             let why = if damaged { "the data is corrupt" } else { "the disk is full" };
             tracing::warn!(%to, "{why}: transferring leadership");
-            self.scarcity.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
-            self.scarcity.transfer_at = now + TRANSFER_INTERVAL;
+            self.disk_full.passed_over.insert(to, PassedOver { at: now, until: now + ASKED_LATELY });
+            self.disk_full.transfer_at = now + TRANSFER_INTERVAL;
             self.transfer(Some(to), oneshot::channel().0);
         }
     }
 
     /// Detects whether pending entries have stopped being committed, and rejects writes if so.
-    fn watch_commits(&mut self, room: Room, now: Duration) {
+    fn watch_commits(&mut self, room: FreeSpace, now: Duration) {
         // This member cannot apply what it cannot store, even if the others commit it.
-        let stored = if room == Room::None { self.raft.persisted() } else { Index(u64::MAX) };
+        let stored = if room == FreeSpace::None { self.raft.persisted() } else { Index(u64::MAX) };
         let decided = self.raft.committed().min(stored);
         let waits = decided < self.raft.last_index() && self.raft.transferring().is_none() && self.majority_lives(now);
         let come = (decided, if waits { self.missing_copies(decided) } else { 0 });
-        if !waits || come != self.scarcity.come {
-            (self.scarcity.come, self.scarcity.ticks) = (come, 0);
+        if !waits || come != self.disk_full.come {
+            (self.disk_full.come, self.disk_full.ticks) = (come, 0);
             if self.context.space.refuses(false) {
                 tracing::info!("entries are being committed again; accepting writes");
             }
             return;
         }
-        self.scarcity.ticks += 1;
+        self.disk_full.ticks += 1;
         let alone = self.raft.configuration().voters.len() == 1;
-        let patience = match room {
-            Room::None => PATIENCE_WITHOUT_ROOM,
-            Room::Short | Room::Low if !alone => PATIENCE_WHEN_SHORT,
+        let timeout = match room {
+            FreeSpace::None => STALL_TIMEOUT_NO_SPACE,
+            FreeSpace::Short | FreeSpace::Low if !alone => STALL_TIMEOUT_LOW_SPACE,
             _ => self.context.request_timeout(),
         };
-        if patience <= self.context.config.heartbeat_interval * self.scarcity.ticks {
-            if !self.context.space.refuses(true) && room != Room::None {
+        if timeout <= self.context.config.heartbeat_interval * self.disk_full.ticks {
+            if !self.context.space.refuses(true) && room != FreeSpace::None {
                 tracing::error!(
                     "a majority of the members responds but stores no entries, so their disks are full or stalled. \
                      Writes are rejected until they recover; check the logs and /health of each member for a full disk"

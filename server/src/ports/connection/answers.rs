@@ -33,16 +33,16 @@ pub(super) fn cut(http2: &mut Connection, stream: StreamId, status: &Status) {
 }
 
 /// The server's half of a call.
-pub(super) struct Answering {
+pub(super) struct ResponseState {
     stream: StreamId,
     is_gzip: bool,
     has_begun: bool,
     is_in_parts: bool,
 }
 
-impl Answering {
-    pub(super) fn new(stream: StreamId, is_gzip: bool) -> Answering {
-        Answering { stream, is_gzip, has_begun: false, is_in_parts: false }
+impl ResponseState {
+    pub(super) fn new(stream: StreamId, is_gzip: bool) -> ResponseState {
+        ResponseState { stream, is_gzip, has_begun: false, is_in_parts: false }
     }
 
     /// Returns whether the response headers have been sent.

@@ -14,15 +14,15 @@ use futures_core::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use super::answers::Answering;
+use super::answers::ResponseState;
 use super::in_flight::{InFlight, RUNNING_BYTES, too_many_bytes};
 use super::ready::Ready;
-use super::requests::Asking;
+use super::requests::RequestState;
 use super::stalls::{Progress, Review};
-use super::{Site, Visitor};
+use super::{ClientInfo, ListenerConfig};
 use crate::env::budget::{Reservation, SMALL_BYTES};
 use crate::error::RequestError;
-use crate::service::Outlet;
+use crate::service::ResponseAllowance;
 use crate::service::call::{Piece, Work};
 
 /// The maximum number of calls per turn in each phase: resuming calls, starting calls, and pulling streams.
@@ -45,8 +45,8 @@ const PULLED_BYTES_MAX: usize = 192 << 10;
 const STREAM_TURN_BYTES: usize = 32 << 10;
 
 pub(super) struct Call {
-    pub(super) asking: Asking,
-    pub(super) answering: Answering,
+    pub(super) asking: RequestState,
+    pub(super) answering: ResponseState,
     pub(super) work: Option<Work>,
     pub(super) waker: Waker,
     pub(super) deadline: Option<Duration>,
@@ -60,8 +60,8 @@ pub(super) struct Call {
 
 pub(super) struct Calls {
     pub(super) http2: Connection,
-    pub(super) site: Arc<Site>,
-    pub(super) visitor: Visitor,
+    pub(super) site: Arc<ListenerConfig>,
+    pub(super) client_info: ClientInfo,
     pub(super) in_flight: InFlight,
     pub(super) ready: Arc<Ready>,
     pub(super) open: BTreeMap<StreamId, Box<Call>>,
@@ -94,14 +94,14 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn new(site: &Arc<Site>, mut visitor: Visitor) -> Calls {
-        visitor.asker.takes_parts = true;
-        visitor.asker.outlet = Arc::new(Outlet::new(&site.budget, &site.capacity));
+    pub(super) fn new(site: &Arc<ListenerConfig>, mut client_info: ClientInfo) -> Calls {
+        client_info.call_info.takes_parts = true;
+        client_info.call_info.allowance = Arc::new(ResponseAllowance::new(&site.budget, &site.capacity));
         Calls {
             http2: Connection::server(site.limits.clone(), site.clock.monotonic()),
             site: site.clone(),
-            in_flight: InFlight::new(site, &visitor.asker.outlet),
-            visitor,
+            in_flight: InFlight::new(site, &client_info.call_info.allowance),
+            client_info,
             ready: Arc::default(),
             open: BTreeMap::new(),
             large: BTreeSet::new(),

@@ -10,7 +10,8 @@ impl Calls {
     /// Sends the fast path's pending events, as far as capacity allows.
     pub(super) fn feed(&mut self) {
         let room = self.room_for_responses();
-        let Some(feed) = self.visitor.asker.outlet.feed.get().filter(|feed| 0 < room && feed.is_ready()).cloned()
+        let Some(feed) =
+            self.client_info.call_info.allowance.feed.get().filter(|feed| 0 < room && feed.is_ready()).cloned()
         else {
             return;
         };
@@ -38,13 +39,13 @@ impl Calls {
 
     /// Returns whether the fast path has pending events.
     pub(super) fn is_fed(&self) -> bool {
-        self.visitor.asker.outlet.feed.get().is_some_and(|feed| feed.is_ready())
+        self.client_info.call_info.allowance.feed.get().is_some_and(|feed| feed.is_ready())
     }
 
     /// Returns whether pending events can be sent. New events wake `task` even if there is no capacity, because the
     /// wait for capacity has a timeout that must be started.
     pub(super) fn may_feed(&self, task: &Waker) -> bool {
-        let feed = self.visitor.asker.outlet.feed.get();
+        let feed = self.client_info.call_info.allowance.feed.get();
         feed.is_some_and(|feed| feed.poll_ready(&Context::from_waker(task)).is_ready()) && 0 < self.room_for_responses()
     }
 }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tonic::Status;
 
-use super::Site;
+use super::ListenerConfig;
 use super::unsent::Unsent;
-use crate::service::Outlet;
+use crate::service::ResponseAllowance;
 
 /// A connection's call limit is divided by this while the member is at its limit of calls.
 const CROWDED_PART: usize = 16;
@@ -32,8 +32,8 @@ pub(super) fn too_many_bytes() -> Status {
 
 /// The calls and bytes that one connection has in flight.
 pub(super) struct InFlight {
-    site: Arc<Site>,
-    outlet: Arc<Outlet>,
+    site: Arc<ListenerConfig>,
+    allowance: Arc<ResponseAllowance>,
     /// The number of unary calls that have started and have no response yet.
     pub(super) running: usize,
     /// The memory of those calls, excluding their requests.
@@ -56,10 +56,10 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
-    pub(super) fn new(site: &Arc<Site>, outlet: &Arc<Outlet>) -> InFlight {
+    pub(super) fn new(site: &Arc<ListenerConfig>, allowance: &Arc<ResponseAllowance>) -> InFlight {
         let mut in_flight = InFlight {
             site: site.clone(),
-            outlet: outlet.clone(),
+            allowance: allowance.clone(),
             running: 0,
             running_bytes: 0,
             held_bytes: 0,
@@ -83,7 +83,7 @@ impl InFlight {
         self.site.budget.adjust(bytes, now.1);
         self.share = self.site.budget.share();
         let small_bytes = self.running_bytes + self.held_bytes.saturating_sub(self.large_bytes);
-        self.outlet.set_full(self.share / 4 < small_bytes);
+        self.allowance.set_full(self.share / 4 < small_bytes);
         let Some(context) = &self.site.context else { return };
         let (limits, capacity) = (&context.metrics.limits, &self.site.capacity);
         limits.calls_in_flight.used.add(self.running as i64 - calls as i64);
@@ -113,14 +113,14 @@ impl InFlight {
     /// Returns whether a call may start in addition to the running calls and `others` more. Calls that wait for memory
     /// are not counted.
     pub(super) fn takes_call(&self, others: usize) -> bool {
-        let waiting = self.outlet.waiting().min(self.running);
+        let waiting = self.allowance.waiting().min(self.running);
         self.running - waiting + others < self.calls_max
             && self.running_bytes - waiting * RUNNING_BYTES <= self.share / 2
     }
 
     /// Returns whether calls may remain in flight for a long time.
     pub(super) fn is_backed_up(&self) -> bool {
-        0 < self.outlet.waiting() + self.answers.len()
+        0 < self.allowance.waiting() + self.answers.len()
     }
 
     /// Returns whether a large request of this size may be admitted. One is always admitted if there is no other.

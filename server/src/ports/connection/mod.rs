@@ -4,17 +4,18 @@
 //! the calls that can make progress, and writes all their responses at once. The driver therefore receives the requests
 //! of one read as a batch.
 //!
-//! [`Site`] is the listener's configuration. `calls` manages the lifecycle of a call, `requests` and `answers` handle
-//! its two directions, `events` sends watch events from the fast path, `in_flight` enforces the limits, and `stalls`
-//! handles clients that hold memory without making progress. [`evenkeel_http2`] implements the protocol.
+//! [`ListenerConfig`] configures a listener. `calls` manages the lifecycle of a call, `requests` and
+//! `answers` handle its two directions, `events` sends watch events from the fast path, `in_flight` enforces the
+//! limits, and `stalls` handles clients that hold memory without making progress. [`evenkeel_http2`] implements the
+//! protocol.
 
 mod answers;
 mod calls;
 mod events;
 mod in_flight;
+mod listener_config;
 mod ready;
 mod requests;
-mod site;
 mod stalls;
 #[cfg(all(test, not(madsim)))]
 mod tests;
@@ -32,11 +33,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tonic::codegen::http::Extensions;
 
-use crate::env::seldom::Seldom;
+use crate::env::poll_on_wake::PollOnWake;
 use crate::service::Origin;
 use calls::Calls;
 
-pub use site::{Pages, Router, Site, Visitor, request_of};
+pub use listener_config::{ClientInfo, HttpHandler, ListenerConfig, Router, request_of};
 
 /// The time after a shutdown's GOAWAY at which a connection is closed forcibly.
 pub const GRACE: Duration = Duration::from_secs(5);
@@ -55,7 +56,7 @@ const CONNECTION_BYTES: usize = 16 << 10;
 pub async fn serve(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
     origin: Origin,
-    site: Arc<Site>,
+    site: Arc<ListenerConfig>,
     stop: watch::Receiver<bool>,
 ) {
     let mut known = Extensions::new();
@@ -69,11 +70,11 @@ pub async fn resume(
     io: impl AsyncRead + AsyncWrite + Send + Unpin,
     input: BytesMut,
     known: Extensions,
-    site: Arc<Site>,
+    site: Arc<ListenerConfig>,
     mut stop: watch::Receiver<bool>,
 ) {
-    let calls = Calls::new(&site, Visitor::new(known));
-    let stop = Seldom::new(async move { _ = stop.wait_for(|stop| *stop).await });
+    let calls = Calls::new(&site, ClientInfo::new(known));
+    let stop = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
     let mut serving = Serving { io, input, read_bytes: READ_BYTES.0, calls, site, stop, cut_at: None, timer: None };
     let end = loop {
         let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
@@ -95,7 +96,7 @@ pub async fn resume(
     match end {
         End::Lost => return,
         End::Done => {}
-        End::Failed(error) => serving.site.tell_closed(&serving.calls.visitor, &error),
+        End::Failed(error) => serving.site.tell_closed(&serving.calls.client_info, &error),
     }
     serving.close().await;
 }
@@ -105,8 +106,8 @@ struct Serving<Io> {
     input: BytesMut,
     read_bytes: usize,
     calls: Calls,
-    site: Arc<Site>,
-    stop: Seldom<()>,
+    site: Arc<ListenerConfig>,
+    stop: PollOnWake<()>,
     cut_at: Option<Duration>,
     /// Replaced only when it has expired or an earlier deadline appears, because most deadlines are never reached.
     timer: Option<(Duration, BoxFuture<'static, ()>)>,

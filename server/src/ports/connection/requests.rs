@@ -14,14 +14,14 @@ use evenkeel_http2::{Connection, Error, Event, Headers, StreamId};
 use futures_util::{FutureExt, stream};
 use tonic::Status;
 
-use super::answers::Answering;
+use super::answers::ResponseState;
 use super::calls::{Call, Calls};
 use super::in_flight::{InFlight, too_many_bytes};
-use super::{Site, request_of};
+use super::{ListenerConfig, request_of};
 use crate::env::budget::{Pool, Reservation, SMALL_BYTES};
-use crate::service::Asker;
+use crate::service::CallInfo;
 use crate::service::call::{Piece, Requests, Route, Work};
-use crate::service::short_way::{Weigh, weigher};
+use crate::service::fast_path::{Weigh, weigher};
 
 /// The estimated memory of a call, excluding its headers and its request.
 const CALL_BYTES: usize = 512;
@@ -39,7 +39,7 @@ const TURN_BYTES: usize = 512 << 10;
 const QUOTED_BYTES_MAX: usize = 256;
 
 /// The client's half of a call.
-pub(super) struct Asking {
+pub(super) struct RequestState {
     body: Body,
     /// What the client may still send.
     window: usize,
@@ -73,7 +73,7 @@ struct Inbox {
     taken_bytes: usize,
 }
 
-impl Asking {
+impl RequestState {
     pub(super) fn is_stream(&self) -> bool {
         matches!(self.body, Body::Stream(_))
     }
@@ -122,7 +122,7 @@ impl Asking {
         http2: &mut Connection,
         stream: StreamId,
         in_flight: &mut InFlight,
-        site: &Site,
+        site: &ListenerConfig,
     ) {
         let (Body::Stream(inbox), 1..) = (&self.body, self.body_bytes) else { return };
         let mut inbox = inbox.lock().expect("not poisoned");
@@ -177,22 +177,24 @@ impl Calls {
         let is_grpc = matches!(subtype, Some([] | [b'+' | b';', ..]));
         let (terms, body, work) = match site.router.as_ref().filter(|_| is_grpc) {
             None => {
-                let page = site.page(request_of(headers, &self.visitor)).map(|page| Piece::Page(Box::new(page)));
+                let page = site.page(request_of(headers, &self.client_info)).map(|page| Piece::Page(Box::new(page)));
                 (Terms::default(), Body::Ignored(Box::pin(page.into_stream())), None)
             }
             Some(router) => {
                 let terms = match Terms::of(headers, now) {
                     Ok(terms) => terms,
-                    Err((http, status)) => return Answering::new(stream, false).reject(&mut self.http2, http, &status),
+                    Err((http, status)) => {
+                        return ResponseState::new(stream, false).reject(&mut self.http2, http, &status);
+                    }
                 };
                 let frames = Deframer::new(site.message_bytes_max, terms.is_gzip);
-                self.visitor.asker.hear(Asker::METADATA.map(|name| headers.get(name)), terms.deadline);
-                self.visitor.asker.call = (!terms.is_gzip).then_some(stream.0);
+                self.client_info.call_info.hear(CallInfo::METADATA.map(|name| headers.get(name)), terms.deadline);
+                self.client_info.call_info.call = (!terms.is_gzip).then_some(stream.0);
                 let path = headers.get(":path").unwrap_or_default();
-                let route = router.route(path, headers, &self.visitor);
+                let route = router.route(path, headers, &self.client_info);
                 if OPEN_STREAM_BYTES < headers.size() {
                     // Clear large metadata, so that it does not outlive the call that is charged for it.
-                    self.visitor.asker.hear(Default::default(), None);
+                    self.client_info.call_info.hear(Default::default(), None);
                 }
                 match route {
                     Route::Unary(begin) => {
@@ -204,7 +206,7 @@ impl Calls {
                         (terms, Body::Stream(inbox.clone()), Some(begin(requests(inbox))))
                     }
                     Route::Refused(status) => {
-                        return Answering::new(stream, false).reject(&mut self.http2, "200", &status);
+                        return ResponseState::new(stream, false).reject(&mut self.http2, "200", &status);
                     }
                 }
             }
@@ -214,7 +216,7 @@ impl Calls {
         let deadline = terms.deadline;
         self.deadlines.extend(deadline.map(|at| (at, stream)));
         let call = Call {
-            asking: Asking {
+            asking: RequestState {
                 body,
                 window: site.limits.stream_window as usize,
                 head_bytes,
@@ -222,7 +224,7 @@ impl Calls {
                 large_bytes: 0,
                 memory: Reservation::default(),
             },
-            answering: Answering::new(stream, terms.is_gzip),
+            answering: ResponseState::new(stream, terms.is_gzip),
             work,
             waker: self.ready.waker(stream),
             deadline,
@@ -317,7 +319,7 @@ impl Calls {
             if self.reserving.is_none() && !self.in_flight.takes_large(bytes) {
                 return;
             }
-            let account = &self.visitor.asker.outlet.account;
+            let account = &self.client_info.call_info.allowance.account;
             let reserve = || (stream, account.clone().reserve(Pool::Requests, REQUEST_COPIES * bytes).boxed());
             let (_, reserving) = self.reserving.get_or_insert_with(reserve);
             let Poll::Ready(memory) = reserving.poll_unpin(&mut Context::from_waker(waker)) else { return };

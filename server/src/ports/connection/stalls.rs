@@ -61,13 +61,13 @@ impl Calls {
     }
 
     fn lacks_for_responses(&self) -> bool {
-        let account = &self.visitor.asker.outlet.account;
+        let account = &self.client_info.call_info.allowance.account;
         account.budget().is_crowded()
             || [Pool::Rows, Pool::Small, Pool::Large].into_iter().any(|pool| account.contends_for(pool))
     }
 
     fn lacks_for_requests(&self) -> bool {
-        !self.uploads.is_empty() && self.visitor.asker.outlet.account.contends_for(Pool::Requests)
+        !self.uploads.is_empty() && self.client_info.call_info.allowance.account.contends_for(Pool::Requests)
     }
 
     pub(super) fn review_if_due(&mut self, now: Duration) -> Result<(), Error> {
@@ -80,7 +80,7 @@ impl Calls {
         if is_urgent && is_slow && self.review.is_blocked {
             return Err(self.http2.abort(Error::Stalled));
         }
-        if is_short || 0 < self.visitor.asker.outlet.waiting() {
+        if is_short || 0 < self.client_info.call_info.allowance.waiting() {
             self.end_unread(if is_urgent { REVIEW_INTERVAL } else { CLOGGED_MAX }, is_slow, now);
         }
         let is_urgent = self.review.lacked_for_requests && self.lacks_for_requests();
@@ -88,11 +88,11 @@ impl Calls {
         Ok(())
     }
 
-    fn end_unread(&mut self, patience: Duration, is_slow: bool, now: Duration) {
+    fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) {
         let http2 = &self.http2;
         let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
             let stalled_for = progress.stalled_for(http2.queued(stream), now);
-            (patience <= stalled_for && (is_slow || http2.is_window_shut(stream))).then_some(stream)
+            (timeout <= stalled_for && (is_slow || http2.is_window_shut(stream))).then_some(stream)
         };
         let answers = Vec::from_iter(self.in_flight.answers.progress().filter_map(has_stalled));
         let responses = Vec::from_iter(self.in_flight.responses.progress().filter_map(has_stalled));
@@ -113,11 +113,11 @@ impl Calls {
         self.forget(stream);
     }
 
-    fn end_uploads(&mut self, patience: Option<Duration>, now: Duration) {
+    fn end_uploads(&mut self, timeout: Option<Duration>, now: Duration) {
         let open = &self.open;
         let stalled = self.uploads.iter_mut().filter_map(|(stream, progress)| {
             let stalled_for = progress.stalled_for(open[stream].asking.missing(), now);
-            (patience? <= stalled_for).then_some(*stream)
+            (timeout? <= stalled_for).then_some(*stream)
         });
         for stream in Vec::from_iter(stalled) {
             self.in_flight.bytes_reached();

@@ -104,14 +104,14 @@ fn alarms_make_a_member_unhealthy_unless_excluded() {
 #[test]
 fn a_member_with_a_full_disk_says_so_and_is_ready_until_its_log_ends() {
     let mut fake = healthy();
-    fake.facts.room = Room::Short;
+    fake.facts.room = FreeSpace::Short;
     let body = format!("{{\"health\":\"false\",\"reason\":\"DISK FULL: {DISK_FULL}\"}}\n");
     check(&fake, "GET /health", 503, &body);
     check(&fake, "GET /health?exclude=NOSPACE&serializable=true", 200, HEALTHY);
     check(&fake, "GET /livez", 200, "ok\n");
     check(&fake, "GET /readyz", 200, "ok\n");
     check(&fake, "GET /readyz/disk_space?verbose", 200, &format!("[+]disk_space ok, but {DISK_FULL}\nok\n"));
-    fake.facts.room = Room::None;
+    fake.facts.room = FreeSpace::None;
     check(&fake, "GET /readyz/disk_space", 503, &format!("[-]disk_space failed: {DISK_FULL}\n\n"));
     assert_eq!(ask(&fake, Surface::Client, "GET /readyz").status, 503);
     assert_eq!(ask(&fake, Surface::Client, "GET /readyz?exclude=disk_space").status, 200);

@@ -21,12 +21,12 @@ use tonic::{Status, Streaming};
 use crate::env::Inbound;
 use crate::env::clock::RealClock;
 use crate::env::metrics::{PeerIn, PeerMetrics};
+use crate::env::poll_on_wake::PollOnWake;
 use crate::env::queue::Sender;
-use crate::env::seldom::Seldom;
-use crate::ports::connection::{Pages, Router, Site, Visitor};
+use crate::ports::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
 use crate::ports::generated;
 use crate::ports::http::Surface;
-use crate::ports::listen::{Stranger, plain};
+use crate::ports::listen::{UnidentifiedPeer, plain};
 use crate::service::call::{Encoded, Piece, Route};
 use crate::service::inspect::Inspect;
 
@@ -131,7 +131,7 @@ impl Receiver {
         let mut stop = self.stop.clone();
         tokio::select! {
             biased;
-            () = Seldom::new(async move { _ = stop.wait_for(|stop| *stop).await }) => Ok(()),
+            () = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await }) => Ok(()),
             received = self.receive(frames) => received,
         }
     }
@@ -176,8 +176,8 @@ impl Peer for Receiver {
 }
 
 /// Builds the routes, HTTP endpoints and limits of the peer port.
-pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> Site {
-    let mut site = Site::new(Arc::new(RealClock::new()), Some(Arc::new(PeerPages(inspect))));
+pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
+    let mut site = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(PeerHttpHandler(inspect))));
     site.router = Some(Box::new(Arc::new(receiver)));
     site.message_bytes_max = FRAME_BYTES_MAX;
     site.limits.streams = STREAMS_MAX;
@@ -186,9 +186,9 @@ pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>)
     site
 }
 
-struct PeerPages(Arc<OnceLock<Arc<dyn Inspect>>>);
+struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>);
 
-impl Pages for PeerPages {
+impl HttpHandler for PeerHttpHandler {
     fn page(&self, request: Request<()>) -> BoxFuture<'static, Response<String>> {
         let inspect = Arc::clone(&self.0);
         Box::pin(async move { plain(request, inspect.get().map(|inspect| &**inspect), Surface::Peer).await })
@@ -196,16 +196,16 @@ impl Pages for PeerPages {
 }
 
 impl Router for Arc<Receiver> {
-    fn route(&self, path: &[u8], headers: &Headers, visitor: &Visitor) -> Route {
+    fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
         match path.strip_prefix(b"/evenkeel.peer.Peer/") {
             Some(b"Stream") => {
-                visitor.known.get().into_iter().for_each(Stranger::is_member);
+                client_info.known.get().into_iter().for_each(UnidentifiedPeer::mark_as_member);
                 self.clone().stream_route()
             }
             Some(_) => generated::unary(
                 PeerServer::from_arc(self.clone()).max_decoding_message_size(FRAME_BYTES_MAX),
                 headers,
-                visitor,
+                client_info,
             ),
             // Give a hint to a client that was configured with the wrong port.
             None => {

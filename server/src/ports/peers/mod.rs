@@ -19,7 +19,7 @@ use super::listen;
 use super::socket::{BindError, Port};
 use super::tls::Tls;
 use crate::config::Config;
-use crate::env::files::{self, Guests};
+use crate::env::files::{self, ConnectionClass};
 use crate::env::metrics::PeerMetrics;
 use crate::env::queue::Sender;
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
@@ -69,8 +69,8 @@ impl RealNetwork {
 
     /// Serves the HTTP endpoints of `member` on the peer port, and registers the network's metrics with the member's.
     pub fn show(&self, member: Arc<dyn Inspect>) {
-        self.metrics.show_in(member.metrics());
-        self.tls.iter().for_each(|tls| tls.show_in(member.metrics(), "peer"));
+        self.metrics.register_metrics(member.metrics());
+        self.tls.iter().for_each(|tls| tls.register_metrics(member.metrics(), "peer"));
         assert!(self.inspect.set(member).is_ok(), "one network serves one member");
     }
 
@@ -91,7 +91,7 @@ impl RealNetwork {
         let receiver = Receiver::new(Arc::clone(&self.own), self.metrics.clone(), self.stop.subscribe());
         let site = Arc::new(inbound::site(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
-            tokio::spawn(listen::serve(listener, site.clone(), Guests::Members, None, self.stop.subscribe()));
+            tokio::spawn(listen::serve(listener, site.clone(), ConnectionClass::Members, None, self.stop.subscribe()));
         }
     }
 

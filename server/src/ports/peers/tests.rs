@@ -15,7 +15,7 @@ use crate::env::queue::{Limits, Receiver, queue};
 use crate::env::{Inbound, MessageKind, Network, Peer};
 
 const CLUSTER: u64 = 9;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct End {
     id: NodeId,
@@ -39,7 +39,7 @@ impl End {
     }
 
     async fn next(&mut self) -> Inbound {
-        tokio::time::timeout(PATIENCE, self.inbox.recv()).await.expect("nothing came").expect("open")
+        tokio::time::timeout(TIMEOUT, self.inbox.recv()).await.expect("nothing came").expect("open")
     }
 
     /// The next message; skips news about connections.

@@ -49,7 +49,7 @@ impl Rules<'_> {
     /// operators.
     pub fn verify(&self, der: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<(), String> {
         let shown = certificate::parse(der)?;
-        self.holds(&shown).map_err(|why| format!("it {why}"))?;
+        self.check_certificate(&shown).map_err(|why| format!("it {why}"))?;
         if self.trusted.contains(der) {
             return Ok(());
         }
@@ -105,7 +105,7 @@ impl Rules<'_> {
     }
 
     /// Checks what every certificate in a chain must satisfy: validity period, revocation and extended key usage.
-    fn holds(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
+    fn check_certificate(&self, certificate: &X509Certificate<'_>) -> Result<(), String> {
         if !is_current(certificate, self.now) {
             let validity = certificate.validity();
             return Err(format!("has expired or is not yet valid ({} to {})", validity.not_before, validity.not_after));
@@ -133,7 +133,7 @@ impl Rules<'_> {
         };
         let signs = ca.key_usage().is_ok_and(|usage| usage.is_none_or(|it| it.value.key_cert_sign()));
         let judged = if is_ca && signs {
-            self.holds(ca)
+            self.check_certificate(ca)
         } else {
             Err("may not sign it, according to its basic constraints or key usage".into())
         };
@@ -141,7 +141,7 @@ impl Rules<'_> {
     }
 }
 
-/// Accepts any extended key usage, which [`Rules::holds`] checks instead.
+/// Accepts any extended key usage, which [`Rules::check_certificate`] checks instead.
 struct AnyPurpose;
 
 impl ExtendedKeyUsageValidator for AnyPurpose {

@@ -8,16 +8,16 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
 use super::certificate;
-use super::reload::Followed;
+use super::reload::Reloading;
 use crate::env::metrics::Metrics;
 
 /// The certificates that were loaded from one file.
 #[derive(Clone)]
 pub enum Loaded {
     /// This member's certificate, and the intermediate CAs that it sends along.
-    Identity(Arc<Followed<CertifiedKey>>),
+    Identity(Arc<Reloading<CertifiedKey>>),
     /// Trusted CAs.
-    Trusted(Arc<Followed<Vec<CertificateDer<'static>>>>),
+    Trusted(Arc<Reloading<Vec<CertificateDer<'static>>>>),
 }
 
 /// A file with certificates.
@@ -31,7 +31,7 @@ pub struct File {
 
 impl File {
     /// Adds this file's series to `metrics`. `port` is `client` or `peer`.
-    pub fn show_in(self, metrics: &Metrics, port: &'static str) {
+    pub fn register_metrics(self, metrics: &Metrics, port: &'static str) {
         let gauge = metrics.certificate_expiry.with_label_values(&[port, self.usage, &self.path]);
         metrics.before_each_scrape(move || {
             let first = match &self.loaded {

@@ -11,13 +11,13 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::certificate;
-use super::reload::{self, Followed};
+use super::reload::{self, Reloading};
 use crate::config::tls::KeyFiles;
 
 /// Loads the certificate and key, and reloads them whenever the files change.
-pub fn follow(files: &KeyFiles) -> Result<Arc<Followed<CertifiedKey>>, String> {
+pub fn follow(files: &KeyFiles) -> Result<Arc<Reloading<CertifiedKey>>, String> {
     let files = files.clone();
-    Followed::new(vec![files.cert.clone(), files.key.clone()], move || {
+    Reloading::new(vec![files.cert.clone(), files.key.clone()], move || {
         let identity = load(&files)?;
         let own = certificate::parse(&identity.cert[0])?;
         let (file, from, until) = (&files.cert, own.validity().not_before, own.validity().not_after);
@@ -49,13 +49,13 @@ pub fn load(KeyFiles { cert, key }: &KeyFiles) -> Result<CertifiedKey, String> {
     Ok(CertifiedKey::new(chain, signer))
 }
 
-impl ResolvesServerCert for Followed<CertifiedKey> {
+impl ResolvesServerCert for Reloading<CertifiedKey> {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }
 }
 
-impl ResolvesClientCert for Followed<CertifiedKey> {
+impl ResolvesClientCert for Reloading<CertifiedKey> {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.get())
     }

@@ -82,7 +82,7 @@ impl Tls {
     }
 
     /// Creates a client-only configuration for connecting to another cluster. The client certificate is optional.
-    pub fn for_calls(
+    pub fn client_only(
         own: Option<&KeyFiles>,
         trusted_ca_file: Option<String>,
         takes_any_server: bool,
@@ -103,8 +103,8 @@ impl Tls {
     }
 
     /// Exports the expiry times of the certificates in `metrics`. `port` is `client` or `peer`.
-    pub fn show_in(&self, metrics: &Metrics, port: &'static str) {
-        self.files.iter().for_each(|file| file.clone().show_in(metrics, port));
+    pub fn register_metrics(&self, metrics: &Metrics, port: &'static str) {
+        self.files.iter().for_each(|file| file.clone().register_metrics(metrics, port));
     }
 
     /// Performs the server side of the handshake. `from` is the remote address, or `None` for a Unix socket. Also

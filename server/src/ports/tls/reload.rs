@@ -21,19 +21,19 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The value that was most recently loaded from a set of files.
 #[derive(Debug)]
-pub struct Followed<T>(RwLock<Arc<T>>);
+pub struct Reloading<T>(RwLock<Arc<T>>);
 
 /// The inode, length and change time of each file, or `None` if the file is missing.
 type Stamps = Vec<Option<(u64, u64, i64, i64)>>;
 
-impl<T: Send + Sync + 'static> Followed<T> {
+impl<T: Send + Sync + 'static> Reloading<T> {
     /// Calls `load` now, and again after each change to the files at `paths` until the result is dropped.
     pub fn new(
         paths: Vec<String>,
         load: impl Fn() -> Result<T, String> + Send + 'static,
-    ) -> Result<Arc<Followed<T>>, String> {
+    ) -> Result<Arc<Reloading<T>>, String> {
         let loaded = stamps(&paths);
-        let followed = Arc::new(Followed(RwLock::new(Arc::new(load()?))));
+        let followed = Arc::new(Reloading(RwLock::new(Arc::new(load()?))));
         if !paths.is_empty() {
             let (weak, thread) = (Arc::downgrade(&followed), std::thread::Builder::new().name("tls files".into()));
             thread
@@ -49,7 +49,12 @@ impl<T: Send + Sync + 'static> Followed<T> {
     }
 }
 
-fn follow<T>(followed: &Weak<Followed<T>>, paths: &[String], mut loaded: Stamps, load: impl Fn() -> Result<T, String>) {
+fn follow<T>(
+    followed: &Weak<Reloading<T>>,
+    paths: &[String],
+    mut loaded: Stamps,
+    load: impl Fn() -> Result<T, String>,
+) {
     let (files, mut seen, mut refused) = (paths.join(", "), loaded.clone(), None);
     for look in 0_u64.. {
         std::thread::sleep(LOOK_INTERVAL);

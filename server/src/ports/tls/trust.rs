@@ -13,15 +13,15 @@ use x509_parser::prelude::X509Certificate;
 
 use super::certificate::{self, Hosts, common_name};
 use super::chain::{Role, Rules, has_signed};
-use super::reload::Followed;
+use super::reload::Reloading;
 use super::revoked::Revoked;
 use crate::config::tls::{Allowed, TlsConfig};
 
 /// Verifies both client and server certificates against the same files.
 #[derive(Debug)]
 pub struct Trust {
-    pub(super) trusted: Arc<Followed<Vec<CertificateDer<'static>>>>,
-    revoked: Arc<Followed<Revoked>>,
+    pub(super) trusted: Arc<Reloading<Vec<CertificateDer<'static>>>>,
+    revoked: Arc<Reloading<Revoked>>,
     allowed: Allowed,
     asks_clients: bool,
     pub(super) takes_any_server: bool,
@@ -33,11 +33,11 @@ impl Trust {
     pub fn follow(config: &TlsConfig, algorithms: WebPkiSupportedAlgorithms) -> Result<Trust, String> {
         let (ca, crl) = (config.trusted_ca_file.clone(), config.crl_file.clone());
         Ok(Trust {
-            trusted: Followed::new(Vec::from_iter(ca.clone()), move || match &ca {
+            trusted: Reloading::new(Vec::from_iter(ca.clone()), move || match &ca {
                 Some(path) => certificate::read_all(path),
                 None => Ok(rustls_native_certs::load_native_certs().certs),
             })?,
-            revoked: Followed::new(Vec::from_iter(crl.clone()), move || {
+            revoked: Reloading::new(Vec::from_iter(crl.clone()), move || {
                 crl.as_deref().map_or(Ok(Revoked::default()), Revoked::read)
             })?,
             allowed: config.allowed.clone(),

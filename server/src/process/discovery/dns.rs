@@ -46,11 +46,11 @@ impl Resolver {
     }
 
     async fn ask_all(&self, name: &str) -> Result<Targets, String> {
-        let patience = Duration::from_secs(self.0.timeout.max(1).into());
+        let timeout = Duration::from_secs(self.0.timeout.max(1).into());
         // A server that cannot recurse refuses every name outside its own zones, so a refusal counts as no records.
         let mut outcome = Ok(Targets::new());
         for server in (0..self.0.attempts.clamp(1, ATTEMPTS_MAX)).flat_map(|_| &self.0.nameservers) {
-            let answer = tokio::time::timeout(patience, ask(SocketAddr::new(server.into(), PORT), name)).await;
+            let answer = tokio::time::timeout(timeout, ask(SocketAddr::new(server.into(), PORT), name)).await;
             match answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(Some(targets)) => return Ok(targets),
                 Ok(None) => {}

@@ -12,15 +12,15 @@ use evenkeel::config::Config;
 use evenkeel::env::Env;
 use evenkeel_storage::checkpoint::stored_identity;
 
-use super::flags::discovery::Founders;
+use super::flags::discovery::InitialMembers;
 
 /// Member names and their peer URLs, sorted by name.
 type Members = Vec<(String, Vec<String>)>;
 
 /// Runs discovery if it is needed, and stores the initial members in `config`.
-pub async fn complete(config: &mut Config, founders: &Founders, env: &Env) -> Result<(), String> {
-    let found = match founders {
-        Founders::Alone | Founders::Named => return Ok(()),
+pub async fn complete(config: &mut Config, initial_members: &InitialMembers, env: &Env) -> Result<(), String> {
+    let found = match initial_members {
+        InitialMembers::Alone | InitialMembers::Named => return Ok(()),
         // Unreadable data also skips discovery. The boot code then rejects it with better advice, and bootstraps
         // nothing.
         _ if !matches!(stored_identity(&*env.disk).await, Ok(None)) => {
@@ -28,9 +28,9 @@ pub async fn complete(config: &mut Config, founders: &Founders, env: &Env) -> Re
             config.initial_cluster.clear();
             return Ok(());
         }
-        Founders::Unclear(why) => return Err((*why).to_owned()),
-        Founders::Records { domain, suffix } => records::members(config, env, domain, suffix).await,
-        Founders::Registered(registry) => {
+        InitialMembers::Unclear(why) => return Err((*why).to_owned()),
+        InitialMembers::Records { domain, suffix } => records::members(config, env, domain, suffix).await,
+        InitialMembers::Registered(registry) => {
             config.initial_cluster_token.clone_from(&registry.token);
             registry::members(config, registry).await
         }

@@ -19,7 +19,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
 use super::{Members, written};
-use crate::process::flags::discovery::Registry;
+use crate::process::flags::discovery::DiscoveryService;
 use crate::process::flags::urls;
 
 /// The interval at which the registered members are polled.
@@ -30,9 +30,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 const ROUNDS_MAX: usize = 300;
 
 /// Registers this member and waits, without a timeout, for the others.
-pub(super) async fn members(config: &Config, registry: &Registry) -> Result<Members, String> {
+pub(super) async fn members(config: &Config, registry: &DiscoveryService) -> Result<Members, String> {
     let tls =
-        || Tls::for_calls(registry.identity.as_ref(), registry.trusted_ca_file.clone(), registry.takes_any_server);
+        || Tls::client_only(registry.identity.as_ref(), registry.trusted_ca_file.clone(), registry.takes_any_server);
     let tls = registry.urls.iter().any(|url| Url::of(url).is_tls).then(tls).transpose()?;
     for _ in 0..ROUNDS_MAX {
         for url in &registry.urls {
@@ -65,7 +65,7 @@ struct Session {
 }
 
 impl Session {
-    async fn open(registry: &Registry, url: &str, tls: Option<&Tls>) -> Result<Session, Status> {
+    async fn open(registry: &DiscoveryService, url: &str, tls: Option<&Tls>) -> Result<Session, Status> {
         let tune = |mut endpoint: Endpoint| {
             if let Some(timeout) = registry.dial_timeout {
                 endpoint = endpoint.connect_timeout(timeout);
@@ -118,7 +118,8 @@ impl Session {
                     .put(self.request(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() }))
                     .await?;
             } else if first.len() == size {
-                return founders(&first).map_err(|why| Status::aborted(format!("{why}; correct the keys under {all}")));
+                return initial_members(&first)
+                    .map_err(|why| Status::aborted(format!("{why}; correct the keys under {all}")));
             } else if told != first.len() {
                 told = first.len();
                 tracing::info!(clusterSize = size, found_peers = told, "waiting for peers from discovery service");
@@ -165,7 +166,7 @@ fn may_register(config: &Config, key: &str, first: &[(String, String)], size: us
     }
 }
 
-fn founders(first: &[(String, String)]) -> Result<Members, String> {
+fn initial_members(first: &[(String, String)]) -> Result<Members, String> {
     let text = first.iter().map(|(_, value)| value.as_str()).collect::<Vec<_>>().join(",");
     let members = urls::cluster(&text).map_err(|_| format!("invalid peer URL in {text}"))?;
     // Two entries with the same name would be merged into one member.

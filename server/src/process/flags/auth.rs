@@ -7,13 +7,13 @@ use std::time::Duration;
 use evenkeel::config::auth::{AuthConfig, BCRYPT_COST, JwtKeys, TOKEN_TTL, Tokens};
 
 use super::values::Values;
-use super::{Refusal, go};
+use super::{ConfigError, go};
 
 const BCRYPT_COSTS: RangeInclusive<u32> = 4..=31;
 
-pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, Refusal> {
+pub(super) fn config(values: &Values, warnings: &mut Vec<String>) -> Result<AuthConfig, ConfigError> {
     let wrong = |why: String| {
-        Refusal::config(format!(
+        ConfigError::config(format!(
             "invalid auth options: {why}; --auth-token must be simple, or jwt,sign-method=RS256,priv-key=FILE"
         ))
     };

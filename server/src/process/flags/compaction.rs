@@ -11,13 +11,13 @@ use std::time::Duration;
 use evenkeel::config::{Keep, REVISIONS_INTERVAL};
 
 use super::values::Values;
-use super::{Refusal, go};
+use super::{ConfigError, go};
 
 /// The retention that the two flags specify, or `None` if auto-compaction is off.
-pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<Keep>, Refusal> {
+pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<Keep>, ConfigError> {
     let (mode, text) = (values.text("auto-compaction-mode"), values.text("auto-compaction-retention"));
     if values.iter().any(|(flag, value, _)| flag.name == "auto-compaction-mode" && value.is_empty()) {
-        return Err(Refusal::config(
+        return Err(ConfigError::config(
             "undefined auto-compaction-mode; --auto-compaction-mode must be periodic or revision",
         ));
     }
@@ -25,7 +25,7 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
         "periodic" => true,
         "revision" => false,
         other => {
-            return Err(Refusal::config(format!(
+            return Err(ConfigError::config(format!(
                 "unknown auto-compaction-mode {other:?}; --auto-compaction-mode must be periodic or revision"
             )));
         }
@@ -41,7 +41,7 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
                 // With a negative retention, etcd would continuously compact all history.
                 let negative = || format!("the duration {text:?} is negative");
                 let why = go::duration(text).map_or_else(|| go::duration_fault(text), |_| negative());
-                return Err(Refusal::config(format!(
+                return Err(ConfigError::config(format!(
                     "error parsing CompactionRetention: {why}; --auto-compaction-retention must be {}",
                     if by_time { "a duration like 30m or 8h, or a number of hours" } else { "a number of revisions" }
                 )));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel::config::tls::KeyFiles;
 
 use super::values::Values;
-use super::{Refusal, urls};
+use super::{ConfigError, urls};
 
 const CONFLICT: &str = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
     \"discovery-endpoints\" or \"discovery-srv\"";
@@ -15,7 +15,7 @@ const V2: &str = "discovery by URL was part of etcd's v2 API and is not supporte
 
 /// How the initial members of a new cluster are determined.
 #[derive(Clone, Debug)]
-pub enum Founders {
+pub enum InitialMembers {
     /// This member is the only one, because no flag names others.
     Alone,
     /// The members listed in `--initial-cluster`.
@@ -28,14 +28,14 @@ pub enum Founders {
         suffix: String,
     },
     /// The first members that register with the discovery service, which is another cluster.
-    Registered(Box<Registry>),
+    Registered(Box<DiscoveryService>),
     /// The flags are incomplete or conflict, for the given reason. This is an error only for a member without data.
     Unclear(&'static str),
 }
 
 /// How to connect to the discovery service.
 #[derive(Clone, Debug)]
-pub struct Registry {
+pub struct DiscoveryService {
     /// The endpoints. There is at least one.
     pub urls: Vec<String>,
     /// The token that identifies the new cluster in the discovery service.
@@ -56,39 +56,39 @@ pub struct Registry {
     pub login: Option<(String, String)>,
 }
 
-impl Founders {
-    pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<Founders, Refusal> {
+impl InitialMembers {
+    pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<InitialMembers, ConfigError> {
         let has = |flag| values.set(flag).is_some();
         if has("initial-cluster") {
             for flag in ["discovery-srv", "discovery-endpoints"].into_iter().filter(|flag| has(flag)) {
                 values.refuse(flag, CONFLICT, warnings)?;
             }
-            return Ok(Founders::Named);
+            return Ok(InitialMembers::Named);
         }
         let has_endpoints = !values.list("discovery-endpoints").is_empty();
         Ok(match values.set("discovery-srv") {
-            Some(_) if has_endpoints => Founders::Unclear(CONFLICT),
+            Some(_) if has_endpoints => InitialMembers::Unclear(CONFLICT),
             _ if has_endpoints != has("discovery-token") => {
-                Founders::Unclear("both --discovery-token and --discovery-endpoints must be set")
+                InitialMembers::Unclear("both --discovery-token and --discovery-endpoints must be set")
             }
-            Some(domain) => Founders::Records {
+            Some(domain) => InitialMembers::Records {
                 domain: domain.to_owned(),
                 suffix: values.set("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default(),
             },
-            None if has_endpoints => Founders::Registered(Box::new(registry(values)?)),
-            None if has("discovery-srv-name") => Founders::Unclear("--discovery-srv-name needs --discovery-srv"),
-            None if values.wants_v2_discovery => Founders::Unclear(V2),
-            None => Founders::Alone,
+            None if has_endpoints => InitialMembers::Registered(Box::new(registry(values)?)),
+            None if has("discovery-srv-name") => InitialMembers::Unclear("--discovery-srv-name needs --discovery-srv"),
+            None if values.wants_v2_discovery => InitialMembers::Unclear(V2),
+            None => InitialMembers::Alone,
         })
     }
 }
 
-fn registry(values: &Values) -> Result<Registry, Refusal> {
+fn registry(values: &Values) -> Result<DiscoveryService, ConfigError> {
     let text = |flag| values.set(flag).map(str::to_owned);
     let both = |one, other| match (text(one), text(other)) {
         (Some(one), Some(other)) => Ok(Some((one, other))),
         (None, None) => Ok(None),
-        _ => Err(Refusal::config(format!("--{one} and --{other} must both be present"))),
+        _ => Err(ConfigError::config(format!("--{one} and --{other} must both be present"))),
     };
     let identity = both("discovery-cert", "discovery-key")?.map(|(cert, key)| KeyFiles { cert, key });
     let (trusted_ca_file, takes_any_server) =
@@ -100,7 +100,7 @@ fn registry(values: &Values) -> Result<Registry, Refusal> {
     let scheme = if is_tls { "https" } else { "http" };
     let url = |place: String| if place.contains("://") { place } else { format!("{scheme}://{place}") };
     let endpoints: Vec<_> = values.list("discovery-endpoints").into_iter().map(url).collect();
-    Ok(Registry {
+    Ok(DiscoveryService {
         urls: urls::list("discovery-endpoints", &endpoints.join(","))?,
         token: values.text("discovery-token").to_owned(),
         dial_timeout: values.interval("discovery-dial-timeout"),

@@ -10,11 +10,11 @@ use evenkeel::config::encoding::decoded;
 use super::table::{Flag, Kind};
 use super::values::{Source, Values};
 use super::yaml::{self, Node, Text};
-use super::{Refusal, hint};
+use super::{ConfigError, hint};
 
 /// Parses the contents of a configuration file. `path` is used only in messages.
-pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, Refusal> {
-    let wrong = |why: String| Refusal::config(format!("configuration file {path}: {why}"));
+pub(super) fn values(path: &str, bytes: Vec<u8>) -> Result<Values, ConfigError> {
+    let wrong = |why: String| ConfigError::config(format!("configuration file {path}: {why}"));
     let text = decoded(bytes).map_err(wrong)?;
     let Node::Map(entries) = yaml::read(&text).map_err(wrong)? else {
         return Err(wrong("it must be a map of flag names (without --) to values".into()));

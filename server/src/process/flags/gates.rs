@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::values::Values;
-use super::{Refusal, go};
+use super::{ConfigError, go};
 
 const ALPHA: &str = "ALPHA";
 const BETA: &str = "BETA";
@@ -28,10 +28,10 @@ pub(super) const GATES: &[(&str, &str, bool, Option<&str>)] = &[
 pub(super) struct Gates(pub(super) Vec<(&'static str, &'static str, bool)>);
 
 impl Gates {
-    pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<Gates, Refusal> {
+    pub(super) fn read(values: &Values, warnings: &mut Vec<String>) -> Result<Gates, ConfigError> {
         let mut said = BTreeMap::new();
         for gate in values.list("feature-gates") {
-            let wrong = |why| Refusal::usage(format!("invalid value {gate:?} for flag -feature-gates: {why}"));
+            let wrong = |why| ConfigError::usage(format!("invalid value {gate:?} for flag -feature-gates: {why}"));
             let (name, value) = gate.split_once('=').unwrap_or((&gate, ""));
             let Some((name, ..)) = GATES.iter().find(|(known, ..)| *known == name.trim()) else {
                 let known: Vec<_> = GATES.iter().map(|(name, ..)| *name).collect();

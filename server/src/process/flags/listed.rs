@@ -17,7 +17,7 @@ fn no_flag_and_no_gate_is_left_out() {
         let found = headings.map(|heading| is_under(heading, &format!("--{}", flag.name)));
         let is_listed = match flag.effect {
             Effect::Used => found[0] != found[1],
-            Effect::Idle(_) => found[2],
+            Effect::Noop(_) => found[2],
             Effect::Own => found[3],
         };
         assert!(is_listed, "--{} ({:?}) needs its one place in docs/etcd.md", flag.name, flag.effect);

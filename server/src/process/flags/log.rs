@@ -1,6 +1,6 @@
 //! Parses the logging flags.
 
-use super::Refusal;
+use super::ConfigError;
 use super::values::Values;
 
 const ROTATED_MEBIBYTES: u64 = 100;
@@ -70,9 +70,9 @@ impl Default for LogSettings {
     }
 }
 
-pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<LogSettings, Refusal> {
+pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<LogSettings, ConfigError> {
     if values.text("logger") != "zap" {
-        return Err(Refusal::config(format!(
+        return Err(ConfigError::config(format!(
             "unknown logger option {:?}; --logger must be zap",
             values.text("logger")
         )));
@@ -85,14 +85,14 @@ pub(super) fn settings(values: &Values, warnings: &mut Vec<String>) -> Result<Lo
         "dpanic" | "panic" | "fatal" => LogLevel::Fatal,
         other => {
             let levels = "debug, info, warn, error, panic or fatal";
-            return Err(Refusal::config(format!("unrecognized level: {other:?}; --log-level must be {levels}")));
+            return Err(ConfigError::config(format!("unrecognized level: {other:?}; --log-level must be {levels}")));
         }
     };
     let format = match values.text("log-format") {
         "json" => LogFormat::Json,
         "console" => LogFormat::Console,
         other => {
-            return Err(Refusal::config(format!(
+            return Err(ConfigError::config(format!(
                 "unknown log format: {other:?}; --log-format must be json or console"
             )));
         }

@@ -16,7 +16,6 @@
 use std::io;
 
 mod auth;
-mod care;
 mod compaction;
 pub mod discovery;
 mod experimental;
@@ -25,6 +24,7 @@ mod gates;
 pub mod go;
 mod help;
 mod hint;
+mod limits;
 pub mod log;
 mod settings;
 pub mod table;
@@ -47,20 +47,20 @@ pub enum Command {
 
 /// A usage or configuration error that prevents startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct ConfigError {
     /// The process's exit code.
     pub exit: u8,
     /// One line: what is wrong and what to do.
     pub message: String,
 }
 
-impl Refusal {
-    fn usage(message: impl Into<String>) -> Refusal {
-        Refusal { exit: 2, message: message.into() }
+impl ConfigError {
+    fn usage(message: impl Into<String>) -> ConfigError {
+        ConfigError { exit: 2, message: message.into() }
     }
 
-    fn config(message: impl Into<String>) -> Refusal {
-        Refusal { exit: 1, message: message.into() }
+    fn config(message: impl Into<String>) -> ConfigError {
+        ConfigError { exit: 1, message: message.into() }
     }
 }
 
@@ -70,7 +70,7 @@ pub fn parse<T: Into<Vec<u8>>>(
     arguments: &[String],
     environment: &[(String, String)],
     read: impl FnOnce(&str) -> io::Result<T>,
-) -> Result<Command, Refusal> {
+) -> Result<Command, ConfigError> {
     let mut values = match values::from_arguments(arguments)? {
         values::Parsed::Values(values) => values,
         values::Parsed::Help => return Ok(Command::Print(help::help())),
@@ -82,7 +82,7 @@ pub fn parse<T: Into<Vec<u8>>>(
     });
     if let Some(path) = path {
         let bytes = read(&path).map_err(|error| {
-            Refusal::config(format!("cannot read the configuration file {path}: {error}; check --config-file"))
+            ConfigError::config(format!("cannot read the configuration file {path}: {error}; check --config-file"))
         })?;
         let ignored: Vec<String> = (values.iter().map(|(flag, ..)| flag.name).filter(|name| *name != "config-file"))
             .map(|name| format!("--{name}"))
@@ -102,9 +102,9 @@ pub fn parse<T: Into<Vec<u8>>>(
 }
 
 #[cfg(test)]
-mod listed;
+mod installer_tests;
 #[cfg(test)]
-mod of_others;
+mod listed;
 #[cfg(test)]
 mod released;
 #[cfg(test)]

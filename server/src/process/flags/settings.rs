@@ -5,11 +5,11 @@ use std::time::Duration;
 use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL};
 use evenkeel::env::address;
 
-use super::discovery::Founders;
+use super::discovery::InitialMembers;
 use super::gates::Gates;
 use super::table::Effect;
 use super::values::{Source, Values, without_secrets};
-use super::{LogSettings, Refusal, care, urls};
+use super::{ConfigError, LogSettings, limits, urls};
 
 /// etcd's longest election timeout.
 const ELECTION_TIMEOUT_MAX_MS: u64 = 50_000;
@@ -30,7 +30,7 @@ pub struct Settings {
     /// The logging configuration.
     pub log: LogSettings,
     /// How a member without data finds the initial members.
-    pub founders: Founders,
+    pub initial_members: InitialMembers,
     /// The WAL directory, if it is outside the data directory.
     pub wal_dir: Option<String>,
     /// Whether these settings come from a configuration file.
@@ -51,11 +51,11 @@ pub struct Settings {
     pub arguments: Vec<String>,
 }
 
-pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Settings, Refusal> {
+pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Settings, ConfigError> {
     let mut warnings = std::mem::take(&mut values.warnings);
     warnings.extend(without_effect(&values));
     let log = super::log::settings(&values, &mut warnings)?;
-    let founders = Founders::read(&values, &mut warnings)?;
+    let initial_members = InitialMembers::read(&values, &mut warnings)?;
     let mut config = config(&values, &mut warnings)?;
     super::tls::configure(&mut config, &values, &mut warnings)?;
     if config.name == "default" {
@@ -73,12 +73,12 @@ pub(super) fn settings(mut values: Values, arguments: &[String]) -> Result<Setti
     Ok(Settings {
         config,
         log,
-        founders,
+        initial_members,
         wal_dir: values.set("wal-dir").map(str::to_owned),
         is_from_file,
         memory_mlock: values.is_true("memory-mlock"),
         memory_limit: None,
-        fixed_limits: care::fixed_limits(&values),
+        fixed_limits: limits::fixed_limits(&values),
         arguments: without_secrets(arguments),
         unsafe_no_fsync,
         warnings,
@@ -91,7 +91,7 @@ fn without_effect(values: &Values) -> impl Iterator<Item = String> {
     values.iter().filter(|(_, value, _)| !value.is_empty()).filter_map(|(flag, _, source)| {
         let is_of_registry = flag.name.starts_with("discovery-") && !flag.name.starts_with("discovery-srv");
         let why = match (flag.effect, flag.name) {
-            (Effect::Idle(why), _) => why,
+            (Effect::Noop(why), _) => why,
             (_, "log-rotation-config-json") if !values.is_true("enable-log-rotation") => "--enable-log-rotation is off",
             (_, "metrics") if !matches!(values.text("metrics"), "basic" | "extensive") => {
                 "the value must be basic or extensive"
@@ -104,13 +104,13 @@ fn without_effect(values: &Values) -> impl Iterator<Item = String> {
     })
 }
 
-fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal> {
+fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, ConfigError> {
     let name = values.text("name").to_owned();
     let (heartbeat, election) = timing(values)?;
     let listen = |flag| {
         let list = urls::list(flag, values.text(flag))?;
         urls::can_be_bound(flag, &list)?;
-        Ok::<_, Refusal>(list)
+        Ok::<_, ConfigError>(list)
     };
     let listen_peer_urls = listen("listen-peer-urls")?;
     let listen_client_urls = listen("listen-client-urls")?;
@@ -126,7 +126,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
     let is_by_flag =
         values.set("listen-client-urls").is_some() && values.source("listen-client-urls") != Some(Source::File);
     if is_by_flag && values.source("advertise-client-urls").is_none() {
-        return Err(Refusal::config(
+        return Err(ConfigError::config(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly; \
              set it to the URL that clients can reach",
         ));
@@ -187,9 +187,9 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
         force_new_cluster: values.is_true("force-new-cluster"),
         replace: replace(values)?,
         auto_promote_learners: values.is_true("auto-promote-learners"),
-        checks: care::checks(values, &gates)?,
-        capacity: care::capacity(values)?,
-        limits: care::limits(values)?,
+        checks: limits::checks(values, &gates)?,
+        capacity: limits::capacity(values)?,
+        limits: limits::limits(values)?,
         warning_unary_request_duration: values
             .interval("warning-unary-request-duration")
             .unwrap_or(usual.warning_unary_request_duration),
@@ -199,7 +199,7 @@ fn config(values: &Values, warnings: &mut Vec<String>) -> Result<Config, Refusal
     })
 }
 
-fn timing(values: &Values) -> Result<(Duration, Duration), Refusal> {
+fn timing(values: &Values) -> Result<(Duration, Duration), ConfigError> {
     let heartbeat = values.unsigned("heartbeat-interval");
     let election = values.unsigned("election-timeout");
     let wrong = if heartbeat == 0 {
@@ -213,26 +213,27 @@ fn timing(values: &Values) -> Result<(Duration, Duration), Refusal> {
     } else {
         return Ok((Duration::from_millis(heartbeat), Duration::from_millis(election)));
     };
-    Err(Refusal::config(wrong))
+    Err(ConfigError::config(wrong))
 }
 
-fn at_least_one(values: &Values, flag: &str) -> Result<u64, Refusal> {
+fn at_least_one(values: &Values, flag: &str) -> Result<u64, ConfigError> {
     match values.unsigned(flag) {
-        0 => Err(Refusal::config(format!("--{flag} must be >0; remove it to use the default"))),
+        0 => Err(ConfigError::config(format!("--{flag} must be >0; remove it to use the default"))),
         value => Ok(value),
     }
 }
 
-fn max_learners(values: &Values) -> Result<usize, Refusal> {
+fn max_learners(values: &Values) -> Result<usize, ConfigError> {
     let most = values.signed("max-learners");
-    usize::try_from(most)
-        .map_err(|_| Refusal::config(format!("--max-learners must be 0 or more (set to {most}); remove it to allow 1")))
+    usize::try_from(most).map_err(|_| {
+        ConfigError::config(format!("--max-learners must be 0 or more (set to {most}); remove it to allow 1"))
+    })
 }
 
-fn replace(values: &Values) -> Result<bool, Refusal> {
+fn replace(values: &Values) -> Result<bool, ConfigError> {
     let replace = values.is_true("replace");
     if replace && values.text("initial-cluster-state") != "existing" {
-        return Err(Refusal::config(
+        return Err(ConfigError::config(
             "--replace needs --initial-cluster-state existing, because it joins a running cluster",
         ));
     }
@@ -248,12 +249,12 @@ fn interval(values: &Values, flag: &str, warnings: &mut Vec<String>) -> Option<D
     Some(interval.max(INTERVAL_MIN))
 }
 
-fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<usize, Refusal> {
+fn request_bytes(values: &Values, warnings: &mut Vec<String>) -> Result<usize, ConfigError> {
     let bytes = at_least_one(values, "max-request-bytes")?;
     // A request must fit into one WAL record, together with its framing.
     let most = evenkeel_storage::RECORD_BYTES_MAX as u64 / 2;
     if bytes > most {
-        return Err(Refusal::config(format!("--max-request-bytes must be at most {most} (set to {bytes})")));
+        return Err(ConfigError::config(format!("--max-request-bytes must be at most {most} (set to {bytes})")));
     }
     if bytes > REQUEST_BYTES_WARN {
         warnings.push(format!("--max-request-bytes={bytes} is larger than the recommended {REQUEST_BYTES_WARN}"));

@@ -1,6 +1,6 @@
 //! The flag table: every flag of etcd 3.7 and Evenkeel's own flags, each with its type, default, effect and help text.
 
-use Effect::{Idle, Own, Used};
+use Effect::{Noop, Own, Used};
 use Kind::{Bool, Duration, Ignored, Int, OneOf, Text, Uint};
 
 use super::go;
@@ -27,7 +27,7 @@ pub enum Effect {
     Own,
     /// An etcd flag that is accepted but has no effect, for the given reason. Setting it logs a warning with the
     /// reason.
-    Idle(&'static str),
+    Noop(&'static str),
 }
 
 /// One row of the flag table.
@@ -51,7 +51,7 @@ impl Flag {
         match self.effect {
             Used => self.help.to_owned(),
             Own => format!("{} Not in etcd.", self.help),
-            Idle(why) => format!("{} No effect: {why}.", self.help).trim_start().to_owned(),
+            Noop(why) => format!("{} No effect: {why}.", self.help).trim_start().to_owned(),
         }
     }
 
@@ -135,22 +135,22 @@ const MEMBER: &[Flag] = &[
     flag("listen-peer-urls", Text, "http://localhost:2380", Used, "Comma-separated URLs to listen on for peer traffic."),
     flag("listen-client-urls", Text, "http://localhost:2379", Used, "Comma-separated URLs to listen on for client traffic (gRPC and HTTP)."),
     flag("listen-client-http-urls", Text, "", Used, "Comma-separated URLs to listen on for HTTP client traffic only. If set, --listen-client-urls serves only gRPC."),
-    flag("max-snapshots", Uint, "5", Idle(FILES), "Maximum number of snapshot files to retain."),
-    flag("max-wals", Uint, "5", Idle(FILES), "Maximum number of WAL files to retain."),
+    flag("max-snapshots", Uint, "5", Noop(FILES), "Maximum number of snapshot files to retain."),
+    flag("max-wals", Uint, "5", Noop(FILES), "Maximum number of WAL files to retain."),
     flag("quota-backend-bytes", Int, "0", Used, "Storage quota, in bytes. When the store reaches it, the NOSPACE alarm is raised and writes are rejected. 0 means 2 GiB; a negative value disables the quota."),
-    flag("backend-bbolt-freelist-type", Text, "map", Idle(BBOLT), "Freelist type of etcd's bbolt backend."),
-    flag("backend-batch-interval", Duration, "0", Idle(BBOLT), "Maximum time before etcd commits a backend transaction."),
-    flag("backend-batch-limit", Int, "0", Idle(BBOLT), "Maximum number of operations before etcd commits a backend transaction."),
+    flag("backend-bbolt-freelist-type", Text, "map", Noop(BBOLT), "Freelist type of etcd's bbolt backend."),
+    flag("backend-batch-interval", Duration, "0", Noop(BBOLT), "Maximum time before etcd commits a backend transaction."),
+    flag("backend-batch-limit", Int, "0", Noop(BBOLT), "Maximum number of operations before etcd commits a backend transaction."),
     flag("max-txn-ops", Uint, "128", Used, "Maximum number of operations in each list (compare, success, failure) of a transaction."),
     flag("max-request-bytes", Uint, "1572864", Used, "Maximum size of a client request, in bytes."),
     flag("max-concurrent-streams", Uint, "4294967295", Used, "Maximum number of concurrent HTTP/2 streams on one client connection."),
-    flag("grpc-keepalive-min-time", Duration, "5s", Idle("there is no minimum interval; only ping floods are limited"), "Minimum interval between keepalive pings from a client."),
+    flag("grpc-keepalive-min-time", Duration, "5s", Noop("there is no minimum interval; only ping floods are limited"), "Minimum interval between keepalive pings from a client."),
     flag("grpc-keepalive-interval", Duration, "2h", Used, "Interval at which the server pings idle client connections. 0 means 2h."),
     flag("grpc-keepalive-timeout", Duration, "20s", Used, "Time to wait for the response to a keepalive ping before closing the client connection."),
     flag("socket-reuse-port", Bool, "false", Used, "Set SO_REUSEPORT on listeners, so that other processes can bind to the same ports."),
-    flag("socket-reuse-address", Bool, "false", Idle("SO_REUSEADDR is always set"), "Set SO_REUSEADDR on listeners, so that they can bind to ports in the TIME_WAIT state."),
-    flag("raft-read-timeout", Duration, "5s", Idle("dead peer connections are detected with pings"), "Read timeout for peer connections."),
-    flag("raft-write-timeout", Duration, "5s", Idle("dead peer connections are detected with pings"), "Write timeout for peer connections."),
+    flag("socket-reuse-address", Bool, "false", Noop("SO_REUSEADDR is always set"), "Set SO_REUSEADDR on listeners, so that they can bind to ports in the TIME_WAIT state."),
+    flag("raft-read-timeout", Duration, "5s", Noop("dead peer connections are detected with pings"), "Read timeout for peer connections."),
+    flag("raft-write-timeout", Duration, "5s", Noop("dead peer connections are detected with pings"), "Write timeout for peer connections."),
     flag("memory-mlock", Bool, "false", Used, "Lock the process's memory in RAM, so that it is never swapped out."),
 ];
 
@@ -168,8 +168,8 @@ const CLUSTERING: &[Flag] = &[
     flag("replace", Bool, "false", Own, "Join the cluster as a replacement for the member that has the same peer URLs. Requires --initial-cluster-state existing; used only when the data directory is empty."),
     flag("snapshot-catchup-entries", Uint, "5000", Used, "Number of Raft log entries to keep after a checkpoint, so that slow followers can catch up without a Raft snapshot."),
     flag("snapshot-transfer-rate", Uint, "67108864", Own, "Maximum total rate, in bytes per second, at which Raft snapshots are sent to other members. 0 means no limit."),
-    flag("enable-grpc-gateway", Bool, "true", Idle("Evenkeel has no JSON gateway; clients must use gRPC"), "Serve the API as JSON over HTTP."),
-    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Idle(V2), "Deprecation stage of etcd's v2 store."),
+    flag("enable-grpc-gateway", Bool, "true", Noop("Evenkeel has no JSON gateway; clients must use gRPC"), "Serve the API as JSON over HTTP."),
+    flag("v2-deprecation", OneOf(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone"]), "gone", Noop(V2), "Deprecation stage of etcd's v2 store."),
 ];
 
 #[rustfmt::skip]
@@ -189,15 +189,15 @@ const DISCOVERY: &[Flag] = &[
     flag("discovery-password", Text, "", Used, "Password for --discovery-user."),
     flag("discovery-srv", Text, "", Used, "DNS domain whose SRV records list the initial members."),
     flag("discovery-srv-name", Text, "", Used, "Suffix to append to the service name in the SRV queries of --discovery-srv."),
-    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Idle("a member always exits when discovery fails"), "What to do when discovery fails."),
+    flag("discovery-fallback", OneOf(&["exit", "proxy"]), "exit", Noop("a member always exits when discovery fails"), "What to do when discovery fails."),
 ];
 
 #[rustfmt::skip]
 const SECURITY: &[Flag] = &[
     flag("cert-file", Text, "", Used, "Path to the TLS certificate (PEM) that the server presents to its clients."),
     flag("key-file", Text, "", Used, "Path to the private key (PEM) for --cert-file."),
-    flag("client-cert-file", Text, "", Idle("a member never connects to its own client port"), "Path to the certificate that etcd presents when it connects to its own client port."),
-    flag("client-key-file", Text, "", Idle("a member never connects to its own client port"), "Path to the private key for --client-cert-file."),
+    flag("client-cert-file", Text, "", Noop("a member never connects to its own client port"), "Path to the certificate that etcd presents when it connects to its own client port."),
+    flag("client-key-file", Text, "", Noop("a member never connects to its own client port"), "Path to the private key for --client-cert-file."),
     flag("client-cert-auth", Bool, "false", Used, "Require clients to present a valid TLS certificate. With authentication enabled, its common name (CN) is the user of requests that have no token."),
     flag("client-crl-file", Text, "", Used, "Path to the certificate revocation list (CRL) for client certificates."),
     flag("client-cert-allowed-cn", Text, "", Own, "Comma-separated common names (CN); a client certificate must have one of them. etcd offers this setting only in its configuration file."),
@@ -232,16 +232,16 @@ const AUTH: &[Flag] = &[
 
 #[rustfmt::skip]
 const MONITORING: &[Flag] = &[
-    flag("enable-pprof", Bool, "false", Idle("Evenkeel has no Go runtime to profile; use perf"), "Serve Go profiling data at /debug/pprof."),
+    flag("enable-pprof", Bool, "false", Noop("Evenkeel has no Go runtime to profile; use perf"), "Serve Go profiling data at /debug/pprof."),
     flag("metrics", Text, "basic", Used, "Level of detail of the metrics: basic, or extensive to add a latency histogram for each gRPC method."),
     flag("listen-metrics-urls", Text, "", Used, "Comma-separated additional URLs to listen on that serve only the metrics and health endpoints."),
     flag("warning-apply-duration", Duration, "100ms", Used, "Log a warning when applying a request takes longer than this duration."),
     flag("warning-unary-request-duration", Duration, "300ms", Used, "Log a warning when a unary request takes longer than this duration."),
-    flag("enable-distributed-tracing", Bool, "false", Idle(TRACES), "Export OpenTelemetry traces."),
-    flag("distributed-tracing-address", Text, "localhost:4317", Idle(TRACES), "Address of the trace collector."),
-    flag("distributed-tracing-service-name", Text, "etcd", Idle(TRACES), "Service name reported in traces."),
-    flag("distributed-tracing-instance-id", Text, "", Idle(TRACES), "Instance ID reported in traces."),
-    flag("distributed-tracing-sampling-rate", Int, "0", Idle(TRACES), "Number of traces to sample per million requests."),
+    flag("enable-distributed-tracing", Bool, "false", Noop(TRACES), "Export OpenTelemetry traces."),
+    flag("distributed-tracing-address", Text, "localhost:4317", Noop(TRACES), "Address of the trace collector."),
+    flag("distributed-tracing-service-name", Text, "etcd", Noop(TRACES), "Service name reported in traces."),
+    flag("distributed-tracing-instance-id", Text, "", Noop(TRACES), "Instance ID reported in traces."),
+    flag("distributed-tracing-sampling-rate", Int, "0", Noop(TRACES), "Number of traces to sample per million requests."),
 ];
 
 #[rustfmt::skip]
@@ -258,15 +258,15 @@ const LOGGING: &[Flag] = &[
 const MAINTENANCE: &[Flag] = &[
     flag("auto-compaction-retention", Text, "0", Used, "Amount of history that auto-compaction keeps. In periodic mode, a duration (5m, 8h) or a number of hours; in revision mode, a number of revisions. 0 disables auto-compaction."),
     flag("auto-compaction-mode", Text, "periodic", Used, "How to interpret --auto-compaction-retention: periodic (a duration) or revision (a number of revisions)."),
-    flag("compaction-batch-limit", Int, "0", Idle("compaction works on the in-memory key index and paces itself"), "Maximum number of revisions that etcd deletes in one compaction batch."),
-    flag("compaction-sleep-interval", Duration, "0", Idle("compaction works on the in-memory key index and paces itself"), "Pause between etcd's compaction batches."),
+    flag("compaction-batch-limit", Int, "0", Noop("compaction works on the in-memory key index and paces itself"), "Maximum number of revisions that etcd deletes in one compaction batch."),
+    flag("compaction-sleep-interval", Duration, "0", Noop("compaction works on the in-memory key index and paces itself"), "Pause between etcd's compaction batches."),
     flag("corrupt-check-time", Duration, "0", Used, "Interval between full corruption checks, which compare the members' data hashes and read back every stored value. 0 disables them."),
     flag("compact-hash-check-time", Duration, "1m", Used, "Interval between comparisons of the members' data hashes (feature gate CompactHashCheck). Unlike in etcd, the comparison runs whether or not there has been a compaction."),
     flag("auto-repair", Bool, "true", Own, "Automatically repair this member from the other members when its data is corrupt."),
     flag("watch-progress-notify-interval", Duration, "0", Used, "Interval between progress notifications to idle watchers that requested them. 0 means 10m."),
     flag("downgrade-check-time", Duration, "5s", Used, "Interval at which the leader checks whether a downgrade has completed. 0 disables the check."),
     flag("release-level", OneOf(&["3.5", "3.6", "3.7"]), "3.7", Own, "etcd version to behave as: 3.5, 3.6 or 3.7. It caps the cluster version, for rolling upgrades and downgrades."),
-    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Idle("there is nothing to defragment"), "Minimum reclaimable space, in megabytes, for etcd to defragment at startup."),
+    flag("bootstrap-defrag-threshold-megabytes", Uint, "0", Noop("there is nothing to defragment"), "Minimum reclaimable space, in megabytes, for etcd to defragment at startup."),
     flag("feature-gates", Text, "", Used, "Feature gates to set, as Name=true,Name=false. InitialCorruptCheck, CompactHashCheck and LeaseCheckpoint are enabled by default."),
 ];
 
@@ -300,19 +300,19 @@ const GENERAL: &[Flag] = &[
 
 #[rustfmt::skip]
 const IGNORED: &[Flag] = &[
-    flag("cluster-active-size", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("cluster-remove-delay", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("cluster-sync-interval", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("config", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("force", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("max-result-buffer", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("max-retry-attempts", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("peer-heartbeat-interval", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("peer-election-timeout", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("retry-interval", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("snapshot", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("v", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("vv", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("test.coverprofile", Ignored, "", Idle("etcd ignores it too"), ""),
-    flag("test.outputdir", Ignored, "", Idle("etcd ignores it too"), ""),
+    flag("cluster-active-size", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("cluster-remove-delay", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("cluster-sync-interval", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("config", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("force", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("max-result-buffer", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("max-retry-attempts", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("peer-heartbeat-interval", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("peer-election-timeout", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("retry-interval", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("snapshot", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("v", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("vv", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("test.coverprofile", Ignored, "", Noop("etcd ignores it too"), ""),
+    flag("test.outputdir", Ignored, "", Noop("etcd ignores it too"), ""),
 ];

@@ -7,7 +7,7 @@ use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES};
 
 use super::*;
 
-pub(super) fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Command, Refusal> {
+pub(super) fn run(arguments: &str, environment: &[(&str, &str)], file: &str) -> Result<Command, ConfigError> {
     let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
     let environment: Vec<_> = environment.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
     parse(&arguments, &environment, |path| match path {
@@ -23,7 +23,7 @@ pub(super) fn serve(arguments: &str) -> Settings {
     }
 }
 
-fn refused(result: Result<Command, Refusal>) -> (u8, String) {
+fn refused(result: Result<Command, ConfigError>) -> (u8, String) {
     let refusal = result.expect_err("refused");
     assert!(!refusal.message.contains('\n'), "{}", refusal.message);
     (refusal.exit, refusal.message)

@@ -7,7 +7,7 @@ use evenkeel::config::Config;
 use evenkeel::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
 use evenkeel::config::url::Url;
 
-use super::Refusal;
+use super::ConfigError;
 use super::values::{Source, Values};
 
 /// Keeps the expiry year of a certificate within four digits.
@@ -23,7 +23,7 @@ struct Side<'a> {
 }
 
 /// Fills in the TLS settings of `config`.
-pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), Refusal> {
+pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     let (client, peer) = (Side { values, name: "client", prefix: "" }, Side { values, name: "peer", prefix: "peer-" });
     config.client_tls = client.read(&config.data_dir, warnings)?;
     config.peer_tls = peer.read(&config.data_dir, warnings)?;
@@ -37,7 +37,7 @@ pub(super) fn configure(config: &mut Config, values: &Values, warnings: &mut Vec
             let (parts, prefix) = (Url::of(url), side.prefix);
             let open = match tls {
                 None if parts.is_tls => {
-                    return Err(Refusal::config(format!(
+                    return Err(ConfigError::config(format!(
                         "cannot listen on TLS for {url}: set --{prefix}cert-file and --{prefix}key-file, or \
                          --{prefix}auto-tls"
                     )));
@@ -60,7 +60,7 @@ fn is_local(url: Url<'_>) -> bool {
 }
 
 impl Side<'_> {
-    fn read(&self, data_dir: &str, warnings: &mut Vec<String>) -> Result<Option<TlsConfig>, Refusal> {
+    fn read(&self, data_dir: &str, warnings: &mut Vec<String>) -> Result<Option<TlsConfig>, ConfigError> {
         let Side { values, name, prefix } = *self;
         let is_peer = name == "peer";
         let trusted_ca_file = self.text(&format!("{prefix}trusted-ca-file"));
@@ -68,7 +68,7 @@ impl Side<'_> {
         let client_cert_auth = trusted_ca_file.is_some() || values.is_true(&format!("{prefix}client-cert-auth"));
         let (crl_file, allowed) = (self.text(&format!("{name}-crl-file")), self.allowed()?);
         if !client_cert_auth && (crl_file.is_some() || allowed != Allowed::Any) {
-            return Err(Refusal::config(format!(
+            return Err(ConfigError::config(format!(
                 "--{name}-crl-file and --{name}-cert-allowed-* require certificate authentication; set \
                  --{prefix}trusted-ca-file"
             )));
@@ -82,7 +82,7 @@ impl Side<'_> {
             // A generated certificate does not help peers: it would fail the verification that they require of each
             // other.
             None if client_cert_auth && (is_peer || !is_auto) => {
-                return Err(Refusal::config(format!(
+                return Err(ConfigError::config(format!(
                     "--{prefix}client-cert-auth and --{prefix}trusted-ca-file need --{prefix}cert-file and --{prefix}key-file"
                 )));
             }
@@ -116,15 +116,15 @@ impl Side<'_> {
         Some(self.values.text(flag).to_owned()).filter(|text| !text.is_empty())
     }
 
-    fn key_files(&self, prefix: &str) -> Result<Option<KeyFiles>, Refusal> {
+    fn key_files(&self, prefix: &str) -> Result<Option<KeyFiles>, ConfigError> {
         match (self.text(&format!("{prefix}cert-file")), self.text(&format!("{prefix}key-file"))) {
             (Some(cert), Some(key)) => Ok(Some(KeyFiles { cert, key })),
             (None, None) => Ok(None),
-            _ => Err(Refusal::config(format!("--{prefix}cert-file and --{prefix}key-file must both be present"))),
+            _ => Err(ConfigError::config(format!("--{prefix}cert-file and --{prefix}key-file must both be present"))),
         }
     }
 
-    fn allowed(&self) -> Result<Allowed, Refusal> {
+    fn allowed(&self) -> Result<Allowed, ConfigError> {
         let [by_name, by_host] = ["cn", "hostname"].map(|what| format!("{}-cert-allowed-{what}", self.name));
         let (names, hosts) = (self.values.list(&by_name), self.values.list(&by_host));
         match (names.is_empty(), hosts.is_empty()) {
@@ -132,34 +132,34 @@ impl Side<'_> {
             (false, true) => Ok(Allowed::CommonNames(names)),
             (true, false) => Ok(Allowed::Hosts(hosts)),
             (false, false) => {
-                Err(Refusal::config(format!("--{by_name} and --{by_host} are mutually exclusive; remove one")))
+                Err(ConfigError::config(format!("--{by_name} and --{by_host} are mutually exclusive; remove one")))
             }
         }
     }
 
-    fn years(&self) -> Result<u32, Refusal> {
+    fn years(&self) -> Result<u32, ConfigError> {
         match self.values.unsigned("self-signed-cert-validity") {
             0 if self.values.source("self-signed-cert-validity") == Some(Source::File) => Ok(1),
-            0 => Err(Refusal::config("--self-signed-cert-validity must be 1 or more (years)")),
+            0 => Err(ConfigError::config("--self-signed-cert-validity must be 1 or more (years)")),
             years => Ok(years.min(YEARS_MAX) as u32),
         }
     }
 
-    fn versions(&self) -> Result<std::ops::RangeInclusive<TlsVersion>, Refusal> {
+    fn versions(&self) -> Result<std::ops::RangeInclusive<TlsVersion>, ConfigError> {
         let version = |flag, unless_said| match self.values.text(flag) {
             "" => Ok(unless_said),
             "TLS1.2" => Ok(TlsVersion::V1_2),
             "TLS1.3" => Ok(TlsVersion::V1_3),
-            other => Err(Refusal::config(format!(
+            other => Err(ConfigError::config(format!(
                 "--{flag}: unexpected TLS version {other:?} (must be one of: TLS1.2, TLS1.3)"
             ))),
         };
         let (min, max) = (version("tls-min-version", TlsVersion::V1_2)?, version("tls-max-version", TlsVersion::V1_3)?);
         if max < min {
-            return Err(Refusal::config("--tls-min-version is greater than --tls-max-version"));
+            return Err(ConfigError::config("--tls-min-version is greater than --tls-max-version"));
         }
         if min == TlsVersion::V1_3 && !self.values.list("cipher-suites").is_empty() {
-            return Err(Refusal::config(
+            return Err(ConfigError::config(
                 "cipher suites cannot be configured when only TLS1.3 is enabled; remove --cipher-suites",
             ));
         }
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     /// Parses a file with these additional keys in the client and peer sections.
-    fn of_file(client: &str, peer: &str) -> Result<[TlsConfig; 2], Refusal> {
+    fn of_file(client: &str, peer: &str) -> Result<[TlsConfig; 2], ConfigError> {
         let files = "cert-file: c, key-file: k, trusted-ca-file: t";
         let text =
             format!("client-transport-security: {{{files}, {client}}}\npeer-transport-security: {{{files}, {peer}}}");

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use evenkeel::config::url::Url;
 use evenkeel::env::address::canonical;
 
-use super::Refusal;
+use super::ConfigError;
 
 /// Parses the comma-separated URL list of `flag`. The result is sorted, as in etcd.
-pub fn list(flag: &str, text: &str) -> Result<Vec<String>, Refusal> {
+pub fn list(flag: &str, text: &str) -> Result<Vec<String>, ConfigError> {
     let urls = text.split(',').map(|url| read(flag, url.trim())).collect::<Result<Vec<_>, _>>()?;
     Ok(once(urls))
 }
@@ -23,8 +23,8 @@ fn once(mut urls: Vec<String>) -> Vec<String> {
 }
 
 /// Validates one URL and lowercases its scheme, as Go does. A trailing slash does not count as a path.
-fn read(flag: &str, url: &str) -> Result<String, Refusal> {
-    let wrong = |why: &str| Err(Refusal::config(format!("--{flag}: {why} (in {url:?})")));
+fn read(flag: &str, url: &str) -> Result<String, ConfigError> {
+    let wrong = |why: &str| Err(ConfigError::config(format!("--{flag}: {why} (in {url:?})")));
     let socket = || url.split_once(':').filter(|(scheme, _)| matches!(*scheme, "unix" | "unixs"));
     let Some((scheme, rest)) = url.split_once("://").or_else(socket) else {
         return wrong("a URL must look like http://HOST:PORT");
@@ -53,11 +53,11 @@ fn read(flag: &str, url: &str) -> Result<String, Refusal> {
 
 /// Checks that each listen URL has an IP address or `localhost`. A host name may resolve to several addresses, and they
 /// can change.
-pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
+pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), ConfigError> {
     for url in urls.iter().filter(|url| !Url::of(url).is_unix) {
         let host = Url::of(url).host();
         if host != "localhost" && host.parse::<IpAddr>().is_err() {
-            return Err(Refusal::config(format!(
+            return Err(ConfigError::config(format!(
                 "--{flag}: expected IP in URL for binding ({url}); use the address instead of the name, or 0.0.0.0"
             )));
         }
@@ -66,12 +66,12 @@ pub(super) fn can_be_bound(flag: &str, urls: &[String]) -> Result<(), Refusal> {
 }
 
 /// Parses `name=URL,name=URL`. A name may appear more than once.
-pub fn cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, Refusal> {
+pub fn cluster(text: &str) -> Result<Vec<(String, Vec<String>)>, ConfigError> {
     let mut members: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
         let (name, url) = part.split_once('=').unwrap_or((part, ""));
         if url.is_empty() {
-            return Err(Refusal::config(format!(
+            return Err(ConfigError::config(format!(
                 "--initial-cluster: empty URL given for {name:?}; write it as {name}=http://HOST:PORT"
             )));
         }

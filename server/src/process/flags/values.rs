@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel::release::Release;
 
 use super::table::Flag;
-use super::{Refusal, go, hint};
+use super::{ConfigError, go, hint};
 
 /// Where a value was set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub(super) enum Parsed {
 }
 
 /// Reads the command line as Go's `flag` package does.
-pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, Refusal> {
+pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, ConfigError> {
     let mut values = Values::default();
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
@@ -84,7 +84,7 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, Refusal> {
         };
         let body = body.strip_prefix('-').unwrap_or(body);
         if body.is_empty() || body.starts_with(['-', '=']) {
-            return Err(Refusal::usage(format!("bad flag syntax: {argument}")));
+            return Err(ConfigError::usage(format!("bad flag syntax: {argument}")));
         }
         let (name, value) = body.split_once('=').map_or((body, None), |(name, value)| (name, Some(value)));
         let Some(flag) = Flag::find(name) else {
@@ -92,17 +92,18 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, Refusal> {
                 return Ok(Parsed::Help);
             }
             let advice = hint::advice(name);
-            return Err(Refusal::usage(format!("flag provided but not defined: -{name}; {advice}")));
+            return Err(ConfigError::usage(format!("flag provided but not defined: -{name}; {advice}")));
         };
         let value = match value {
             Some(value) => value,
             None if flag.is_boolean() => "true",
             None => match rest.next() {
                 Some(value) => value,
-                None => return Err(Refusal::usage(format!("flag needs an argument: -{name}"))),
+                None => return Err(ConfigError::usage(format!("flag needs an argument: -{name}"))),
             },
         };
-        flag.check(value).map_err(|why| Refusal::usage(format!("invalid value {value:?} for flag -{name}: {why}")))?;
+        flag.check(value)
+            .map_err(|why| ConfigError::usage(format!("invalid value {value:?} for flag -{name}: {why}")))?;
         values.put(flag, value.to_owned(), Source::CommandLine);
     }
     if values.is_true("version") {
@@ -111,8 +112,8 @@ pub(super) fn from_arguments(arguments: &[String]) -> Result<Parsed, Refusal> {
     Ok(Parsed::Values(values))
 }
 
-fn stray_argument(argument: &str) -> Refusal {
-    Refusal::config(match argument {
+fn stray_argument(argument: &str) -> ConfigError {
+    ConfigError::config(match argument {
         "gateway" | "grpc-proxy" | "util" => {
             format!("'{argument}' is not supported yet; start a server with flags only")
         }
@@ -130,7 +131,7 @@ impl Values {
     }
 
     /// Adds the values of `ETCD_*` variables. Setting both a flag and its variable is an error.
-    pub(super) fn add_environment(&mut self, environment: &[(String, String)]) -> Result<(), Refusal> {
+    pub(super) fn add_environment(&mut self, environment: &[(String, String)]) -> Result<(), ConfigError> {
         let etcd = environment.iter().filter(|(name, value)| name.starts_with("ETCD_") && !value.is_empty());
         for (variable, value) in etcd {
             let shown = if is_secret(variable) { HIDDEN } else { value };
@@ -144,13 +145,13 @@ impl Values {
                 continue;
             };
             if self.set.contains_key(flag.name) {
-                return Err(Refusal::config(format!(
+                return Err(ConfigError::config(format!(
                     "conflicting environment variable {variable:?} is shadowed by corresponding command-line flag \
                      (either unset environment variable or disable flag)"
                 )));
             }
             flag.check(value)
-                .map_err(|why| Refusal::config(format!("invalid value {value:?} for {variable}: {why}")))?;
+                .map_err(|why| ConfigError::config(format!("invalid value {value:?} for {variable}: {why}")))?;
             self.put(flag, value.clone(), Source::Environment);
             self.used_environment.push((variable.clone(), shown.to_owned()));
         }
@@ -171,9 +172,9 @@ impl Values {
 
     /// Rejects the setting `name`, but only warns if it comes from a configuration file. An earlier release ignored the
     /// key there, and files that worked with that release must still start a member.
-    pub(super) fn refuse(&self, name: &str, why: &str, warnings: &mut Vec<String>) -> Result<(), Refusal> {
+    pub(super) fn refuse(&self, name: &str, why: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
         if self.source(name) != Some(Source::File) {
-            return Err(Refusal::config(why));
+            return Err(ConfigError::config(why));
         }
         warnings.push(format!("{name} in the configuration file has no effect: {why}"));
         Ok(())

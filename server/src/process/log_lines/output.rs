@@ -19,7 +19,7 @@ use rustix::io::Errno;
 use rustix::net::SendFlags;
 
 use super::journal;
-use super::rotation::Rotor;
+use super::rotation::RotatingFile;
 
 /// The maximum total size of the queued lines.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
@@ -44,12 +44,12 @@ const STACK_BYTES: usize = 128 << 10;
 pub(super) struct Output(Arc<Shared>);
 
 /// The kind of destination.
-pub(super) enum Manner {
+pub(super) enum SinkKind {
     Plain,
     /// Each line begins with its priority.
     Journal,
-    /// A rotated file. The `Rotor` owns the current file.
-    Rotated(Rotor),
+    /// A rotated file. The `RotatingFile` owns the current file.
+    Rotated(RotatingFile),
 }
 
 struct Shared {
@@ -117,12 +117,12 @@ impl Queue {
 impl Output {
     pub(super) fn new(
         file: OwnedFd,
-        manner: Manner,
+        manner: SinkKind,
         loss: impl Fn(u64) -> String + Send + Sync + 'static,
     ) -> io::Result<Output> {
         let at_once = AtOnce::find(&file);
         let shared = Arc::new(Shared {
-            is_journal: matches!(manner, Manner::Journal),
+            is_journal: matches!(manner, SinkKind::Journal),
             file,
             at_once,
             loss: Box::new(loss),
@@ -186,12 +186,12 @@ impl Output {
         }
     }
 
-    /// Waits until everything is written, the output fails, or the timeout `patience` expires.
-    pub(super) fn settle(&self, patience: Duration) {
+    /// Waits until everything is written, the output fails, or the timeout `timeout` expires.
+    pub(super) fn settle(&self, timeout: Duration) {
         let mut queue = self.0.queue();
         queue.waiting += 1;
         let waits = |queue: &mut Queue| queue.is_busy && !queue.is_failing;
-        let waited = self.0.settled.wait_timeout_while(queue, patience, waits);
+        let waited = self.0.settled.wait_timeout_while(queue, timeout, waits);
         waited.unwrap_or_else(PoisonError::into_inner).0.waiting -= 1;
     }
 
@@ -242,7 +242,7 @@ impl Shared {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn run(&self, mut manner: Manner) {
+    fn run(&self, mut manner: SinkKind) {
         let mut queue = self.queue();
         let mut written = None;
         loop {
@@ -274,8 +274,8 @@ impl Shared {
             }
             lines.iter().for_each(|line| batch.extend(line));
             let file = match &mut manner {
-                Manner::Rotated(rotor) => rotor.file_for(batch.len()),
-                Manner::Plain | Manner::Journal => self.file.as_fd(),
+                SinkKind::Rotated(rotor) => rotor.file_for(batch.len()),
+                SinkKind::Plain | SinkKind::Journal => self.file.as_fd(),
             };
             if !self.write_all(file, &batch) {
                 return;
@@ -318,9 +318,9 @@ impl Shared {
                 queue.is_failing = true;
                 self.tell(&queue);
             }
-            let patient = |queue: &mut Queue| !queue.is_urgent;
+            let is_not_urgent = |queue: &mut Queue| !queue.is_urgent;
             let (mut queue, _) =
-                self.called.wait_timeout_while(queue, pause, patient).unwrap_or_else(PoisonError::into_inner);
+                self.called.wait_timeout_while(queue, pause, is_not_urgent).unwrap_or_else(PoisonError::into_inner);
             queue.is_urgent = false;
             if queue.is_closed && queue.is_failing {
                 return false;

@@ -24,7 +24,7 @@ const STAMP: &str = "%Y-%m-%dT%H-%M-%S%.3f";
 const DAY_SECONDS: u64 = 86_400;
 
 /// The current log file and its rotation state.
-pub(super) struct Rotor {
+pub(super) struct RotatingFile {
     file: File,
     files: Files,
     /// Signals the cleanup thread to compress and remove old files.
@@ -42,10 +42,10 @@ struct Files {
     rotation: Rotation,
 }
 
-impl Rotor {
+impl RotatingFile {
     /// Opens the file and also returns a descriptor of its directory, to represent the output. A descriptor of the
     /// first file would keep its disk space allocated after the file is removed.
-    pub(super) fn open(path: &str, rotation: Rotation) -> io::Result<(OwnedFd, Rotor)> {
+    pub(super) fn open(path: &str, rotation: Rotation) -> io::Result<(OwnedFd, RotatingFile)> {
         let files = Files::of(std::path::absolute(path)?, rotation);
         fs::create_dir_all(&files.directory)?;
         let (file, directory) = (append(&files.path, 0o600)?, File::open(&files.directory)?);
@@ -55,7 +55,7 @@ impl Rotor {
                 tracing::warn!(%error, "cannot compress or remove old log files; check their directory");
             }
         })?;
-        Ok((directory.into(), Rotor { file, files, tidy, is_failing: false }))
+        Ok((directory.into(), RotatingFile { file, files, tidy, is_failing: false }))
     }
 
     /// Returns the file to write `bytes` more bytes to, after rotating it if necessary.

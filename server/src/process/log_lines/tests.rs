@@ -9,7 +9,7 @@ use super::*;
 /// What is logged by `events` at `level`, in lines.
 fn logged(format: LogFormat, level: LogLevel, events: impl FnOnce()) -> Vec<String> {
     let (mut reader, writer) = io::pipe().expect("a pipe");
-    let output = Output::new(writer.into(), Manner::Plain, |_| String::new()).expect("a thread can be started");
+    let output = Output::new(writer.into(), SinkKind::Plain, |_| String::new()).expect("a thread can be started");
     let layer = layer(format, vec![Arc::new(output)], level);
     tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), events);
     let mut text = String::new();

@@ -23,10 +23,10 @@ use tokio::sync::watch;
 use crate::cluster::query;
 use crate::consensus::Consensus;
 use crate::env::Context;
-use crate::env::space::Room;
+use crate::env::space::FreeSpace;
 use crate::error::RequestError;
-use crate::peers::ask::Asks;
-use crate::service::Parts;
+use crate::peers::rpcs::PeerRpcs;
+use crate::service::Dependencies;
 use crate::state::format;
 use crate::state::shared::Shared;
 
@@ -44,7 +44,7 @@ pub struct Freshness {
     context: Arc<Context>,
     shared: Arc<Shared>,
     consensus: Arc<Consensus>,
-    asks: Arc<Asks>,
+    peer_rpcs: Arc<PeerRpcs>,
     /// The version with the highest log index that this member has heard of.
     newest: Mutex<UsersVersion>,
     /// The last result of [`Freshness::is_outdated`], so that calls need no lock.
@@ -58,12 +58,12 @@ pub struct Freshness {
 }
 
 impl Freshness {
-    pub fn new(parts: &Parts<'_>) -> Freshness {
+    pub fn new(parts: &Dependencies<'_>) -> Freshness {
         Freshness {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
             consensus: parts.consensus.clone(),
-            asks: parts.asks.clone(),
+            peer_rpcs: parts.peer_rpcs.clone(),
             newest: Mutex::default(),
             was_outdated: AtomicBool::new(false),
             is_unconfirmed: AtomicBool::new(false),
@@ -129,7 +129,7 @@ impl Freshness {
     /// Polls the other members until this member stops.
     pub async fn run(self: Arc<Self>) {
         let polling = async {
-            self.context.life.ready().await;
+            self.context.lifecycle.ready().await;
             // If its WAL has free space, a member has caught up before it starts serving.
             self.is_unconfirmed.store(self.is_full(), Ordering::Release);
             let (mut applied_before, mut was_closed) = (Index(0), false);
@@ -154,7 +154,7 @@ impl Freshness {
         };
         tokio::select! {
             biased;
-            () = self.context.life.stopped() => {}
+            () = self.context.lifecycle.stopped() => {}
             () = polling => {}
         }
     }
@@ -186,7 +186,7 @@ impl Freshness {
             let is_confirmed =
                 self.ask(leader).await.map_err(|_| OUTDATED)? || self.old_leader_has_no_users(leader).await?;
             self.is_unconfirmed.store(!is_confirmed, Ordering::Release);
-        } else if self.consensus.reign().is_some() {
+        } else if self.consensus.leader_term().is_some() {
             self.is_unconfirmed.store(false, Ordering::Release);
         }
         if self.is_unconfirmed.load(Ordering::Acquire) { Err(OUTDATED) } else { Ok(()) }
@@ -194,7 +194,7 @@ impl Freshness {
 
     /// Learns the version of `member`. False if it runs a build that does not report one.
     async fn ask(&self, member: NodeId) -> Result<bool, RequestError> {
-        let version = self.asks.users_version(&self.context, member).await?;
+        let version = self.peer_rpcs.users_version(&self.context, member).await?;
         Ok(version.map(|version| self.learn(version)).is_some())
     }
 
@@ -248,7 +248,7 @@ impl Freshness {
     }
 
     fn is_full(&self) -> bool {
-        self.context.space.room() == Room::None
+        self.context.space.room() == FreeSpace::None
     }
 
     fn other_leader(&self) -> Option<NodeId> {

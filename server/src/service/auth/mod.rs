@@ -17,9 +17,9 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::access::Origin;
-use super::relay::{Relay, hand_on};
+use super::relay::{Relay, forward_to_leader};
 use super::rpc::{self, Gate, Method};
-use super::{Parts, patience};
+use super::{Dependencies, queue_retry};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::env::Context;
@@ -47,7 +47,7 @@ pub struct AuthService {
 }
 
 impl AuthService {
-    pub(super) fn new(parts: &Parts<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> AuthService {
+    pub(super) fn new(parts: &Dependencies<'_>, gate: &Arc<Gate>, relay: &Arc<Relay>) -> AuthService {
         AuthService {
             context: parts.context.clone(),
             shared: parts.shared.clone(),
@@ -68,7 +68,7 @@ impl AuthService {
 
     /// Returns the users and roles, including every acknowledged change.
     async fn current(&self) -> Result<Arc<Users>, RequestError> {
-        patience::read_barrier(&self.context, &self.consensus).await?;
+        queue_retry::read_barrier(&self.context, &self.consensus).await?;
         Ok(self.shared.published().auth().unwrap_or_default())
     }
 
@@ -104,7 +104,7 @@ impl AuthService {
             }
         }
         let reply =
-            patience::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request)).await?;
+            queue_retry::propose(&self.context, &self.consensus, &self.consensus.prepare(&caller, request)).await?;
         Ok(Some(self.consensus.header(reply.revision)))
     }
 }
@@ -128,7 +128,7 @@ macro_rules! auth {
                 &self,
                 request: Request<pb::AuthenticateRequest>,
             ) -> Result<Response<pb::AuthenticateResponse>, Status> {
-                hand_on!(&self.relay, request);
+                forward_to_leader!(&self.relay, request);
                 let from = request.extensions().get::<Origin>().and_then(|origin| origin.address);
                 let method = Method::unary(SERVICE, "Authenticate");
                 rpc::unary(&self.gate, method, request, |request| self.log_in(request, from)).await

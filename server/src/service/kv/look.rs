@@ -6,7 +6,7 @@ use evenkeel_mvcc::{RangeQuery, Response as Applied, Txn};
 use super::KvService;
 use super::response::{Found, Values};
 use crate::error::RequestError;
-use crate::service::Asker;
+use crate::service::CallInfo;
 use crate::state::auth::needs::Needs;
 use crate::state::{lookup, to_wire};
 
@@ -23,14 +23,14 @@ impl KvService {
         &self,
         read: Read<'_>,
         (caller, request): (&Caller, &(impl Needs + Sync)),
-        asker: &Asker,
+        call_info: &CallInfo,
         must_pin: bool,
     ) -> Result<Found, RequestError> {
         let bytes = match read {
-            Read::Range(query) => self.demand(asker).range(query).bytes(),
-            Read::Txn(txn) => self.demand(asker).txn(txn).bytes(),
+            Read::Range(query) => self.demand(call_info).range(query).bytes(),
+            Read::Txn(txn) => self.demand(call_info).txn(txn).bytes(),
         };
-        let memory = asker.outlet.rows(&self.context, bytes).await?;
+        let memory = call_info.allowance.rows(&self.context, bytes).await?;
         let turn = match read {
             Read::Range(query) => self.long_reads.range(query, false).await,
             Read::Txn(txn) => self.long_reads.txn(txn).await,

@@ -2,8 +2,8 @@
 //!
 //! gRPC sends the length of a message first, and the [layout](crate::state::layout) provides it. A task encodes the
 //! rows while the WAL segments that hold their values are pinned. A client must not keep segments pinned for long. If
-//! it reads no part within [`PATIENCE`], it gets an error. If it is still reading after that time, the rest is built at
-//! once, provided that the memory budget allows it.
+//! it reads no part within [`READ_TIMEOUT`], it gets an error. If it is still reading after that time, the rest is
+//! built at once, provided that the memory budget allows it.
 //!
 //! grpc-go reports `Internal: unexpected EOF` when a stream ends in the middle of a message, regardless of the status.
 //! A call that fails here therefore first completes its message, with padding instead of the missing rows. Clients
@@ -26,10 +26,10 @@ use super::KvService;
 use super::range::Asked;
 use super::response::{Body, Built, building_bytes};
 use crate::env::Context;
+use crate::env::blocking_drop::BlockingDrop;
 use crate::env::budget::{Account, Pool, Reservation};
-use crate::env::bulky::Bulky;
 use crate::error::RequestError;
-use crate::service::Asker;
+use crate::service::CallInfo;
 use crate::service::call::{Piece, Work};
 use crate::state::layout::{Layout, Span};
 use crate::state::rows::{self, Frame};
@@ -38,7 +38,7 @@ use crate::state::values::Pin;
 
 /// A part ends with the row that brings it to this size.
 const PART_BYTES: usize = 512 << 10;
-const PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// No response that holds rows has a field of this number.
 const PADDING_FIELD: u8 = 15;
 /// A padding field starts with a one-byte tag and a three-byte length. Every row is longer than that.
@@ -48,7 +48,7 @@ const PADDING_BYTES: usize = 64 << 10;
 /// Where the rows of a response come from.
 pub(super) enum Source {
     /// A pinned copy of the key index.
-    List(Box<(Bulky<Store>, RangeQuery)>),
+    List(Box<(BlockingDrop<Store>, RangeQuery)>),
     /// Rows that were looked up, with the numbers of their fields, and the memory that they take.
     Rows { rows: Vec<(u8, Vec<Row>)>, _memory: Reservation },
 }
@@ -58,7 +58,7 @@ type Part = Result<(Bytes, Reservation), RequestError>;
 impl KvService {
     /// Serves a range of any size in key order. The rows are scanned twice: once to measure them and once to send them.
     pub(super) async fn long_list(&self, asked: &Asked<'_>) -> Result<Built, RequestError> {
-        let streaming = asked.asker.outlet.streaming_turn(&self.context).await?;
+        let streaming = asked.call_info.allowance.streaming_turn(&self.context).await?;
         let turn = self.long_reads.range(asked.query, true).await;
         let (store, _hold) = self.shared.held_view_for(asked.caller, asked.request)?;
         let (list, mut segments) = (store.list(asked.query)?, BTreeSet::new());
@@ -75,8 +75,8 @@ impl KvService {
         let pin = self.shared.values().pin(&places);
         let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
         let Layout { spans, len, .. } = Layout::of_list(&frame, len);
-        let source = Source::List(Box::new((self.shared.for_long(store), asked.query.clone())));
-        let body = Body::Parts(self.in_parts(spans, source, Some(pin), streaming, asked.asker));
+        let source = Source::List(Box::new((self.shared.drop_off_thread(store), asked.query.clone())));
+        let body = Body::Dependencies(self.in_parts(spans, source, Some(pin), streaming, asked.call_info));
         Ok(Built { count, rows, succeeded: true, len, body })
     }
 
@@ -87,7 +87,7 @@ impl KvService {
         source: Source,
         pin: Option<Pin>,
         turn: OwnedSemaphorePermit,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> Work {
         let (mut len, mut rows_len) = (0, 0);
         for span in &spans {
@@ -96,8 +96,9 @@ impl KvService {
                 Span::Rows(bytes) => (len, rows_len) = (len + bytes, rows_len + bytes),
             }
         }
-        let ((give, take), context, deadline) = (mpsc::channel(1), self.context.clone(), asker.deadline);
-        let encoder = Encoder { context, shared: self.shared.clone(), account: asker.outlet.account.clone(), give };
+        let ((give, take), context, deadline) = (mpsc::channel(1), self.context.clone(), call_info.deadline);
+        let encoder =
+            Encoder { context, shared: self.shared.clone(), account: call_info.allowance.account.clone(), give };
         tokio::spawn(async move {
             let _pin = pin;
             let timeout = deadline.map(|at| at.saturating_sub(encoder.context.now()));
@@ -141,16 +142,16 @@ impl Encoder {
         let (began, most) = (self.context.now(), PART_BYTES.min(self.context.config.limits.whole_list_bytes));
         let mut rest = rows.peekable();
         while 0 < left {
-            let Some(Ok(slot)) = self.patiently(self.give.reserve()).await else { return };
+            let Some(Ok(slot)) = self.with_timeout(self.give.reserve()).await else { return };
             let is_slow =
-                PATIENCE <= self.context.since(began) && building_bytes(left) <= self.account.budget().largest();
+                READ_TIMEOUT <= self.context.since(began) && building_bytes(left) <= self.account.budget().largest();
             let for_all = is_slow.then(|| self.account.try_reserve(Pool::Large, building_bytes(left))).flatten();
             let mut chunk = Chunk::take(&mut rest, most);
             let (len, mut reservation) = match for_all {
                 Some(reservation) => (left, reservation),
                 None => {
                     let reserved = self.account.clone().reserve(Pool::Large, building_bytes(chunk.len));
-                    let Some(reservation) = self.patiently(reserved).await else { return };
+                    let Some(reservation) = self.with_timeout(reserved).await else { return };
                     (chunk.len, reservation)
                 }
             };
@@ -172,11 +173,11 @@ impl Encoder {
         }
     }
 
-    async fn patiently<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
+    async fn with_timeout<T>(&self, wait: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             done = wait => Some(done),
-            () = async { self.context.timer(PATIENCE).await } => None,
+            () = async { self.context.timer(READ_TIMEOUT).await } => None,
         }
     }
 }

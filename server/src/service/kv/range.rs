@@ -15,8 +15,8 @@ use super::response::{Body, Built, building_bytes};
 use crate::env::budget::{Reservation, SMALL_BYTES};
 use crate::env::metrics::RequestKind;
 use crate::error::RequestError;
-use crate::service::Asker;
-use crate::service::long_reads::Turn;
+use crate::service::CallInfo;
+use crate::service::long_reads::ReadPermit;
 use crate::state::from_wire;
 use crate::state::lookup::NoValues;
 use crate::state::rows::{self, Frame};
@@ -49,7 +49,7 @@ pub(super) struct Asked<'a> {
     pub caller: &'a Caller,
     pub request: &'a pb::RangeRequest,
     pub query: &'a RangeQuery,
-    pub asker: &'a Asker,
+    pub call_info: &'a CallInfo,
 }
 
 impl KvService {
@@ -63,13 +63,14 @@ impl KvService {
         &self,
         request: pb::RangeRequest,
         caller: Caller,
-        asker: &Asker,
+        call_info: &CallInfo,
     ) -> Result<Built, Status> {
         let query = from_wire::range_query(&request).map_err(RequestError::from)?;
         if !request.serializable && self.shared.published().is_learner() {
             return Err(RequestError::NotSupportedForLearner.into());
         }
-        let (asked, arrived) = (Asked { caller: &caller, request: &request, query: &query, asker }, self.context.now());
+        let (asked, arrived) =
+            (Asked { caller: &caller, request: &request, query: &query, call_info }, self.context.now());
         let (answer, began) = match self.barrier(request.serializable).await {
             Err(error) => (Err(error), None),
             Ok(()) => {
@@ -90,7 +91,7 @@ impl KvService {
         if asked.query.interval.end == End::Single && asked.query.is_list() {
             let Ok(found) =
                 self.shared.look_for(asked.caller, asked.request, |store| store.range(asked.query, &NoValues))?;
-            match self.of_one_key(&found?, asked.asker).await {
+            match self.of_one_key(&found?, asked.call_info).await {
                 Err(RequestError::Compacted) => {}
                 answer => return answer,
             }
@@ -117,28 +118,29 @@ impl KvService {
     }
 
     async fn looked_up(&self, asked: &Asked<'_>, must_pin: bool) -> Result<Built, RequestError> {
-        let found = self.look(Read::Range(asked.query), (asked.caller, asked.request), asked.asker, must_pin).await?;
-        self.built(found, asked.asker).await
+        let found =
+            self.look(Read::Range(asked.query), (asked.caller, asked.request), asked.call_info, must_pin).await?;
+        self.built(found, asked.call_info).await
     }
 
     /// Serves a list. While it waits for memory, it holds no long-read permit, no rows and no copy of the store, and it
     /// starts over afterwards.
     async fn list(&self, asked: &Asked<'_>, is_held: bool) -> Result<Built, RequestError> {
-        let (mut memory, outlet) = (None, &asked.asker.outlet);
+        let (mut memory, allowance) = (None, &asked.call_info.allowance);
         // The list may grow while it waits.
         let with_slack = |len: usize, rows: usize| list_bytes(len + len / 8, rows);
         loop {
             let listed = {
-                let turn = self.long_reads.range(asked.query, asked.asker.takes_parts).await;
+                let turn = self.long_reads.range(asked.query, asked.call_info.takes_parts).await;
                 let (store, _hold) = self.view(asked.caller, asked.request, is_held)?;
                 self.whole(&turn, &store, asked, memory.take()).await?
             };
             match listed {
                 Listed::Whole(built) => return Ok(built),
-                Listed::NoMemory { len, rows } if with_slack(len, rows) <= outlet.account.budget().largest() => {
-                    memory = Some(outlet.response(&self.context, len, with_slack(len, rows)).await?);
+                Listed::NoMemory { len, rows } if with_slack(len, rows) <= allowance.account.budget().largest() => {
+                    memory = Some(allowance.response(&self.context, len, with_slack(len, rows)).await?);
                 }
-                _ if asked.asker.takes_parts => return Box::pin(self.long_list(asked)).await,
+                _ if asked.call_info.takes_parts => return Box::pin(self.long_list(asked)).await,
                 _ => return Err(RequestError::ExceedsMemoryBudget),
             }
         }
@@ -146,17 +148,17 @@ impl KvService {
 
     async fn whole(
         &self,
-        turn: &Turn<'_>,
+        turn: &ReadPermit<'_>,
         store: &Store,
         asked: &Asked<'_>,
         memory: Option<Reservation>,
     ) -> Result<Listed, RequestError> {
-        let (list, outlet) = (store.list(asked.query)?, &asked.asker.outlet);
-        let most = match asked.asker.takes_parts {
+        let (list, allowance) = (store.list(asked.query)?, &asked.call_info.allowance);
+        let most = match asked.call_info.takes_parts {
             true => self.context.config.limits.whole_list_bytes,
-            false => outlet.account.budget().largest() / 2,
+            false => allowance.account.budget().largest() / 2,
         };
-        let mut may_have_to_wait = memory.is_none() && asked.asker.takes_parts;
+        let mut may_have_to_wait = memory.is_none() && asked.call_info.takes_parts;
         let found = turn.work(async {
             let (mut found, mut len) = (Vec::new(), 0);
             for row in list.rows() {
@@ -169,7 +171,7 @@ impl KvService {
                     found.reserve((most / (len / FIRST_ROWS)).min(RESERVED_ROWS_MAX));
                 }
                 found.push(row);
-                if SMALL_BYTES < len && std::mem::take(&mut may_have_to_wait) && outlet.is_congested() {
+                if SMALL_BYTES < len && std::mem::take(&mut may_have_to_wait) && allowance.is_congested() {
                     // The rest of the walk would be wasted, so the size is estimated from the first rows.
                     let limit = usize::try_from(asked.query.limit).ok().filter(|limit| 0 < *limit);
                     let rows = (list.count(usize::MAX).0 as usize).min(limit.unwrap_or(usize::MAX));
@@ -185,17 +187,17 @@ impl KvService {
         };
         let bytes = list_bytes(len, found.len());
         let memory = memory.filter(|memory| bytes <= memory.bytes());
-        let Some(memory) = memory.or_else(|| outlet.try_response(len, bytes)) else {
+        let Some(memory) = memory.or_else(|| allowance.try_response(len, bytes)) else {
             return Ok(Listed::NoMemory { len, rows: found.len() });
         };
         let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
         turn.work(self.encoded(frame, &found, len, memory)).await.map(Listed::Whole)
     }
 
-    async fn of_one_key(&self, result: &RangeResult, asker: &Asker) -> Result<Built, RequestError> {
+    async fn of_one_key(&self, result: &RangeResult, call_info: &CallInfo) -> Result<Built, RequestError> {
         let found = Vec::from_iter(result.rows.iter().map(Row::borrowed));
         let len = found.iter().map(rows::encoded_len).sum();
-        let memory = asker.outlet.response(&self.context, len, building_bytes(len)).await?;
+        let memory = call_info.allowance.response(&self.context, len, building_bytes(len)).await?;
         let frame = Frame { header: self.consensus.header(result.revision.0), count: result.count, more: result.more };
         self.encoded(frame, &found, len, memory).await
     }

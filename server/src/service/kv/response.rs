@@ -11,7 +11,7 @@ use super::parts::Source;
 use crate::env::block_in_place;
 use crate::env::budget::{Reservation, UNRESERVED_BYTES};
 use crate::error::RequestError;
-use crate::service::Asker;
+use crate::service::CallInfo;
 use crate::service::call::Work;
 use crate::state::layout::{Layout, Span};
 use crate::state::rows;
@@ -72,7 +72,7 @@ pub(in crate::service) struct Built {
 pub(in crate::service) enum Body {
     Whole(Bytes, Reservation),
     /// The response is built as the client reads it.
-    Parts(Work),
+    Dependencies(Work),
 }
 
 impl Built {
@@ -96,16 +96,20 @@ impl KvService {
 
     /// Builds the response to a write that has been applied. An error must not suggest to the client that the write had
     /// no effect.
-    pub(super) async fn built_for_write<A>(&self, found: Found, asker: &Asker) -> Result<Responded<A>, RequestError> {
+    pub(super) async fn built_for_write<A>(
+        &self,
+        found: Found,
+        call_info: &CallInfo,
+    ) -> Result<Responded<A>, RequestError> {
         // Boxed, so that writes with small responses stay small.
-        match Box::pin(self.built(found, asker)).await {
+        match Box::pin(self.built(found, call_info)).await {
             Err(RequestError::ExceedsMemoryBudget) => Err(RequestError::NoMemoryForResponse),
             built => built.map(Responded::Built),
         }
     }
 
-    pub(super) async fn built(&self, found: Found, asker: &Asker) -> Result<Built, RequestError> {
-        let (Found { response, header, values, mut memory }, outlet) = (found, &asker.outlet);
+    pub(super) async fn built(&self, found: Found, call_info: &CallInfo) -> Result<Built, RequestError> {
+        let (Found { response, header, values, mut memory }, allowance) = (found, &call_info.allowance);
         let (count, succeeded) = match response {
             Applied::Range(ref result) => (result.count, true),
             Applied::DeleteRange { deleted, .. } => (deleted, true),
@@ -119,13 +123,19 @@ impl KvService {
         memory.resize(groups.iter().map(|(_, rows)| rows.capacity() * size_of::<Row>()).sum());
         let body = match values {
             Values::Pinned(pin)
-                if asker.takes_parts && 1 < rows && self.context.config.limits.whole_list_bytes < len =>
+                if call_info.takes_parts && 1 < rows && self.context.config.limits.whole_list_bytes < len =>
             {
-                let turn = outlet.streaming_turn(&self.context).await?;
-                Body::Parts(self.in_parts(spans, Source::Rows { rows: groups, _memory: memory }, pin, turn, asker))
+                let turn = allowance.streaming_turn(&self.context).await?;
+                Body::Dependencies(self.in_parts(
+                    spans,
+                    Source::Rows { rows: groups, _memory: memory },
+                    pin,
+                    turn,
+                    call_info,
+                ))
             }
             _ => {
-                let reservation = outlet.response(&self.context, len, building_bytes(len)).await?;
+                let reservation = allowance.response(&self.context, len, building_bytes(len)).await?;
                 Body::Whole(self.encoded_whole(spans, &groups, len).await?, reservation)
             }
         };

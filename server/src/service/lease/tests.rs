@@ -51,7 +51,7 @@ async fn leases_are_granted_renewed_listed_and_revoked() {
     let gone = rig
         .services
         .kv
-        .answer_range(rig::range("k", ""), Caller::Nobody, &rig::asker())
+        .answer_range(rig::range("k", ""), Caller::Nobody, &rig::call_info())
         .await
         .unwrap()
         .decoded::<pb::RangeResponse>();

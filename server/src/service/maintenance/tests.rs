@@ -12,7 +12,7 @@ use crate::release::Release;
 use crate::service::rig::{self, Rig};
 
 /// Long enough for everything that happens at once.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn status(rig: &Rig) -> pb::StatusResponse {
     rig.services.maintenance.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner()
@@ -32,7 +32,7 @@ async fn at(rig: &Rig, level: Release) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.expect("the level is reached");
+    tokio::time::timeout(TIMEOUT, reached).await.expect("the level is reached");
 }
 
 #[tokio::test]

@@ -19,13 +19,13 @@ impl Client {
     fn of(rig: &Rig) -> Client {
         let (asking, requests) = Asking::new();
         let ending = Ending::new(&rig.services.watch.gate, true);
-        let stream = rig.services.watch.stream(&rig::asker());
+        let stream = rig.services.watch.stream(&rig::call_info());
         Client {
             asking,
             source: WatchSource {
                 requests: Some(requests),
                 ending,
-                _seat: rig.services.watch.seats.clone().try_acquire_owned().unwrap(),
+                _permit: rig.services.watch.permits.clone().try_acquire_owned().unwrap(),
                 stream,
                 gate: rig.services.watch.gate.clone(),
                 client: Default::default(),

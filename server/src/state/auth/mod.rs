@@ -105,7 +105,7 @@ pub fn after(auth: &Auth, request: &pb::InternalRaftRequest) -> Option<Result<Au
 }
 
 /// Logs an applied auth change with etcd's message, together with the user that requested it.
-pub fn tell(request: &pb::InternalRaftRequest) {
+pub fn log_change(request: &pb::InternalRaftRequest) {
     let told = [
         request.auth_enable.map(|_| ("enabled authentication", None, None)),
         request.auth_disable.map(|_| ("disabled authentication", None, None)),

@@ -48,7 +48,7 @@ impl Sessions {
         // Replaying the WAL at startup must not revive expired tokens. After startup the age is not checked, so the
         // members' clocks need not agree.
         let age = context.env.clock.wall().saturating_sub(Duration::from_secs(login.given_at_seconds));
-        let is_over = context.life.is_starting() && context.config.auth.token_ttl <= age;
+        let is_over = context.lifecycle.is_starting() && context.config.auth.token_ttl <= age;
         if let (Ok(token), false) = (login.token_sha256[..].try_into(), is_over) {
             self.add(token, Session { caller: super::caller(request), used_at: context.now(), expires_at: None });
         }

@@ -11,7 +11,7 @@ use super::{PbOp, PbResult, PbTarget, TargetUnion, delete_range, put, range_quer
 
 /// Converts `request`, or returns the error that etcd would return. It also normalizes `request` in place, so that
 /// every build interprets it the same way.
-pub fn asked_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn, Error> {
+pub fn validate_txn(request: &mut pb::TxnRequest, max_ops: usize) -> Result<Txn, Error> {
     room_inside(request, max_ops)?;
     spell_out(request);
     let txn = txn(request, &unplaced).or_else(|fault| first_fault(request, max_ops).and(Err(fault)))?;

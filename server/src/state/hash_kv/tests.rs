@@ -23,7 +23,7 @@ impl Memory {
 }
 
 impl Fetch for Memory {
-    async fn fetch(&self, shown: &[Shown<'_>]) -> Result<Vec<Bytes>, RequestError> {
+    async fn fetch(&self, shown: &[ValueRequest<'_>]) -> Result<Vec<Bytes>, RequestError> {
         let values = self.0.lock().unwrap();
         let value = |at: &ValueRef| match at.is_empty() {
             true => Bytes::new(),

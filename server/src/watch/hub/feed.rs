@@ -60,23 +60,23 @@ impl Queue {
 
 /// A stream's subscription to a feed.
 #[derive(Clone, Copy)]
-pub(super) struct Seat {
+pub(super) struct Subscription {
     pub feed: u64,
     /// The HTTP/2 stream ID.
     call: u32,
     pub is_queued: bool,
     /// Set while the stream delegates to the feed.
-    pub rests_on: Option<Trust>,
+    pub rests_on: Option<ValidatedAt>,
 }
 
 /// The counters at which a stream validated its watchers before delegating. If either changes, the feed hands the
 /// watchers back to the stream.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct Trust {
+pub struct ValidatedAt {
     /// The value of [`Published::auth_changes`](crate::state::published::Published::auth_changes) at which all watchers
     /// of the stream had their permissions.
     pub auth_changes: u64,
-    /// The value of [`Damage::times`](crate::env::damage::Damage::times) when the stream was opened.
+    /// The value of [`Corruption::times`](crate::env::corruption::Corruption::times) when the stream was opened.
     pub damages: u64,
 }
 
@@ -138,15 +138,16 @@ impl Feed {
 
     /// Takes over delivery for a stream that has no responses left to send, until the stream is woken. `call` is its
     /// HTTP/2 stream ID.
-    pub fn rest(&self, id: StreamId, call: u32, trust: Trust) {
+    pub fn rest(&self, id: StreamId, call: u32, trust: ValidatedAt) {
         let inner = &mut *self.hub.inner();
         let stream = inner.streams.get_mut(id.0).expect("the stream is open");
         let queue = inner.feeds.get_mut(self.name).expect("the feed is open");
-        queue.open += usize::from(stream.seat.is_none());
-        let seat = stream.seat.get_or_insert(Seat { feed: self.name, call, is_queued: false, rests_on: None });
-        seat.rests_on = Some(trust);
+        queue.open += usize::from(stream.subscription.is_none());
+        let subscription =
+            stream.subscription.get_or_insert(Subscription { feed: self.name, call, is_queued: false, rests_on: None });
+        subscription.rests_on = Some(trust);
         stream.signal.set(false);
-        if !stream.ready.is_empty() && !std::mem::replace(&mut seat.is_queued, true) {
+        if !stream.ready.is_empty() && !std::mem::replace(&mut subscription.is_queued, true) {
             queue.push(id);
         }
     }
@@ -165,7 +166,7 @@ impl Feed {
         let mut inner = self.hub.inner();
         // Read these under the lock, so that they are at least as recent as the published events.
         let published = self.shared.published();
-        let trust = Trust { auth_changes: published.auth_changes(), damages: self.context.damage.times() };
+        let trust = ValidatedAt { auth_changes: published.auth_changes(), damages: self.context.damage.times() };
         let mut round = Round {
             shared: &self.shared,
             encodings: &self.hub.encodings,
@@ -175,7 +176,9 @@ impl Feed {
             names: Vec::new(),
             responses: Vec::with_capacity(WATCHERS_MAX),
         };
-        round.play(&mut inner, self.name, bytes, |seat| seat.rests_on == Some(trust) && is_free(connection, seat.call));
+        round.play(&mut inner, self.name, bytes, |subscription| {
+            subscription.rests_on == Some(trust) && is_free(connection, subscription.call)
+        });
         let header = Some(self.consensus.header(inner.watchers.head().0));
         drop(inner);
 
@@ -199,7 +202,7 @@ impl Drop for Feed {
 }
 
 impl Round<'_> {
-    fn play(&mut self, inner: &mut Inner, feed: u64, bytes_max: usize, may_serve: impl Fn(&Seat) -> bool) {
+    fn play(&mut self, inner: &mut Inner, feed: u64, bytes_max: usize, may_serve: impl Fn(&Subscription) -> bool) {
         let queue = inner.feeds.get_mut(feed).expect("the feed is open");
         let (mut looks, mut bytes) = (WATCHERS_MAX, 0);
         // Serve each stream at most once: whether its client can accept more is known only after sending.
@@ -207,10 +210,10 @@ impl Round<'_> {
             let Some(id) = queue.streams.pop_front_if(|_| 0 < looks && bytes < bytes_max) else { break };
             looks -= 1;
             let Some(stream) = inner.streams.get_mut(id.0) else { continue };
-            let seat = stream.seat.as_mut().expect("a queued stream is subscribed to the feed");
-            let (end, mut is_simple) = (bytes + STREAM_BYTES_MAX, may_serve(seat));
+            let subscription = stream.subscription.as_mut().expect("a queued stream is subscribed to the feed");
+            let (end, mut is_simple) = (bytes + STREAM_BYTES_MAX, may_serve(subscription));
             while is_simple && let Some(&watcher) = stream.ready.front() {
-                let served = self.serve(&mut inner.watchers, watcher, seat.call);
+                let served = self.serve(&mut inner.watchers, watcher, subscription.call);
                 stream.ready.pop_front_if(|_| served.is_some());
                 (is_simple, bytes) = (served.is_some(), bytes + served.unwrap_or(0));
                 if stream.ready.is_empty() || looks == 0 || end <= bytes {
@@ -218,11 +221,11 @@ impl Round<'_> {
                 }
                 looks -= 1;
             }
-            seat.is_queued = is_simple && !stream.ready.is_empty();
-            if seat.is_queued {
+            subscription.is_queued = is_simple && !stream.ready.is_empty();
+            if subscription.is_queued {
                 queue.streams.push_back(id);
             } else if !is_simple {
-                stream.rouse();
+                stream.leave_fast_path();
             }
         }
         queue.signal.set(!queue.streams.is_empty());

@@ -20,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 use futures_channel::oneshot;
 
 use super::Shared;
-use super::pool::{Job, Pieces, Place};
+use super::pool::{Job, Pieces, QueueEnd};
 use crate::disk::{File, Pending, ReadFor, Reading};
 
 /// The maximum number and total size of ranges that are tried on the caller's thread. For larger reads, the cost of
@@ -124,7 +124,7 @@ impl RealFile {
             result?;
             if sync { shared.sync(&inner.file) } else { Ok(()) }
         };
-        if self.is_independent { self.shared.apart(move |_| job()) } else { self.shared.submit(job) }
+        if self.is_independent { self.shared.run_on_pool(move |_| job()) } else { self.shared.submit(job) }
     }
 
     fn write(&self, offset: u64, data: Bytes, sync: bool) -> Pending {
@@ -145,7 +145,7 @@ impl RealFile {
 impl File for RealFile {
     fn len(&self) -> Pending<u64> {
         let inner = self.inner.clone();
-        self.shared.apart(move |_| {
+        self.shared.run_on_pool(move |_| {
             inner.settle(&(0..u64::MAX));
             Ok(inner.file.metadata()?.len())
         })
@@ -166,8 +166,8 @@ impl File for RealFile {
             progress: Mutex::new(Progress { left: count, outcomes: Vec::new(), reply: Some(reply) }),
         };
         let place = match reader {
-            ReadFor::All => Place::Front,
-            ReadFor::One => Place::Back,
+            ReadFor::All => QueueEnd::Front,
+            ReadFor::One => QueueEnd::Back,
         };
         self.shared.pool.submit(place, Job::Pieces(Arc::new(reads)));
         Box::pin(async move {
@@ -197,7 +197,7 @@ impl File for RealFile {
 impl Drop for RealFile {
     fn drop(&mut self) {
         let inner = self.inner.clone();
-        self.shared.pool.submit(Place::Back, Job::Once(Box::new(move || drop(inner))));
+        self.shared.pool.submit(QueueEnd::Back, Job::Once(Box::new(move || drop(inner))));
     }
 }
 

@@ -16,7 +16,7 @@ use std::{io, thread};
 
 /// The end of the queue at which a job is inserted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum QueueEnd {
     /// Ahead of all other jobs.
     Front,
     /// After all other jobs.
@@ -51,7 +51,7 @@ struct Queue {
 
 #[derive(Default)]
 struct State {
-    jobs: VecDeque<(Place, Job)>,
+    jobs: VecDeque<(QueueEnd, Job)>,
     /// The number of threads that are running a job.
     busy: usize,
     closed: bool,
@@ -68,11 +68,11 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn put(&self, place: Place, job: Job) {
+    fn put(&self, place: QueueEnd, job: Job) {
         let mut state = self.lock();
         match place {
-            Place::Front => state.jobs.push_front((place, job)),
-            Place::Back => state.jobs.push_back((place, job)),
+            QueueEnd::Front => state.jobs.push_front((place, job)),
+            QueueEnd::Back => state.jobs.push_back((place, job)),
         }
         drop(state);
         self.filled.notify_one();
@@ -101,7 +101,7 @@ impl Queue {
 
     /// Runs one job or time slice. The lock must not be held, because dropping the last job can drop the disk and this
     /// pool.
-    fn turn(&self, place: Place, job: Job) {
+    fn turn(&self, place: QueueEnd, job: Job) {
         match job {
             Job::Once(work) => work(),
             Job::Pieces(work) => {
@@ -129,7 +129,7 @@ impl Pool {
     }
 
     /// Queues a job.
-    pub fn submit(&self, place: Place, job: Job) {
+    pub fn submit(&self, place: QueueEnd, job: Job) {
         self.0.put(place, job);
     }
 

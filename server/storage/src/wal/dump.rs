@@ -141,7 +141,7 @@ fn records(batch: &RawBatch) -> Result<Vec<(Place, Dumped)>, &'static str> {
                 let config = config_bytes::decode(body).ok_or("a configuration entry is invalid")?;
                 Dumped::Entry(Entry { term, index, payload: Payload::Config(config.into()) })
             }
-            Record::Carry(value) => Dumped::Value(Bytes::copy_from_slice(value)),
+            Record::Value(value) => Dumped::Value(Bytes::copy_from_slice(value)),
         })
     };
     batch.records().map(|record| record.and_then(|(place, record)| Ok((place, dumped(record)?)))).collect()

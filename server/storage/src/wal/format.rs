@@ -285,7 +285,7 @@ pub(crate) enum Record<'a> {
         index: Index,
         body: &'a [u8],
     },
-    Carry(&'a [u8]),
+    Value(&'a [u8]),
 }
 
 impl Record<'_> {
@@ -295,7 +295,7 @@ impl Record<'_> {
             Record::HardState(_) | Record::Snapshot(..) => 16,
             Record::Entry { payload, .. } => u64::from(ENTRY_HEADER) + payload.map_or(0, <[u8]>::len) as u64,
             Record::Config { body, .. } => u64::from(ENTRY_HEADER) + body.len() as u64,
-            Record::Carry(bytes) => bytes.len() as u64,
+            Record::Value(bytes) => bytes.len() as u64,
         };
         u64::from(RECORD_HEADER) + body
     }
@@ -357,7 +357,7 @@ impl BatchBuilder {
                 numbers(KIND_CONFIG, body, Some((term.0, index.0)));
                 config
             }
-            Record::Carry(bytes) => {
+            Record::Value(bytes) => {
                 numbers(KIND_CARRY, body, None);
                 bytes
             }
@@ -411,7 +411,7 @@ impl<'a> Records<'a> {
         self.rest = rest;
         let mut pair = || Some((take_u64(&mut body)?, take_u64(&mut body)?));
         let record = match kind {
-            KIND_CARRY => Record::Carry(body),
+            KIND_CARRY => Record::Value(body),
             KIND_ENTRY => {
                 let (term, index) = pair().ok_or(SHORT)?;
                 Record::Entry { term: Term(term), index: Index(index), payload: Some(body) }
@@ -437,7 +437,7 @@ impl<'a> Records<'a> {
         let payload_len = match record {
             Record::Entry { payload: Some(payload), .. }
             | Record::Config { body: payload, .. }
-            | Record::Carry(payload) => payload.len(),
+            | Record::Value(payload) => payload.len(),
             _ => 0,
         };
         Ok(((self.whole.len() - self.rest.len() - payload_len) as u32, record))
@@ -472,7 +472,7 @@ mod tests {
             Record::Entry { term: Term(4), index: Index(8), payload: None },
             Record::Entry { term: Term(4), index: Index(9), payload: Some(b"payload") },
             Record::Config { term: Term(4), index: Index(10), body: b"config" },
-            Record::Carry(b"carried"),
+            Record::Value(b"carried"),
         ];
         let mut builder = BatchBuilder::new(1, 2, 1024, 3, 0);
         let places: Vec<Place> = records.iter().map(|record| builder.push(record)).collect();
@@ -488,7 +488,7 @@ mod tests {
         for ((at, record), (wrote, place)) in found.iter().zip(records.iter().zip(&places)) {
             assert_eq!(record, wrote);
             assert_eq!(1024 + BATCH_HEADER + at, place.offset);
-            if let Record::Carry(value)
+            if let Record::Value(value)
             | Record::Config { body: value, .. }
             | Record::Entry { payload: Some(value), .. } = record
             {
@@ -532,7 +532,7 @@ mod tests {
         fn arbitrary_records_never_panic(bytes in prop::collection::vec(prop_oneof![3 => 0..7u8, 1 => any::<u8>()], 0..200)) {
             for record in Records::new(&bytes) {
                 let Ok((at, record)) = record else { break };
-                if let Record::Carry(value) | Record::Config { body: value, .. } | Record::Entry { payload: Some(value), .. } =
+                if let Record::Value(value) | Record::Config { body: value, .. } | Record::Entry { payload: Some(value), .. } =
                 record {
                     prop_assert_eq!(&bytes[at as usize..at as usize + value.len()], value);
                 }

@@ -61,7 +61,7 @@ impl Log {
                     self.entries.truncate((index.0 - self.base.0.0 - 1) as usize);
                     self.entries.push((Entry { term, index, payload }, place));
                 }
-                Record::Carry(_) => {}
+                Record::Value(_) => {}
             }
         }
         Ok(())

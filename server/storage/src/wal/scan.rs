@@ -28,7 +28,7 @@ impl RawBatch {
             let len = match record {
                 Record::Entry { payload: Some(payload), .. }
                 | Record::Config { body: payload, .. }
-                | Record::Carry(payload) => payload.len() as u32,
+                | Record::Value(payload) => payload.len() as u32,
                 _ => 0,
             };
             Ok((Place { segment: self.segment, offset: self.payload_at + at, len }, record))
@@ -133,7 +133,7 @@ impl BatchReader {
     pub async fn step_open_ended(&mut self) -> Result<Option<RawBatch>, WalError> {
         match self.step().await? {
             Step::Batch(batch) => Ok(Some(batch)),
-            Step::Nothing(why) => match self.proof_behind().await? {
+            Step::Nothing(why) => match self.find_later_batch().await? {
                 None => Ok(None),
                 Some(later) => {
                     let what = format!("{why}, but the batch at offset {later} shows that this data had been durable");
@@ -145,7 +145,7 @@ impl BatchReader {
 
     /// Searches after the reader's position for a batch that was written after the data at this position had become
     /// durable. Returns its offset.
-    async fn proof_behind(&mut self) -> Result<Option<u32>, WalError> {
+    async fn find_later_batch(&mut self) -> Result<Option<u32>, WalError> {
         let (segment, seed, bad) = (self.header.segment, self.header.seed, self.offset);
         let mut at = u64::from(bad) + u64::from(SECTOR);
         while at < u64::from(self.header.file_bytes) {

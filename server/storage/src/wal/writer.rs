@@ -146,7 +146,7 @@ impl Wal {
                     self.last = (index, term);
                     committed.places.push(place);
                 }
-                Record::Carry(_) => committed.carry_places.push(place),
+                Record::Value(_) => committed.carry_places.push(place),
             }
         }
         if let Some(builder) = building {
@@ -341,5 +341,5 @@ fn records<'a>(batch: &Batch<'a>, configs: &'a [Vec<u8>]) -> impl Iterator<Item 
     (hard_state.map(Record::HardState).into_iter())
         .chain(snapshot.map(|(index, term)| Record::Snapshot(index, term)))
         .chain(entries)
-        .chain(carries.iter().map(|bytes| Record::Carry(bytes)))
+        .chain(carries.iter().map(|bytes| Record::Value(bytes)))
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::order::Side;
-use super::replay::{Past, Slot, two_owners};
+use super::replay::{Owner, Slot, two_owners};
 use super::{Done, Linearizable, fail, impossible};
 use crate::history::*;
 use crate::ids::*;
@@ -254,17 +254,17 @@ impl Linearizable {
     }
 
     /// Returns the writes and the owner of `revision` for one of the results of `candidates`.
-    pub(super) fn fill(&self, revision: Revision, candidate: Candidate) -> (Vec<Write>, Past) {
+    pub(super) fn fill(&self, revision: Revision, candidate: Candidate) -> (Vec<Write>, Owner) {
         let revoke;
         let (request, past) = match candidate {
-            Candidate::Op(id) => (&self.unknown[&id].request, Past::Named(id)),
+            Candidate::Op(id) => (&self.unknown[&id].request, Owner::Named(id)),
             Candidate::Revoke(n) => {
                 let done = &self.parked[&revision][n];
-                (&done.op.request, Past::Named(done.op.id))
+                (&done.op.request, Owner::Named(done.op.id))
             }
             Candidate::Ended(lease) => {
                 revoke = Request::LeaseRevoke { lease };
-                (&revoke, Past::Ended)
+                (&revoke, Owner::Ended)
             }
         };
         let effect = self.model.evaluate(revision.prev(), request, None).expect("a candidate can be evaluated");

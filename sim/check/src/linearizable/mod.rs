@@ -45,7 +45,7 @@ use crate::violation::{Related, Verdict, Violation};
 use compaction::Compactions;
 pub use gaps::Cover;
 use order::{Floor, Position, Side, Sightings};
-use replay::{Past, Slot};
+use replay::{Owner, Slot};
 
 /// The checker's name.
 pub const NAME: &str = "linearizable";
@@ -106,7 +106,7 @@ pub struct Linearizable {
     /// What is known about revisions above the model's head.
     slots: BTreeMap<Revision, Slot>,
     /// The owner of each revision in the model, starting after the model's oldest revision.
-    past: VecDeque<Past>,
+    past: VecDeque<Owner>,
     /// Operations that were identified as the owner of a revision before, or without, receiving a response.
     spent: BTreeMap<OpId, Revision>,
     /// Responses that are waiting for the model to reach their revision.

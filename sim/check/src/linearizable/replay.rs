@@ -34,7 +34,7 @@ pub(super) struct Slot {
 
 /// The owner of a replayed revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Past {
+pub(super) enum Owner {
     /// This operation, according to its response.
     Answered(OpId),
     /// This operation, according to evidence other than its response.
@@ -88,20 +88,20 @@ impl Linearizable {
     }
 
     /// Commits a revision to the model and checks the responses that were waiting for it.
-    pub(super) fn settle(&mut self, at: Moment, revision: Revision, writes: Vec<Write>, past: Past) -> Verdict {
+    pub(super) fn settle(&mut self, at: Moment, revision: Revision, writes: Vec<Write>, past: Owner) -> Verdict {
         self.model.commit(writes);
         self.past.push_back(past);
         self.slots.remove(&revision);
         self.ambiguous = false;
         match past {
-            Past::Named(id) => {
+            Owner::Named(id) => {
                 if let Some(other) = self.spent.insert(id, revision) {
                     let message = format!("{id} took effect twice, at {other} and at {revision}");
                     return Err(fail(at, message).with([Related::Op(id), Related::Revision(revision)]));
                 }
             }
-            Past::Somebody => self.unattributed.push(revision),
-            Past::Answered(_) | Past::Revoked(_) | Past::Ended => {}
+            Owner::Somebody => self.unattributed.push(revision),
+            Owner::Answered(_) | Owner::Revoked(_) | Owner::Ended => {}
         }
         for done in self.parked.remove(&revision).unwrap_or_default() {
             self.verify_seen(&done)?;
@@ -110,14 +110,14 @@ impl Linearizable {
     }
 
     /// Computes the writes and the owner of the next revision. At least one of the two must be known.
-    pub(super) fn replay_slot(&self, at: Moment, revision: Revision) -> Verdict<(Vec<Write>, Past)> {
+    pub(super) fn replay_slot(&self, at: Moment, revision: Revision) -> Verdict<(Vec<Write>, Owner)> {
         let slot = &self.slots[&revision];
         if let Some(done) = &slot.answered {
             let writes = self.replay_answer(at, slot, done)?;
-            return Ok((writes, Past::Answered(done.op.id)));
+            return Ok((writes, Owner::Answered(done.op.id)));
         }
         if let Some(id) = slot.named {
-            return Ok((self.replay_unanswered(at, revision, slot, id)?, Past::Named(id)));
+            return Ok((self.replay_unanswered(at, revision, slot, id)?, Owner::Named(id)));
         }
         if let Some(lease) = slot.ended {
             let effect = self.model.evaluate(revision.prev(), &Request::LeaseRevoke { lease }, None);
@@ -130,17 +130,17 @@ impl Linearizable {
                 );
                 return Err(fail(at, message).with([Related::Lease(lease), Related::Revision(revision)]));
             }
-            return Ok((writes, Past::Ended));
+            return Ok((writes, Owner::Ended));
         }
         let writes = slot.writes.as_ref().expect("a known slot has an owner or writes");
         let Some(value) = writes.iter().find_map(|write| write.live.as_ref()).map(|live| &live.value) else {
-            return Ok((writes.clone(), Past::Somebody));
+            return Ok((writes.clone(), Owner::Somebody));
         };
         let Some(&id) = self.writers.get(value) else {
             let message = format!("{revision} contains the value {value:?}, but no client put that value");
             return Err(fail(at, message).with([Related::Revision(revision)]));
         };
-        Ok((self.replay_unanswered(at, revision, slot, id)?, Past::Named(id)))
+        Ok((self.replay_unanswered(at, revision, slot, id)?, Owner::Named(id)))
     }
 
     /// Recomputes the response of the operation that created a revision.
@@ -220,18 +220,18 @@ impl Linearizable {
         let Some(place) = self.place(revision) else { return Ok(()) };
         let past = &mut self.past[place];
         match *past {
-            Past::Named(other) | Past::Answered(other) if other != id => {
+            Owner::Named(other) | Owner::Answered(other) if other != id => {
                 return Err(two_owners(at, revision, id, other));
             }
-            Past::Ended => {
+            Owner::Ended => {
                 let message =
                     format!("{id} returned {revision}, but that revision was created by the revocation of a lease");
                 return Err(fail(at, message).with([Related::Op(id), Related::Revision(revision)]));
             }
-            Past::Somebody => self.unattributed.remove(revision),
-            Past::Named(_) | Past::Answered(_) | Past::Revoked(_) => {}
+            Owner::Somebody => self.unattributed.remove(revision),
+            Owner::Named(_) | Owner::Answered(_) | Owner::Revoked(_) => {}
         }
-        *past = Past::Answered(id);
+        *past = Owner::Answered(id);
         let effect = self.check_body(&done, revision.prev())?;
         if effect.writes != self.model.writes(revision) {
             let message = format!(
@@ -276,12 +276,12 @@ impl Linearizable {
             && let Some(place) = self.place(revision)
         {
             let past = &mut self.past[place];
-            if matches!(*past, Past::Somebody | Past::Ended) || *past == Past::Named(id) {
-                let is_certain = *past != Past::Somebody;
+            if matches!(*past, Owner::Somebody | Owner::Ended) || *past == Owner::Named(id) {
+                let is_certain = *past != Owner::Somebody;
                 if !is_certain {
                     self.unattributed.remove(revision);
                 }
-                *past = if is_certain { Past::Answered(id) } else { Past::Revoked(id) };
+                *past = if is_certain { Owner::Answered(id) } else { Owner::Revoked(id) };
                 self.spent.remove(&id);
                 return Ok(());
             }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::gaps::Candidate;
-use super::replay::Past;
+use super::replay::Owner;
 use super::{Done, Linearizable, SEARCH_BUDGET, fail};
 use crate::history::Request;
 use crate::ids::*;
@@ -20,7 +20,7 @@ struct Step {
     candidates: Option<Vec<Candidate>>,
     next: usize,
     used: Option<OpId>,
-    past: Past,
+    past: Owner,
 }
 
 impl Linearizable {
@@ -76,7 +76,7 @@ impl Linearizable {
                     Ok((writes, past)) => {
                         self.model.commit(writes);
                         let took = match (past, way) {
-                            (Past::Named(id), None | Some(Candidate::Op(_))) => Some(id),
+                            (Owner::Named(id), None | Some(Candidate::Op(_))) => Some(id),
                             _ => None,
                         };
                         used.extend(took);
@@ -100,10 +100,10 @@ impl Linearizable {
         for (n, step) in path.into_iter().enumerate() {
             let revision = Revision(base.0 + 1 + n as i64);
             self.past.push_back(step.past);
-            if step.past == Past::Somebody {
+            if step.past == Owner::Somebody {
                 self.unattributed.push(revision);
             }
-            if let Past::Named(id) = step.past {
+            if let Owner::Named(id) = step.past {
                 self.spent.insert(id, revision);
             }
             self.slots.remove(&revision);
@@ -117,7 +117,7 @@ impl Linearizable {
     fn step_at(&self, revision: Revision, used: &[OpId]) -> Step {
         let forced = self.slots.get(&revision).is_some_and(|slot| slot.known());
         let candidates = (!forced).then(|| self.candidates(revision, used));
-        Step { candidates, next: 0, used: None, past: Past::Somebody }
+        Step { candidates, next: 0, used: None, past: Owner::Somebody }
     }
 
     fn attempt(
@@ -126,13 +126,13 @@ impl Linearizable {
         revision: Revision,
         way: Option<Candidate>,
         used: &[OpId],
-    ) -> Verdict<(Vec<Write>, Past)> {
+    ) -> Verdict<(Vec<Write>, Owner)> {
         match way {
             Some(candidate) => Ok(self.fill(revision, candidate)),
             None => {
                 let (writes, past) = self.replay_slot(at, revision)?;
                 match past {
-                    Past::Named(id) if used.contains(&id) || self.spent.contains_key(&id) => {
+                    Owner::Named(id) if used.contains(&id) || self.spent.contains_key(&id) => {
                         Err(fail(at, format!("{id} took effect twice, the second time at {revision}"))
                             .with([Related::Op(id)]))
                     }
@@ -143,10 +143,10 @@ impl Linearizable {
     }
 
     /// Checks the responses that were waiting for this revision.
-    fn check_parked(&self, revision: Revision, past: Past) -> Verdict {
+    fn check_parked(&self, revision: Revision, past: Owner) -> Verdict {
         let check = |done: &Done| match done.op.request {
             Request::LeaseRevoke { lease } => {
-                let may_own = past == Past::Ended || past == Past::Named(done.op.id) || past == Past::Somebody;
+                let may_own = past == Owner::Ended || past == Owner::Named(done.op.id) || past == Owner::Somebody;
                 if may_own && self.made_by_revoke(done, lease) { Ok(()) } else { self.check_revoked(done, lease) }
             }
             _ => self.check_seen(done),

@@ -7,11 +7,11 @@
 //! them.
 
 pub mod eval;
-mod kinds;
 mod lex;
 mod names;
 mod parse;
 mod print;
+mod types;
 
 use crate::registry::Function;
 use crate::select::Selector;

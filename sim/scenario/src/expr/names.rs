@@ -1,8 +1,8 @@
 //! Parses the names in expressions (functions, probes, events and parameters) and their arguments.
 
-use super::kinds::{Ty, apply_type, known_value};
 use super::lex::Token;
 use super::parse::{CONSTANTS, Fail, Mode, Parser, Typed};
+use super::types::{Ty, apply_type, known_value};
 use super::{Arg, At, EventFilter, Expr, ExprNode, Op, ProbeCall, STEP_EVENT, Test};
 use crate::problem::unknown;
 use crate::registry::{

@@ -1,8 +1,8 @@
 //! The expression parser. It checks syntax, names and types in a single pass, so that every error has a source
 //! position.
 
-use super::kinds::{Ty, combine, condition};
 use super::lex::{Token, lex};
+use super::types::{Ty, combine, condition};
 use super::{At, EventFilter, Expr, ExprNode, Op, Window};
 use crate::problem::unknown;
 use crate::read::{Cx, Names};

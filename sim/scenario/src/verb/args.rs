@@ -1,7 +1,7 @@
 //! The arguments of each step action (the verb in a step's `do` key).
 
 use crate::cluster::Release;
-use crate::field::{Dice, Plain, Share, Spread, plain_fields, quote, words};
+use crate::field::{Plain, ResolveContext, Share, Spread, plain_fields, quote, words};
 use crate::read::{Cx, Reader, is_ident};
 use crate::section::{KeyDoc, needed, section, unset};
 use crate::select::{Link, Messages, Selector, is_reserved};
@@ -530,7 +530,7 @@ impl Bind {
         Some(Bind { names })
     }
 
-    pub(super) fn draw(&self, _dice: &mut Dice<'_>, _path: &str) -> Bind {
+    pub(super) fn draw(&self, _dice: &mut ResolveContext<'_>, _path: &str) -> Bind {
         self.clone()
     }
 

@@ -38,7 +38,7 @@ macro_rules! verbs {
                 }
             }
 
-            pub(crate) fn draw(&self, dice: &mut crate::field::Dice<'_>, path: &str) -> Action {
+            pub(crate) fn draw(&self, dice: &mut crate::field::ResolveContext<'_>, path: &str) -> Action {
                 match self { $(ActionSpec::$name(args) => Action::$name(args.draw(dice, path)),)* }
             }
         }

@@ -28,7 +28,7 @@ const LONG: (&str, &str) = ("sim/bench/long.toml", include_str!("../../../bench/
 const IDLE: (&str, &str) = ("sim/bench/idle.toml", include_str!("../../../bench/idle.toml"));
 
 /// A run that takes longer than this is considered hung.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Simulated seconds per CPU second under load: the current target and the next one.
 const LOADED_TARGET: (f64, f64) = (500.0, 1000.0);
@@ -260,7 +260,7 @@ impl Bench<'_> {
     fn passing(&mut self, attempts: Vec<Attempt>) -> Vec<RunReport> {
         let mut reports = Vec::new();
         let attempts = attempts.into_iter().map(|attempt| ((), attempt));
-        run_attempts(attempts, 1, PATIENCE, &Extras::default(), self.world, |(), report| reports.push(report));
+        run_attempts(attempts, 1, TIMEOUT, &Extras::default(), self.world, |(), report| reports.push(report));
         let failed = reports.iter().filter(|report| !report.verdict.passed());
         let told = |report: &RunReport| format!("{} seed {}: {}", report.file, report.seed, what_and_when(report));
         self.wrong.extend(failed.map(told));

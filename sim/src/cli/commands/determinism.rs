@@ -11,13 +11,13 @@ use std::os::fd::OwnedFd;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use super::worker::{Answer, COMMAND, Greeting, Orders};
+use super::worker::{Answer, COMMAND, WorkerInfo, WorkerInput};
 use crate::cli::args::{Parallel, Selection};
 use crate::cli::output::progress::Progress;
 use crate::cli::output::table::{Table, count};
 use crate::cli::output::text::{failure, replay_command};
 use crate::error::Error;
-use crate::os::fork::{Place, SALT, poll_readable, set_nonblocking, with_fixed_layout};
+use crate::os::fork::{ProcessLayout, SALT, poll_readable, set_nonblocking, with_fixed_layout};
 use crate::record::trace::{CHECKPOINT_EVENTS, ChainSummary, Window};
 use crate::record::{RunReport, Verdict, World};
 use crate::runner::plan::Plan;
@@ -46,7 +46,7 @@ pub struct CheckArgs {
 /// Runs the selection twice. Returns true if every run was identical both times.
 pub fn check(args: &CheckArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let plan = Plan::new(&args.selection.paths, args.selection.seeds(), world)?;
-    let orders = Orders {
+    let orders = WorkerInput {
         files: plan.files.iter().map(|file| file.path.clone()).collect(),
         jobs: plan.jobs().into_iter().map(|job| (job.file, job.cell, job.seed)).collect(),
         parallel: args.parallel.jobs().div_ceil(2),
@@ -109,12 +109,12 @@ fn same(a: &RunReport, b: &RunReport) -> bool {
 }
 
 /// Describes the environments of both processes, with a warning for each property that did not differ.
-fn surroundings(twins: &[Greeting; 2]) -> Vec<String> {
+fn surroundings(twins: &[WorkerInfo; 2]) -> Vec<String> {
     let mut lines: Vec<String> = twins
         .iter()
         .zip(1..)
-        .map(|(Greeting { place, parallel }, number)| {
-            let Place { code, stack, heap, salt } = place;
+        .map(|(WorkerInfo { place, parallel }, number)| {
+            let ProcessLayout { code, stack, heap, salt } = place;
             format!(
                 "process {number}: {parallel} in parallel; code at {code:#x}, stack at {stack:#x}, heap at {heap:#x}; \
                  maps salted with {salt}"
@@ -135,7 +135,7 @@ fn surroundings(twins: &[Greeting; 2]) -> Vec<String> {
 }
 
 /// Sends the same jobs to two new processes with different environments, and passes each pair of results to `pair`.
-fn run_twice(orders: &Orders, mut pair: impl FnMut(Answer, Answer)) -> Result<[Greeting; 2], Error> {
+fn run_twice(orders: &WorkerInput, mut pair: impl FnMut(Answer, Answer)) -> Result<[WorkerInfo; 2], Error> {
     let mut workers = [Worker::start(orders, Twin::Plain)?, Worker::start(orders, Twin::Moved)?];
     let mut waiting: [BTreeMap<(usize, usize, u64), Answer>; 2] = Default::default();
     while workers.iter().any(|worker| worker.answers.is_some()) {
@@ -178,14 +178,14 @@ enum Twin {
 
 struct Worker {
     process: Child,
-    greeting: Option<Greeting>,
+    greeting: Option<WorkerInfo>,
     /// The pipe for results, or `None` once the worker has closed it.
     answers: Option<File>,
     received: Vec<u8>,
 }
 
 impl Worker {
-    fn start(orders: &Orders, twin: Twin) -> io::Result<Worker> {
+    fn start(orders: &WorkerInput, twin: Twin) -> io::Result<Worker> {
         let mut orders = orders.clone();
         let mut command = Command::new(std::env::current_exe()?);
         command.arg(COMMAND).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -238,7 +238,7 @@ impl Worker {
 }
 
 /// Prints where two runs of one seed diverged.
-fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
+fn tell(orders: &WorkerInput, first: &Answer, second: &Answer, out: &mut dyn Write) -> Result<(), Error> {
     if matches!(first.report.verdict, Verdict::Error { .. }) {
         out.write_all(failure(&first.report).as_bytes())?;
         return Ok(());
@@ -258,7 +258,7 @@ fn tell(orders: &Orders, first: &Answer, second: &Answer, out: &mut dyn Write) -
     let mut window = window_of(&first.report.chain, &second.report.chain);
     writeln!(out, "  the first difference is within events {} to {}", window.start, window.end - 1)?;
     for _ in 0..LOOKS_MAX {
-        let look = Orders { jobs: vec![first.job], parallel: 1, window: Some(window.clone()), ..orders.clone() };
+        let look = WorkerInput { jobs: vec![first.job], parallel: 1, window: Some(window.clone()), ..orders.clone() };
         let mut twins = None;
         run_twice(&look, |first, second| twins = Some((first.report, second.report)))?;
         let Some((a, b)) = twins else { continue };

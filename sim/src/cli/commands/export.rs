@@ -15,11 +15,11 @@ use crate::os::program::SIM;
 use crate::record::{Verdict, World, trace_reader};
 use crate::report::export::{Format, write};
 use crate::report::html::campaign;
-use crate::report::html::model::understand;
+use crate::report::html::model::parse_trace;
 use crate::runner::plan::{CellChoice, Plan, several_cells};
 use crate::runner::pool::{Extras, run_jobs};
 use crate::search::result::{Group, Summary};
-use crate::search::result_footer::Lack;
+use crate::search::result_footer::MissingResults;
 
 /// Arguments of `sim export`.
 #[derive(clap::Args, Debug)]
@@ -53,7 +53,7 @@ pub fn export(args: &ExportArgs, world: &World, out: &mut dyn Write) -> Result<b
         args.file.clone()
     };
     let refused = |error: std::io::Error| Error::Usage(format!("{}: {error}", args.file.display()));
-    let model = understand(&trace_reader::read(&traced).map_err(refused)?);
+    let model = parse_trace(&trace_reader::read(&traced).map_err(refused)?);
     match &args.out {
         None => write(&model, args.format, out)?,
         Some(path) => {
@@ -105,7 +105,7 @@ pub fn campaign(args: &CampaignArgs, world: &World) -> Result<bool, Error> {
     writable(&args.report)?;
     let gallery = args.gallery.as_deref().map(gallery).transpose()?.unwrap_or_default();
     let mut summary = Summary::default();
-    let mut lack = Lack::default();
+    let mut lack = MissingResults::default();
     for path in &args.files {
         let parts = merge::read(path, |line, _| {
             if let Err(again) = summary.add(line) {

@@ -6,7 +6,7 @@
 
 mod first;
 mod keep;
-mod place;
+mod output_dir;
 
 use std::cell::RefCell;
 use std::io::Write;
@@ -28,16 +28,16 @@ use crate::os::output::note;
 use crate::os::program::SIM;
 use crate::record::{RunReport, World};
 use crate::runner::order::InOrder;
-use crate::runner::pool::{Made, run_made};
+use crate::runner::pool::{Generated, run_generated};
 use crate::runner::repro_file::Build;
 use crate::search::corpus_files;
 use crate::search::repeats::Origin;
 use crate::search::result::{Campaign, Line, Summary};
-use crate::search::result_footer::{self, Closing, Why};
+use crate::search::result_footer::{self, EndReason, Footer};
 use crate::search::unfinished::Unfinished;
 
-use keep::{First, Keep};
-use place::CORPUS;
+use keep::{First, ResultWriter};
+use output_dir::CORPUS;
 
 /// The number of seeds if neither `--seeds` nor `--minutes` is given.
 const SEEDS: u64 = 1_000;
@@ -148,22 +148,22 @@ pub fn fuzz(args: &FuzzArgs, world: &World, out: &mut dyn Write) -> Result<bool,
     let profile = args.source.profile;
     let begin = || Ok::<_, Error>(Guide::new(profile, &planted, corpus_files::load(&args.corpus)?));
     let guide = args.guided.then(begin).transpose()?;
-    let keep = Keep::begin(args.out.as_deref())?;
+    let keep = ResultWriter::begin(args.out.as_deref())?;
     Build::current(); // Capture the build information now; the sources may change before a failure occurs.
     Origin::here(); // Hash the binary now, so that it does not delay runs later.
-    interrupt::heed()?;
+    interrupt::install_handler()?;
 
     let search = RefCell::new(Search::new(args, guide, keep));
     let make = |job: &Job| match &job.guided {
-        Some(Guided { draft, .. }) => Made { scenario: parse(draft), seed: draft.seed },
-        None => Made { scenario: generate(profile, job.seed, &planted), seed: job.seed },
+        Some(Guided { draft, .. }) => Generated { scenario: parse(draft), seed: draft.seed },
+        None => Generated { scenario: generate(profile, job.seed, &planted), seed: job.seed },
     };
     let name = |job: &Job| (format!("{}-{}", profile.name, job.seed), job.seed);
     let fresh = |seed: u64| draft(profile, seed, &planted);
     loop {
         let jobs = std::iter::from_fn(|| search.borrow_mut().next());
         let ended = |job, report| search.borrow_mut().ended(job, report, fresh);
-        run_made(jobs, args.parallel.jobs(), make, name, world, ended);
+        run_generated(jobs, args.parallel.jobs(), make, name, world, ended);
         // The search pauses when a failure needs shrinking. If none does, the search is finished.
         if !search.borrow_mut().shrink(world) {
             break;
@@ -202,7 +202,7 @@ struct Search<'a> {
     seeds: Range<u64>,
     guide: Option<Guide<'a>>,
     order: InOrder<(Job, RunReport)>,
-    keep: Keep,
+    keep: ResultWriter,
     summary: Summary,
     progress: Progress,
     /// Failures waiting to be shrunk. No new run starts while there are any.
@@ -217,7 +217,7 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(args: &'a FuzzArgs, guide: Option<Guide<'a>>, keep: Keep) -> Search<'a> {
+    fn new(args: &'a FuzzArgs, guide: Option<Guide<'a>>, keep: ResultWriter) -> Search<'a> {
         let seeds = args.seeds.unwrap_or(if args.minutes.is_some() { SEEDS_MAX } else { SEEDS });
         let seeds = args.first..args.first.saturating_add(seeds);
         let total = if args.minutes.is_some() { 0 } else { args.shard.count(&seeds) };
@@ -316,12 +316,12 @@ impl<'a> Search<'a> {
     }
 
     /// The reason why the campaign ended.
-    fn why(&self) -> Why {
+    fn why(&self) -> EndReason {
         match (self.unfinished.is_hopeless(), self.over, self.limit) {
-            (true, ..) => Why::GaveUp,
-            (_, true, _) => Why::Failure,
-            (_, _, Some(_)) => Why::Time,
-            (_, _, None) => Why::Whole,
+            (true, ..) => EndReason::GaveUp,
+            (_, true, _) => EndReason::Failure,
+            (_, _, Some(_)) => EndReason::Time,
+            (_, _, None) => EndReason::Whole,
         }
     }
 
@@ -334,7 +334,7 @@ impl<'a> Search<'a> {
         match self.is_cut {
             // Omit the closing line, so that `merge` reports the file as incomplete.
             true => self.keep.flush()?,
-            false => self.keep.close(Closing { ended: self.why(), runs: self.summary.sums().runs, shards })?,
+            false => self.keep.close(Footer { ended: self.why(), runs: self.summary.sums().runs, shards })?,
         }
         match (&self.args.out, &mut self.guide) {
             (Some(dir), Some(guide)) => corpus_files::save(guide.finish(), &dir.join(CORPUS)),

@@ -15,13 +15,13 @@ use serde::de::IgnoredAny;
 
 use crate::cli::output::campaign;
 use crate::error::Error;
-use crate::os::output::{beside, writable};
+use crate::os::output::{temp_file_in, writable};
 use crate::os::program::SIM;
 use crate::record::World;
 use crate::record::trace::Chain;
 use crate::search::repeats::{Difference, Repeat, Repeats};
 use crate::search::result::{Key, Line, Summary};
-use crate::search::result_footer::{Closing, Lack, Part};
+use crate::search::result_footer::{Footer, MissingResults, Part};
 
 /// The maximum number of seeds with differing runs that are listed.
 const DIFFERENT_TOLD: usize = 20;
@@ -49,7 +49,7 @@ pub fn merge(args: &MergeArgs, world: &World, out: &mut dyn Write) -> Result<boo
     let mut more = Vec::new();
     // Fingerprints of all failures, because the same file may be given twice.
     let mut failures = BTreeSet::new();
-    let mut lack = Lack::default();
+    let mut lack = MissingResults::default();
     for (file, path) in args.files.iter().enumerate() {
         let held = read(path, |line, at| {
             let repeat = twice.repeats.look(&line, file);
@@ -173,7 +173,7 @@ pub fn read(path: &Path, mut each: impl FnMut(Line, u64)) -> Result<Vec<Part>, E
         number += 1;
         let text = String::from_utf8_lossy(&bytes);
         let wrong = |error: String| refused(path, &format!("line {number}: {error}"));
-        match Closing::read(&text) {
+        match Footer::read(&text) {
             Some(closing) => {
                 parts.push(Part { runs, closing: Some(closing.map_err(|error| wrong(error.to_string()))?) });
                 runs = 0;
@@ -193,11 +193,11 @@ fn write(
     path: &Path,
     files: &[PathBuf],
     lines: impl Iterator<Item = (usize, u64)>,
-    closing: impl FnOnce(u64) -> Option<Closing>,
+    closing: impl FnOnce(u64) -> Option<Footer>,
 ) -> Result<(), Error> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let failed = |error| refused(path, &format!("cannot be written: {error}"));
-    let mut out = BufWriter::new(beside(folder).map_err(failed)?);
+    let mut out = BufWriter::new(temp_file_in(folder).map_err(failed)?);
     let mut open: Vec<(BufReader<File>, u64)> =
         files.iter().map(|path| Ok((self::open(path)?, 0))).collect::<Result<_, Error>>()?;
     let (mut text, mut runs) = (String::new(), 0);

@@ -19,7 +19,7 @@ use evenkeel_scenario::Scenario;
 use evenkeel_scenario::cluster::Planted;
 use serde_json::{Value, json};
 
-use crate::catalog::mutants::{GALLERY, Origin, Plant};
+use crate::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use crate::cli::args::{Format, Parallel};
 use crate::cli::output::table::{Table, duration};
 use crate::error::Error;
@@ -29,14 +29,14 @@ use crate::record::World;
 use crate::runner::plan;
 use crate::search::corpus_files;
 use crate::search::mutant_repro::{Shrunk, shrunk};
-use crate::search::mutant_trial::{Box, Effort, Score, Source, TRIAL_SEEDS, try_out};
+use crate::search::mutant_trial::{CheckerMode, Effort, Score, Source, TRIAL_SEEDS, run_trials};
 
 /// Arguments of `sim mutants`.
 #[derive(Args, Clone, Debug)]
 pub struct MutantsArgs {
     /// Test only this mutant; can be repeated
     #[arg(long, value_name = "NAME", value_parser = planted)]
-    only: Vec<&'static Plant>,
+    only: Vec<&'static MutantInfo>,
     /// CPU time limit for each trial, in seconds
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
@@ -78,9 +78,9 @@ pub struct MutantsArgs {
     parallel: Parallel,
 }
 
-fn planted(name: &str) -> Result<&'static Plant, String> {
+fn planted(name: &str) -> Result<&'static MutantInfo, String> {
     crate::catalog::mutants::find(name).ok_or_else(|| {
-        let near = evenkeel_scenario::nearest(name, GALLERY.iter().map(|plant| plant.name));
+        let near = evenkeel_scenario::nearest(name, CATALOG.iter().map(|plant| plant.name));
         near.map_or("no mutant has this name; see --list".to_owned(), |near| format!("did you mean \"{near}\"?"))
     })
 }
@@ -90,7 +90,7 @@ fn planted(name: &str) -> Result<&'static Plant, String> {
 pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     if args.list {
         let mut table = Table::new(&["name", "origin", "description"]);
-        for plant in GALLERY {
+        for plant in CATALOG {
             let from = match plant.origin {
                 Origin::Known { source, .. } => source,
                 Origin::Own => "Evenkeel's design",
@@ -124,22 +124,22 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
         first: args.seed,
         parallel: args.parallel.jobs(),
     };
-    let chosen = |plant: &&Plant| match (args.only.is_empty(), plant.origin) {
+    let chosen = |plant: &&MutantInfo| match (args.only.is_empty(), plant.origin) {
         (false, _) => args.only.contains(plant),
         (true, Origin::Own) => args.all,
         (true, _) => true,
     };
     let mut rows = Vec::new();
-    for plant in GALLERY.iter().filter(chosen) {
-        let white = try_out(plant, Box::White, effort, source, world)?;
-        let black = try_out(plant, Box::Black, effort, source, world)?;
+    for plant in CATALOG.iter().filter(chosen) {
+        let white = run_trials(plant, CheckerMode::White, effort, source, world)?;
+        let black = run_trials(plant, CheckerMode::Black, effort, source, world)?;
         let time = Duration::from_secs(args.shrink_seconds);
         let is_shrunk = matches!(plant.origin, Origin::Known { .. }) && !time.is_zero();
         let small = |score: &Score, judged| {
             let first = score.first().filter(|_| is_shrunk)?;
             shrunk((plant, judged), first, time, effort.parallel, source, world)
         };
-        let (shrunk, shrunk_black) = (small(&white, Box::White), small(&black, Box::Black));
+        let (shrunk, shrunk_black) = (small(&white, CheckerMode::White), small(&black, CheckerMode::Black));
         let row = Row { plant, white, black, shrunk, shrunk_black };
         match args.format {
             Format::Json => {
@@ -162,7 +162,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
 
 /// One line of the table.
 struct Row {
-    plant: &'static Plant,
+    plant: &'static MutantInfo,
     white: Score,
     black: Score,
     /// The shrinking result for the first run that detected the mutant.

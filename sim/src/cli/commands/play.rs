@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 
 use crate::error::Error;
 use crate::record::World;
-use crate::record::real_outcome::Orders;
+use crate::record::real_outcome::RealRunRequest;
 
 /// The name of the internal subcommand that starts this process.
 pub const COMMAND: &str = "play";
@@ -13,19 +13,19 @@ pub const COMMAND: &str = "play";
 pub fn play(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
-    let orders: Orders =
+    let orders: RealRunRequest =
         serde_json::from_str(&text).map_err(|error| Error::Usage(format!("invalid job on standard input: {error}")))?;
     answer(&orders, world, out)
 }
 
 #[cfg(madsim)]
-fn answer(_: &Orders, _: &World, _: &mut dyn Write) -> Result<bool, Error> {
+fn answer(_: &RealRunRequest, _: &World, _: &mut dyn Write) -> Result<bool, Error> {
     Err(Error::Usage("the simulator build cannot run real servers; use `run --real`".to_owned()))
 }
 
 #[cfg(not(madsim))]
-fn answer(orders: &Orders, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
-    use crate::record::real_outcome::Played;
+fn answer(orders: &RealRunRequest, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
+    use crate::record::real_outcome::RealRunResult;
     use crate::run::real;
     use crate::runner::plan::Plan;
     use crate::runner::pool::{Extras, run_with};
@@ -42,7 +42,7 @@ fn answer(orders: &Orders, world: &World, out: &mut dyn Write) -> Result<bool, E
         end
     });
     let passed = report.verdict.passed();
-    let line = serde_json::to_string(&Played { report, skipped }).expect("a report can be written as JSON");
+    let line = serde_json::to_string(&RealRunResult { report, skipped }).expect("a report can be written as JSON");
     writeln!(out, "{line}")?;
     Ok(passed)
 }

@@ -22,7 +22,7 @@ use crate::cli::output::progress::Progress;
 use crate::error::Error;
 use crate::generate;
 use crate::os::fork::poll_readable;
-use crate::record::real_outcome::{Orders, Played};
+use crate::record::real_outcome::{RealRunRequest, RealRunResult};
 use crate::record::{RunReport, World};
 use crate::runner::plan::{Job, Plan};
 #[cfg(madsim)]
@@ -36,7 +36,7 @@ pub struct Pair {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub simulated: Option<RunReport>,
     /// The run against real servers.
-    pub real: Played,
+    pub real: RealRunResult,
 }
 
 /// Runs a plan in the simulator and against real servers, and prints the results. Returns true if all runs passed.
@@ -58,7 +58,7 @@ pub fn run(
     let mut simulated = simulated(&plan, &jobs, parallel, world);
     let mut held = true;
     let mut progress = Progress::new("running real servers", jobs.len() as u64);
-    let orders = |job: &Job| Orders {
+    let orders = |job: &Job| RealRunRequest {
         server: server.display().to_string(),
         path: plan.files[job.file].path.clone(),
         cell: job.cell,
@@ -71,7 +71,7 @@ pub fn run(
         while playing.len() < parallel
             && let Some(job) = waiting.next()
         {
-            playing.push_back((*job, Player::start(&orders(job), patience(&plan, job))?));
+            playing.push_back((*job, Player::start(&orders(job), timeout(&plan, job))?));
         }
         let Some((job, player)) = playing.pop_front() else { break };
         let cell = &plan.files[job.file].cells[job.cell];
@@ -168,7 +168,7 @@ fn player() -> io::Result<Command> {
 }
 
 /// The timeout of a run: the scenario's maximum length plus the wall-clock limit that every run has.
-fn patience(plan: &Plan, job: &Job) -> Duration {
+fn timeout(plan: &Plan, job: &Job) -> Duration {
     let file = &plan.files[job.file];
     let resolved = generate::resolve(&file.scenario, &file.cells[job.cell], &mut file.decisions(job.seed));
     resolved.run.at_most().saturating_add(WALL_LIMIT)
@@ -178,35 +178,35 @@ fn patience(plan: &Plan, job: &Job) -> Duration {
 struct Player {
     child: Child,
     born: Instant,
-    patience: Duration,
-    orders: Orders,
+    timeout: Duration,
+    orders: RealRunRequest,
 }
 
 impl Player {
-    fn start(orders: &Orders, patience: Duration) -> Result<Player, Error> {
+    fn start(orders: &RealRunRequest, timeout: Duration) -> Result<Player, Error> {
         let mut command = player()?;
         crate::os::fork::dies_with_its_parent(&mut command);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let text = serde_json::to_string(orders).expect("orders can be written as JSON");
         child.stdin.take().expect("it is piped").write_all(text.as_bytes())?;
-        Ok(Player { child, born: Instant::now(), patience, orders: orders.clone() })
+        Ok(Player { child, born: Instant::now(), timeout, orders: orders.clone() })
     }
 
     /// Waits for the result. If the process hangs or dies, only its own run fails.
-    fn end(mut self, cell: &Cell) -> Result<Played, Error> {
+    fn end(mut self, cell: &Cell) -> Result<RealRunResult, Error> {
         let nothing = |why| {
             let report = unfinished(&self.orders.path, cell, self.orders.seed, why);
-            Played { report, skipped: Vec::new() }
+            RealRunResult { report, skipped: Vec::new() }
         };
         let answer = File::from(OwnedFd::from(self.child.stdout.take().expect("it is piped")));
         // Poll at least once: the result may have been ready since before the timeout, while others were awaited.
-        while !poll_readable(&[&answer], self.patience.saturating_sub(self.born.elapsed())) {
-            if self.born.elapsed() < self.patience {
+        while !poll_readable(&[&answer], self.timeout.saturating_sub(self.born.elapsed())) {
+            if self.born.elapsed() < self.timeout {
                 continue;
             }
             self.child.kill()?;
             self.child.wait()?;
-            let seconds = self.patience.as_secs();
+            let seconds = self.timeout.as_secs();
             return Ok(nothing(format!("the run's process was killed after {seconds} s without a result")));
         }
         let mut lines = BufReader::new(answer).lines();

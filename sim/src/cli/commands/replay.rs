@@ -25,7 +25,7 @@ use crate::runner::input::is_dir;
 use crate::runner::plan::{self, CellChoice, checked, one_cell};
 use crate::runner::pool::Extras;
 use crate::runner::repro_file::{Build, Repro, Today};
-use crate::triage::explain::story;
+use crate::triage::explain::timeline;
 use crate::triage::replay::{Sameness, as_expected, compare};
 
 /// The number of events shown up to the `--until` event, and from the event at which a replay diverges.
@@ -105,7 +105,7 @@ pub fn replay(args: ReplayArgs, world: &World, out: &mut dyn Write) -> Result<bo
     let same = compare(&repro.chain, &report);
     match &same {
         Sameness::Same => writeln!(out, "{}: identical to the recording ({} events)", args.file, report.chain.events)?,
-        Sameness::Parted { from, to } => {
+        Sameness::Diverged { from, to } => {
             writeln!(
                 out,
                 "{}: diverges from the recording within events {from} to {to} (recorded by {})",
@@ -176,12 +176,12 @@ fn other_seed(repro: &Repro, attempt: &Attempt, world: &World) -> Option<u64> {
 /// Prints the timeline of a run.
 pub fn explain(run: OneRun, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let attempt = attempt(&run, world)?;
-    let (report, events) = attempt.run_told(world)?;
+    let (report, events) = attempt.run_with_events(world)?;
     if let Some(message) = unfinished(&report) {
         writeln!(out, "{}: seed {} did not finish: {message}", run.file, report.seed)?;
         return Ok(false);
     }
-    for sentence in story(&events, &report) {
+    for sentence in timeline(&events, &report) {
         writeln!(out, "{sentence}")?;
     }
     Ok(true)

@@ -15,7 +15,7 @@ use crate::cli::output::{json, text};
 use crate::error::Error;
 use crate::os::output::{note, writable};
 use crate::record::{RunReport, World};
-use crate::runner::aggregate::{Scope, Told, judge_file, means, summary};
+use crate::runner::aggregate::{Evaluation, Scope, judge_file, means, summary};
 use crate::runner::plan::{CellChoice, Job, Plan};
 use crate::runner::pool::{Extras, run_jobs};
 
@@ -63,7 +63,7 @@ pub struct FileResult {
     /// From the start of its first run to the end of its last.
     pub wall: Duration,
     /// The expectations, evaluated over all of its runs.
-    pub told: Vec<Told>,
+    pub told: Vec<Evaluation>,
     /// For each cell, in the order of `cells`: the mean of each metric by which cells are compared.
     pub means: Vec<BTreeMap<String, f64>>,
     summaries: Vec<(Job, RunSummary)>,

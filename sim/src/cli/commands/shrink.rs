@@ -44,7 +44,7 @@ pub fn run(args: ShrinkArgs, world: &World, out: &mut dyn Write) -> Result<bool,
         let message = format!("the repro file would overwrite {}: set --out to another path", args.run.file);
         return Err(Error::Usage(message));
     }
-    interrupt::heed()?;
+    interrupt::install_handler()?;
     let scenario = checked(&attempt.text, &args.run.file, world)?;
     let limits = Limits {
         parallel: args.parallel.jobs(),
@@ -95,7 +95,7 @@ pub fn sizes(outcome: &Outcome) -> String {
 pub fn why_not(error: &ShrinkError) -> String {
     match error {
         ShrinkError::Passes => "this run passes, so there is nothing to shrink".to_owned(),
-        ShrinkError::Unplanted(signature) => {
+        ShrinkError::WithoutMutants(signature) => {
             format!("the run also fails without the mutant ({signature}): remove the mutant and shrink again")
         }
         ShrinkError::Broken(message) => message.clone(),

@@ -8,7 +8,7 @@ use std::io::{self, Read, Write};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
-use crate::os::fork::Place;
+use crate::os::fork::ProcessLayout;
 use crate::record::trace::Window;
 use crate::record::{RunReport, World};
 use crate::runner::plan::{Job, Plan};
@@ -19,7 +19,7 @@ pub const COMMAND: &str = "worker";
 
 /// A worker's input: one JSON object, followed by end of file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Orders {
+pub struct WorkerInput {
     /// The scenario files. A job refers to a file by its index in this list.
     pub files: Vec<String>,
     /// File, cell and seed of each run.
@@ -32,9 +32,9 @@ pub struct Orders {
 
 /// The first line that a worker prints.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Greeting {
+pub struct WorkerInfo {
     /// The worker's addresses and hash map salt.
-    pub place: Place,
+    pub place: ProcessLayout,
     /// The number of parallel runs.
     pub parallel: usize,
 }
@@ -52,12 +52,12 @@ pub struct Answer {
 pub fn work(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut text = String::new();
     io::stdin().read_to_string(&mut text)?;
-    let orders: Orders = serde_json::from_str(&text)
+    let orders: WorkerInput = serde_json::from_str(&text)
         .map_err(|error| Error::Usage(format!("invalid jobs on standard input: {error}")))?;
     let plan = Plan::new(&orders.files, None, world)?;
     let jobs = orders.jobs.into_iter().map(|(file, cell, seed)| Job { file, cell, seed });
     let extras = Extras { trace: None, window: orders.window };
-    let greeting = Greeting { place: Place::here(), parallel: orders.parallel };
+    let greeting = WorkerInfo { place: ProcessLayout::here(), parallel: orders.parallel };
     writeln!(out, "{}", serde_json::to_string(&greeting).expect("a greeting can be written as JSON"))?;
     out.flush()?;
     let mut written = Ok(());

@@ -19,10 +19,10 @@ use crate::runner::plan::{Job, PlannedFile};
 use crate::runner::pool::{Extras, default_parallel, run_jobs};
 use crate::runner::repro_file::Build;
 use crate::triage::draws;
-use crate::triage::explain::story;
+use crate::triage::explain::timeline;
 use crate::triage::failure_curve::likelihood;
-use crate::triage::nearest_pass::find_twin;
-use crate::triage::variants::Ground;
+use crate::triage::nearest_pass::find_nearest_pass;
+use crate::triage::variants::FailingRun;
 
 /// Options of the HTML report.
 #[derive(clap::Args, Clone, Debug)]
@@ -90,12 +90,12 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
     let (mut twin, mut curve) = (Value::Null, Value::Null);
     if let (Some(signature), Some(at)) = (Signature::of(&report.verdict), failed_at(&report.verdict)) {
         let decisions = shown.decisions.clone();
-        let ground = Ground { scenario, cell, decisions, signature, at, world, jobs: default_parallel() };
+        let failing = FailingRun { scenario, cell, decisions, signature, at, world, jobs: default_parallel() };
         let drawn = draws::drawn(&lines);
-        let (begun, patience) = (Instant::now(), Duration::from_secs(shown.seconds));
-        twin = find_twin(&ground, &resolved, &lines, &drawn, begun + patience)?;
+        let (begun, timeout) = (Instant::now(), Duration::from_secs(shown.seconds));
+        twin = find_nearest_pass(&failing, &resolved, &lines, &drawn, begun + timeout)?;
         // The curve also gets any time that the search for a passing run did not use.
-        curve = likelihood(&ground, &drawn, begun + 2 * patience);
+        curve = likelihood(&failing, &drawn, begun + 2 * timeout);
     }
     let build = Build::current();
     Ok(render(&Source {
@@ -104,7 +104,7 @@ fn page(shown: &Shown<'_>, world: &World) -> Result<String, Error> {
         scenario: &resolved.to_toml(),
         about: (&resolved.name, &resolved.about),
         command: &shown.command,
-        story: &story(&events, report),
+        story: &timeline(&events, report),
         latency_ns: resolved.cluster.net.latency.high.0.unsigned_abs(),
         build: &[("commit", build.commit), ("compiler", build.rustc)],
         twin,

@@ -10,7 +10,7 @@ use crate::cli::commands::run::{FileResult, Tally};
 use crate::os::program::SIM;
 use crate::record::trace::moment;
 use crate::record::{RunReport, Verdict};
-use crate::runner::aggregate::Told;
+use crate::runner::aggregate::Evaluation;
 use crate::runner::plan::{Plan, cell_key};
 
 /// The maximum number of failures of one file that are printed in full.
@@ -130,7 +130,7 @@ pub fn summary(plan: &Plan, results: &[FileResult], wall: Duration, out: &mut dy
             writeln!(out, "{}: {}", file.scenario.name, told.judgement)?;
         }
     }
-    if results.iter().any(|result| result.told.iter().any(Told::is_worth_it)) {
+    if results.iter().any(|result| result.told.iter().any(Evaluation::is_worth_it)) {
         writeln!(out)?;
     }
     out.write_all(overview(plan, results, wall).as_bytes())

@@ -33,7 +33,7 @@ use crate::observe::run_log::RunLog;
 /// The cluster token of every run.
 const TOKEN: &str = "parity";
 /// A member is killed if its graceful shutdown takes longer than this.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member counts as caught up if it has applied everything that was committed this long ago.
 const CATCH_UP: Duration = Duration::from_secs(1);
 /// Extra time that the checkers allow for delays on a busy host.
@@ -41,7 +41,7 @@ const LATENESS_NANOS: u64 = 5 * NANOS_PER_SECOND;
 
 /// The external resources that a cluster needs.
 #[derive(Clone, Debug)]
-pub struct Ground {
+pub struct ClusterEnv {
     /// The path of the server binary.
     pub server: PathBuf,
 }
@@ -57,17 +57,17 @@ pub struct Machine {
     /// A spare port, for a member that advertises a second peer URL.
     spare: u16,
     directory: PathBuf,
-    told: Mutex<Told>,
+    told: Mutex<ProcessSettings>,
     /// The old and the new release of the rolling upgrade or downgrade in progress.
     roll: Mutex<Option<(Release, Release)>>,
-    life: Mutex<Option<Life>>,
+    life: Mutex<Option<Incarnation>>,
     /// The previous process, which may not have exited yet.
     before: Mutex<Option<Arc<Process>>>,
 }
 
 /// The settings of a machine's next process that can change during a run.
 #[derive(Clone)]
-struct Told {
+struct ProcessSettings {
     release: Release,
     members: Vec<u64>,
     joins: bool,
@@ -76,14 +76,14 @@ struct Told {
 
 /// One process incarnation.
 #[derive(Clone)]
-struct Life {
+struct Incarnation {
     /// `None` until the previous process has exited.
     process: Arc<Mutex<Option<Arc<Process>>>>,
     /// Whether the process has exited or was killed.
     over: Arc<std::sync::atomic::AtomicBool>,
 }
 
-impl Life {
+impl Incarnation {
     fn process(&self) -> Option<Arc<Process>> {
         self.process.lock().expect("one thread").clone()
     }
@@ -101,7 +101,7 @@ pub struct Cluster {
     pub names: Names,
     run_log: RunLog,
     settings: Settings,
-    ground: Ground,
+    ground: ClusterEnv,
     agreement: Arc<Agreement>,
     directory: TempDir,
 }
@@ -132,7 +132,7 @@ pub fn oracles(config: OracleConfig) -> OracleConfig {
 
 impl Cluster {
     /// Creates a machine for each initial member and for each of the `joiners`. No process is started yet.
-    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, _: &Draws, ground: &Ground) -> Cluster {
+    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, _: &Draws, ground: &ClusterEnv) -> Cluster {
         let directory = TempDir::with_prefix("evenkeel-parity-").expect("a temporary directory can be made");
         let names = Names::default();
         let agreement = Arc::<Agreement>::default();
@@ -143,7 +143,7 @@ impl Cluster {
             peer: ports::free(),
             spare: ports::free(),
             directory: directory.path().join(name(number)),
-            told: Mutex::new(Told {
+            told: Mutex::new(ProcessSettings {
                 release: release(settings.release),
                 members: (1..=settings.nodes).collect(),
                 joins: false,
@@ -231,7 +231,7 @@ impl Cluster {
     pub fn start(&self, number: u64) {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
-        let life = Life { process: Arc::default(), over: Arc::default() };
+        let life = Incarnation { process: Arc::default(), over: Arc::default() };
         *machine.life.lock().expect("one thread") = Some(life.clone());
         let before = machine.before.lock().expect("one thread").take();
         let (server, arguments) = (self.ground.server.clone(), self.arguments(number));
@@ -325,7 +325,7 @@ impl Cluster {
         }
         process.signal(Signal::TERM);
         let mut ended = process.ended();
-        let _ = tokio::time::timeout(STOP_PATIENCE, ended.wait_for(Option::is_some)).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, ended.wait_for(Option::is_some)).await;
         self.kill(number, Crash::Kill);
     }
 

@@ -26,7 +26,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between requests for the metrics and the hash of the revision history.
 const PAGE_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of each request.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 /// The number of terms, revisions and commit indexes that are remembered.
 const REMEMBERED: usize = 10_000;
 
@@ -140,7 +140,7 @@ impl MemberObserver {
         let mut page_due = Duration::ZERO;
         while lives() {
             let next = time.now() + LOOK_INTERVAL;
-            let status = tokio::time::timeout(PATIENCE, connection.status(pb::StatusRequest {})).await;
+            let status = tokio::time::timeout(TIMEOUT, connection.status(pb::StatusRequest {})).await;
             if let Ok(Ok(status)) = status
                 && lives()
             {
@@ -161,7 +161,7 @@ impl MemberObserver {
         let header = status.header.unwrap_or_default();
         let (id, number) = (header.member_id, self.number.0);
         self.names.learn(number, id);
-        self.names.learns(number, status.is_learner);
+        self.names.set_learner(number, status.is_learner);
         let role = match status.leader {
             0 => Role::Candidate,
             leader if leader == id => Role::Leader,
@@ -198,7 +198,7 @@ impl MemberObserver {
 
     /// Reads the member's metrics and returns the cluster version in them.
     async fn page(&self, port: u16) -> Option<String> {
-        let page = tokio::time::timeout(PATIENCE, Page::fetch(port)).await.ok()?.ok()?;
+        let page = tokio::time::timeout(TIMEOUT, Page::fetch(port)).await.ok()?.ok()?;
         let before = std::mem::replace(&mut *self.page.lock().expect("one thread"), page.clone());
         for _ in before.leases_expired..page.leases_expired {
             self.happened("lease_expired", []);
@@ -211,7 +211,7 @@ impl MemberObserver {
     /// The metrics do not include the applied index, so this requests the status again: the version belongs to an index
     /// between the two responses. Otherwise a lagging member could revert the recorded version.
     async fn version(&self, version: String, before: &pb::StatusResponse, connection: &Connection) {
-        let Ok(Ok(after)) = tokio::time::timeout(PATIENCE, connection.status(pb::StatusRequest {})).await else {
+        let Ok(Ok(after)) = tokio::time::timeout(TIMEOUT, connection.status(pb::StatusRequest {})).await else {
             return;
         };
         // A 3.5 member does not report downgrades. With mixed releases, rely on a newer member. If all members run 3.5,
@@ -228,7 +228,7 @@ impl MemberObserver {
     }
 
     async fn hash(&self, connection: &Connection) {
-        let Ok(answer) = connection.hash_kv(PATIENCE).await else { return };
+        let Ok(answer) = connection.hash_kv(TIMEOUT).await else { return };
         self.agreement.hash(self.number.0, (answer.compact_revision, answer.hash_revision), answer.hash);
     }
 }

@@ -51,7 +51,7 @@ const CLIENT_MACHINE: u8 = 200;
 /// The maximum age of the commit index that `converged` compares the members with.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
 /// A member is killed if its graceful shutdown takes longer than this.
-const STOP_PATIENCE: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a machine gets to deliver the last messages of a member that has shut down.
 const LAST_PACKETS: Duration = Duration::from_millis(100);
 
@@ -73,7 +73,7 @@ pub struct Machine {
     config: Mutex<Config>,
     /// The old and the new release of the rolling upgrade or downgrade in progress.
     roll: Mutex<Option<(Release, Release)>>,
-    life: Mutex<Option<Life>>,
+    life: Mutex<Option<Incarnation>>,
     /// The time at which its last pause ended, or `None` while it is paused.
     resumed: Mutex<Option<Duration>>,
     /// Whether a step has changed its clock's rate, which makes the durations that it measures unpredictable.
@@ -81,7 +81,7 @@ pub struct Machine {
 }
 
 /// One process incarnation.
-struct Life {
+struct Incarnation {
     stop: Option<oneshot::Sender<()>>,
     ended: watch::Receiver<bool>,
 }
@@ -108,7 +108,7 @@ pub struct Cluster {
 
 /// The external resources that a cluster needs. A simulated cluster needs none.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Ground;
+pub struct ClusterEnv;
 
 /// The text before and after the member's number in a peer URL.
 pub const PEER_URL: (&str, &str) = ("http://10.0.0.", ":2380");
@@ -140,7 +140,7 @@ fn station(number: u64) -> NodeId {
 
 impl Cluster {
     /// Creates a machine with an empty disk for each initial member and for each of the `joiners`. None is started yet.
-    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &Ground) -> Cluster {
+    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &ClusterEnv) -> Cluster {
         let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
         let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
         let quality = Quality {
@@ -332,7 +332,7 @@ impl Cluster {
                         }
                         outcome = server.wait() => {
                             match outcome.err().as_deref() {
-                                Some(REMOVED) => look.says_farewell(),
+                                Some(REMOVED) => look.exited_after_removal(),
                                 Some(NOT_A_MEMBER) => look.says_it_is_no_member(net.member(station(number))),
                                 _ => {}
                             }
@@ -344,10 +344,10 @@ impl Cluster {
                         net.unplug(station(number), End::Refused);
                     }
                 }
-                Err(ServeError::Refused(reason)) if reason == REMOVED => look.says_farewell(),
+                Err(ServeError::Refused(reason)) if reason == REMOVED => look.exited_after_removal(),
                 Err(error) => {
                     match &error {
-                        ServeError::Data(reason) | ServeError::Damaged(reason) => look.doubts(reason),
+                        ServeError::Data(reason) | ServeError::Damaged(reason) => look.reported_corruption(reason),
                         ServeError::Refused(_) | ServeError::Config(_) | ServeError::Listen(_) => {}
                     }
                     look.refused(&error.to_string());
@@ -355,7 +355,7 @@ impl Cluster {
             }
             let _ = has_ended.send(true);
         });
-        *machine.life.lock().expect("one thread") = Some(Life { stop: Some(stop), ended });
+        *machine.life.lock().expect("one thread") = Some(Incarnation { stop: Some(stop), ended });
     }
 
     /// Removes the data directory if the previous process asked the operator to do so.
@@ -405,7 +405,7 @@ impl Cluster {
         tokio::select! {
             biased;
             _ = ended.wait_for(|ended| *ended) => {}
-            () = self.run_log.time().sleep(STOP_PATIENCE) => {}
+            () = self.run_log.time().sleep(STOP_TIMEOUT) => {}
         }
         self.run_log.time().sleep(LAST_PACKETS).await;
         self.kill(number, Crash::Kill);

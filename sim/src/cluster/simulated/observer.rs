@@ -65,7 +65,7 @@ impl MemberObserver {
 
     /// Handles a member's report that its own data, or data from a peer, is corrupt or unusable. This is a violation
     /// unless its disk has had a fault. A full disk is not a valid reason.
-    pub fn doubts(&self, reason: &str) {
+    pub fn reported_corruption(&self, reason: &str) {
         self.undo_corruption();
         let counters = self.disk.counters();
         if is_out_of_space(reason) || counters.errors + counters.silent_faults == 0 {
@@ -75,7 +75,7 @@ impl MemberObserver {
     }
 
     /// Handles the exit of a member that was removed. This is a violation unless a step requested the removal.
-    pub fn says_farewell(&self) {
+    pub fn exited_after_removal(&self) {
         if !self.names.was_sent_away(self.number.0) {
             self.change(|seen| {
                 _ = seen.doubt.get_or_insert("ends as if it had been removed, and nobody asked for that".into())

@@ -198,7 +198,7 @@ impl Link {
     }
 
     /// Returns whether to notify the sender now that the receiver is unreachable.
-    pub fn tells_down(&mut self, now: Duration, dead: bool) -> bool {
+    pub fn should_report_down(&mut self, now: Duration, dead: bool) -> bool {
         let silent = self.cut_since.is_some_and(|since| since + CUT_SHOWS_AFTER <= now);
         let told = self.last_down.is_some_and(|last| now < last + if dead { DOWN_EVERY } else { CUT_SHOWS_AFTER });
         let tell = (dead || silent) && !told;

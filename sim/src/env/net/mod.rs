@@ -7,12 +7,12 @@
 //! snapshots. A message in flight is dropped if its receiver's process dies.
 //!
 //! - [`Rule`] is a fault on a link. Rules are added and removed during the run.
-//! - [`Switchboard`] holds the links and the messages in flight. It does no I/O, and the caller passes in the time.
+//! - [`Router`] holds the links and the messages in flight. It does no I/O, and the caller passes in the time.
 //! - `SimNet` implements the server's `Network` trait with a switchboard (only under `--cfg madsim`).
 //! - `Streams` simulates client connections, which carry bytes and have their own faults (only under `--cfg madsim`).
 //!
 //! Connections between members are not modelled. A healed link works immediately, and a broken link is reported only as
-//! [`Switchboard::send`] describes.
+//! [`Router::send`] describes.
 //!
 //! The simulator does not use madsim's network, because that network cannot distinguish message kinds, and its
 //! connections can take ten seconds to notice that a link has healed.
@@ -21,23 +21,23 @@ mod counters;
 mod link;
 #[cfg(madsim)]
 mod pipe;
+mod router;
 mod rule;
 #[cfg(madsim)]
 mod sim_net;
 #[cfg(madsim)]
 mod streams;
-mod switchboard;
 #[cfg(test)]
 mod tests;
 #[cfg(madsim)]
 mod wires;
 
 pub use counters::{Counters, KindCounters};
+pub use router::{Arrival, Delivery, End, Incarnation, Router};
 pub use rule::{Effect, Kinds, Quality, Rule, RuleId};
 #[cfg(madsim)]
 pub use sim_net::{NetEvent, SimNet};
 #[cfg(madsim)]
 pub use streams::Streams;
-pub use switchboard::{Arrival, End, Fate, Life, Switchboard};
 #[cfg(madsim)]
-pub use wires::{Side, Trouble};
+pub use wires::{ClientFault, Side};

@@ -16,9 +16,9 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 
 use super::counters::Counters;
+use super::router::{Arrival, Delivery, End, Incarnation, Router};
 use super::rule::{Quality, Rule, RuleId};
 use super::streams::Streams;
-use super::switchboard::{Arrival, End, Fate, Life, Switchboard};
 use crate::env::rng::Draws;
 use crate::env::timer::{Alarm, SimTime};
 
@@ -40,7 +40,7 @@ pub enum NetEvent<'a> {
         /// Its bytes.
         bytes: &'a Bytes,
         /// The delivery decision.
-        fate: Fate,
+        delivery: Delivery,
     },
     /// A message reached its receiver's inbox.
     Arrived {
@@ -94,7 +94,7 @@ struct Open {
 type Tap = Box<dyn Fn(&NetEvent<'_>) + Send + Sync>;
 
 struct State {
-    board: Switchboard,
+    board: Router,
     inboxes: BTreeMap<NodeId, Sender<Inbound>>,
     questions: BTreeMap<u64, Open>,
     last_question: u64,
@@ -136,7 +136,7 @@ impl SimNet {
     /// Creates a network whose links all have the given `quality`, and spawns its delivery task. Every event is
     /// reported to `tap`.
     pub fn start(draws: &Draws, quality: Quality, tap: Tap) -> SimNet {
-        let board = Switchboard::new(draws, quality);
+        let board = Router::new(draws, quality);
         let state = State {
             board,
             inboxes: BTreeMap::new(),
@@ -151,7 +151,7 @@ impl SimNet {
         SimNet(shared)
     }
 
-    /// Adds a member; see [`Switchboard::add`].
+    /// Adds a member; see [`Router::add`].
     pub fn add(&self, id: NodeId, name: &str) {
         self.0.with(|state, _| state.board.add(id, name));
         self.0.streams.wires().add(id, name);
@@ -162,7 +162,7 @@ impl SimNet {
         &self.0.streams
     }
 
-    /// See [`Switchboard::listens`].
+    /// See [`Router::listens`].
     pub fn listens(&self, id: NodeId, url: &str) {
         self.0.with(|state, _| state.board.listens(id, url));
     }
@@ -189,17 +189,17 @@ impl SimNet {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// See [`Switchboard::member`].
+    /// See [`Router::member`].
     pub fn member(&self, station: NodeId) -> NodeId {
         self.0.with(|state, _| state.board.member(station))
     }
 
-    /// See [`Switchboard::break_connection`].
+    /// See [`Router::break_connection`].
     pub fn break_connection(&self, from: NodeId, to: NodeId) {
         self.0.with(|state, _| state.board.break_connection(from, to));
     }
 
-    /// See [`Switchboard::refuse_connection`].
+    /// See [`Router::refuse_connection`].
     pub fn refuse_connection(&self, from: NodeId, to: NodeId) {
         let waker = self.0.with(|state, now| {
             state.board.refuse_connection(now, from, to);
@@ -208,19 +208,19 @@ impl SimNet {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// See [`Switchboard::set_quality`].
+    /// See [`Router::set_quality`].
     pub fn set_quality(&self, from: NodeId, to: NodeId, quality: Quality) {
         self.0.with(|state, _| state.board.set_quality(from, to, quality));
     }
 
-    /// See [`Switchboard::add_rule`].
+    /// See [`Router::add_rule`].
     pub fn add_rule(&self, rule: Rule) -> RuleId {
         let id = self.0.with(|state, _| state.board.add_rule(rule.clone()));
         (self.0.tap)(&NetEvent::Troubled { id, rule: &rule });
         id
     }
 
-    /// See [`Switchboard::remove_rule`].
+    /// See [`Router::remove_rule`].
     pub fn remove_rule(&self, id: RuleId) -> bool {
         let found = self.0.with(|state, _| state.board.remove_rule(id));
         if found {
@@ -242,7 +242,7 @@ struct Socket {
     id: NodeId,
     /// The ID of the member on that machine. A joining member's ID is known only once it calls `start`.
     member: Mutex<NodeId>,
-    life: Life,
+    life: Incarnation,
     peers: Mutex<Vec<NodeId>>,
 }
 
@@ -283,12 +283,12 @@ impl Network for Socket {
             if !state.board.lives(self.id, self.life) {
                 return None;
             }
-            let fate = state.board.send(now, me, to, kind, bytes.clone());
-            Some((now, state.board.last_message(), fate, state.wakes_pump()))
+            let delivery = state.board.send(now, me, to, kind, bytes.clone());
+            Some((now, state.board.last_message(), delivery, state.wakes_pump()))
         });
-        if let Some((at, id, fate, waker)) = sent {
+        if let Some((at, id, delivery, waker)) = sent {
             waker.into_iter().for_each(Waker::wake);
-            (self.net.tap)(&NetEvent::Sent { at, id, from: me, to, kind, bytes: &bytes, fate });
+            (self.net.tap)(&NetEvent::Sent { at, id, from: me, to, kind, bytes: &bytes, delivery });
         }
     }
 
@@ -328,15 +328,15 @@ impl Network for Socket {
 impl Shared {
     /// Sends the request of a peer RPC, or its response if `answers` is true.
     fn ask(&self, (from, to): (NodeId, NodeId), ticket: u64, answers: bool, bytes: Bytes) {
-        let (at, id, fate, waker) = self.with(|state, now| {
-            let fate = state.board.ask(now, (from, to), ticket, answers, bytes.clone());
-            if fate == Fate::Dead {
+        let (at, id, delivery, waker) = self.with(|state, now| {
+            let delivery = state.board.ask(now, (from, to), ticket, answers, bytes.clone());
+            if delivery == Delivery::Dead {
                 state.questions.remove(&ticket);
             }
-            (now, state.board.last_message(), fate, state.wakes_pump())
+            (now, state.board.last_message(), delivery, state.wakes_pump())
         });
         waker.into_iter().for_each(Waker::wake);
-        (self.tap)(&NetEvent::Sent { at, id, from, to, kind: MessageKind::Ask, bytes: &bytes, fate });
+        (self.tap)(&NetEvent::Sent { at, id, from, to, kind: MessageKind::Ask, bytes: &bytes, delivery });
     }
 
     /// Delivers the request of a peer RPC, or its response if `answers` is true. Returns whether it was accepted.

@@ -15,8 +15,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
 use super::pipe::Ending;
-use super::switchboard::End;
-use super::wires::{Side, Trouble, Wires};
+use super::router::End;
+use super::wires::{ClientFault, Connections, Side};
 use crate::env::rng::Draws;
 use crate::env::timer::SimTime;
 
@@ -30,7 +30,7 @@ type Port = (NodeId, Option<mpsc::Sender<Accepted>>);
 
 struct Shared {
     time: SimTime,
-    wires: Mutex<Wires>,
+    wires: Mutex<Connections>,
     ports: Mutex<BTreeMap<String, Port>>,
 }
 
@@ -41,11 +41,11 @@ pub struct Streams(Arc<Shared>);
 impl Streams {
     pub(super) fn new(draws: &Draws) -> Streams {
         let time = SimTime::current();
-        let wires = Mutex::new(Wires::new(time.clone(), draws.clone()));
+        let wires = Mutex::new(Connections::new(time.clone(), draws.clone()));
         Streams(Arc::new(Shared { time, wires, ports: Mutex::default() }))
     }
 
-    pub(super) fn wires(&self) -> MutexGuard<'_, Wires> {
+    pub(super) fn wires(&self) -> MutexGuard<'_, Connections> {
         // Ignore poisoning, because streams are also dropped while a panic unwinds.
         self.0.wires.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -72,13 +72,13 @@ impl Streams {
     }
 
     /// Starts a fault between a member and its clients, and returns the fault's ID.
-    pub fn trouble(&self, member: NodeId, trouble: Trouble) -> u64 {
-        self.wires().trouble(member, trouble)
+    pub fn start_fault(&self, member: NodeId, trouble: ClientFault) -> u64 {
+        self.wires().start_fault(member, trouble)
     }
 
     /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
-    pub fn relieve(&self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
-        self.wires().relieve(member, meant)
+    pub fn end_faults(&self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
+        self.wires().end_faults(member, meant)
     }
 }
 

@@ -14,8 +14,8 @@ const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const MS: Duration = Duration::from_millis(1);
 
-fn board(seed: u64, quality: Quality) -> Switchboard {
-    let mut board = Switchboard::new(&Draws::new(Decisions::new(seed)), quality);
+fn board(seed: u64, quality: Quality) -> Router {
+    let mut board = Router::new(&Draws::new(Decisions::new(seed)), quality);
     board.add(N1, "n1");
     board.add(N2, "n2");
     board.up(Duration::ZERO, N1);
@@ -28,7 +28,7 @@ fn number(n: u32) -> Bytes {
 }
 
 /// Sends `count` numbered messages from n1 to n2, one per `gap`, and returns the numbers in order of arrival.
-fn run(board: &mut Switchboard, kind: MessageKind, count: u32, gap: Duration) -> Vec<u32> {
+fn run(board: &mut Router, kind: MessageKind, count: u32, gap: Duration) -> Vec<u32> {
     let mut now = Duration::ZERO;
     for n in 0..count {
         board.send(now, N1, N2, kind, number(n));
@@ -37,7 +37,7 @@ fn run(board: &mut Switchboard, kind: MessageKind, count: u32, gap: Duration) ->
     drain(board)
 }
 
-fn drain(board: &mut Switchboard) -> Vec<u32> {
+fn drain(board: &mut Router) -> Vec<u32> {
     let mut numbers = Vec::new();
     while let Some(due) = board.next_due() {
         if let Some(Arrival::Message { bytes, to, .. }) = board.pop_due(due) {
@@ -64,8 +64,8 @@ fn one_lane_keeps_its_order_whatever_the_latencies() {
 #[test]
 fn heartbeats_do_not_wait_for_entries_nor_entries_for_snapshots() {
     let mut board = board(1, Quality { bandwidth: Some(1000), ..Quality::default() });
-    let due = |board: &mut Switchboard, kind, len| match board.send(MS, N1, N2, kind, Bytes::from(vec![0; len])) {
-        Fate::Arrives(due) => due,
+    let due = |board: &mut Router, kind, len| match board.send(MS, N1, N2, kind, Bytes::from(vec![0; len])) {
+        Delivery::Arrives(due) => due,
         other => panic!("{other:?}"),
     };
     let snapshot = due(&mut board, Snapshot, 10_000);
@@ -82,14 +82,14 @@ fn heartbeats_do_not_wait_for_entries_nor_entries_for_snapshots() {
 fn a_cut_is_one_way_of_some_kinds_and_ends_when_it_is_taken_back() {
     let mut board = board(1, jitter());
     let cut = board.add_rule(rule(Kinds::named(["raft.append", "raft.vote"]).unwrap(), Effect::Cut));
-    let fate = |board: &mut Switchboard, from, to, kind| board.send(MS, from, to, kind, number(0));
-    assert_eq!(fate(&mut board, N1, N2, Append), Fate::Cut);
-    assert_eq!(fate(&mut board, N1, N2, Vote), Fate::Cut);
-    assert!(matches!(fate(&mut board, N1, N2, Heartbeat), Fate::Arrives(_)));
-    assert!(matches!(fate(&mut board, N2, N1, Append), Fate::Arrives(_)));
+    let delivery = |board: &mut Router, from, to, kind| board.send(MS, from, to, kind, number(0));
+    assert_eq!(delivery(&mut board, N1, N2, Append), Delivery::Cut);
+    assert_eq!(delivery(&mut board, N1, N2, Vote), Delivery::Cut);
+    assert!(matches!(delivery(&mut board, N1, N2, Heartbeat), Delivery::Arrives(_)));
+    assert!(matches!(delivery(&mut board, N2, N1, Append), Delivery::Arrives(_)));
     assert!(board.remove_rule(cut));
     assert!(!board.remove_rule(cut));
-    assert!(matches!(fate(&mut board, N1, N2, Append), Fate::Arrives(_)));
+    assert!(matches!(delivery(&mut board, N1, N2, Append), Delivery::Arrives(_)));
     assert_eq!(Kinds::named(["raft.append", "raft.apend"]), Err("raft.apend"));
 }
 
@@ -125,13 +125,13 @@ fn slow_adds_to_the_latency_like_a_queue_that_fills() {
     let mut board = board(1, Quality { latency: MS..MS, ..Quality::default() });
     board.add_rule(rule(Kinds::ALL, Effect::Slow(MS * 300..MS * 300)));
     for (at, under_way) in [(0, 1), (100, 51), (400, 201), (600, 301), (5000, 301)] {
-        assert_eq!(board.send(MS * at, N1, N2, Append, number(0)), Fate::Arrives(MS * (at + under_way)), "{at} ms");
+        assert_eq!(board.send(MS * at, N1, N2, Append, number(0)), Delivery::Arrives(MS * (at + under_way)), "{at} ms");
     }
 }
 
 #[test]
 fn a_fault_leaves_the_choices_about_other_messages_alone() {
-    let fates = |board: &mut Switchboard| -> Vec<Fate> {
+    let fates = |board: &mut Router| -> Vec<Delivery> {
         (0..200).map(|i| board.send(MS * i, N2, N1, Append, number(0))).collect()
     };
     let plain = fates(&mut board(7, jitter()));
@@ -146,8 +146,8 @@ fn messages_to_an_earlier_life_vanish_and_the_sender_is_told() {
     let mut board = board(1, jitter());
     board.send(MS, N1, N2, Append, number(1));
     board.down(Duration::ZERO, N2, End::Silent);
-    assert_eq!(board.send(MS, N1, N2, Append, number(2)), Fate::Dead);
-    assert_eq!(board.send(MS * 2, N1, N2, Append, number(3)), Fate::Dead);
+    assert_eq!(board.send(MS, N1, N2, Append, number(2)), Delivery::Dead);
+    assert_eq!(board.send(MS * 2, N1, N2, Append, number(3)), Delivery::Dead);
     board.up(Duration::ZERO, N2);
     board.send(MS * 3, N1, N2, Append, number(4));
     let mut arrivals = Vec::new();
@@ -227,8 +227,8 @@ fn a_cut_shows_only_after_a_while() {
 #[test]
 fn a_link_holds_a_bounded_number_of_messages() {
     let mut board = board(1, jitter());
-    let full = (0..5000).filter(|n| board.send(MS, N1, N2, Append, number(*n)) == Fate::Full).count();
+    let full = (0..5000).filter(|n| board.send(MS, N1, N2, Append, number(*n)) == Delivery::Full).count();
     assert_eq!(full, 5000 - 4096);
     drain(&mut board);
-    assert!(matches!(board.send(MS * 100, N1, N2, Append, number(0)), Fate::Arrives(_)));
+    assert!(matches!(board.send(MS * 100, N1, N2, Append, number(0)), Delivery::Arrives(_)));
 }

@@ -22,7 +22,7 @@ use evenkeel_scenario::Label;
 use tokio::io::ReadBuf;
 
 use super::pipe::{Ending, NEVER, Pipe};
-use super::switchboard::End;
+use super::router::End;
 use crate::env::rng::{Draws, spread};
 use crate::env::timer::SimTime;
 
@@ -51,7 +51,7 @@ impl Side {
 
 /// A fault between a member and its clients.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Trouble {
+pub enum ClientFault {
     /// The bytes that this side writes are held back.
     Cut(Side),
     /// The bytes that this side writes are delayed by a duration in this range.
@@ -63,19 +63,19 @@ pub enum Trouble {
 struct Machine {
     labels: [Label; 2],
     has_power: bool,
-    troubles: Vec<(u64, Trouble)>,
+    troubles: Vec<(u64, ClientFault)>,
 }
 
 impl Machine {
     fn is_cut(&self, from: Side) -> bool {
-        self.troubles.iter().any(|(_, trouble)| *trouble == Trouble::Cut(from))
+        self.troubles.iter().any(|(_, trouble)| *trouble == ClientFault::Cut(from))
     }
 
     /// Returns the arrival time of bytes that `from` sends now.
     fn due(&self, from: Side, now: Duration, drawn: u64) -> Duration {
         self.troubles.iter().fold(now + spread(drawn, &LATENCY), |due, (_, trouble)| match trouble {
-            Trouble::Cut(side) if *side == from => NEVER,
-            Trouble::Slow(side, add) if *side == from => due.saturating_add(spread(drawn, add)),
+            ClientFault::Cut(side) if *side == from => NEVER,
+            ClientFault::Slow(side, add) if *side == from => due.saturating_add(spread(drawn, add)),
             _ => due,
         })
     }
@@ -111,11 +111,11 @@ impl Socket {
 struct Wire {
     member: NodeId,
     sockets: [Socket; 2],
-    /// The ID of the [`Trouble::Lost`] fault that affects this connection, if any.
+    /// The ID of the [`ClientFault::Lost`] fault that affects this connection, if any.
     lost: Option<u64>,
 }
 
-pub(super) struct Wires {
+pub(super) struct Connections {
     time: SimTime,
     draws: Draws,
     machines: BTreeMap<NodeId, Machine>,
@@ -124,9 +124,9 @@ pub(super) struct Wires {
     last_id: u64,
 }
 
-impl Wires {
-    pub fn new(time: SimTime, draws: Draws) -> Wires {
-        Wires { time, draws, machines: BTreeMap::new(), wires: BTreeMap::new(), last_id: 0 }
+impl Connections {
+    pub fn new(time: SimTime, draws: Draws) -> Connections {
+        Connections { time, draws, machines: BTreeMap::new(), wires: BTreeMap::new(), last_id: 0 }
     }
 
     pub fn add(&mut self, id: NodeId, name: &str) {
@@ -243,14 +243,14 @@ impl Wires {
     }
 
     /// Starts a fault and returns its ID.
-    pub fn trouble(&mut self, member: NodeId, trouble: Trouble) -> u64 {
+    pub fn start_fault(&mut self, member: NodeId, trouble: ClientFault) -> u64 {
         self.last_id += 1;
         let now = self.time.now();
         for wire in self.wires.values_mut().filter(|wire| wire.member == member && wire.lost.is_none()) {
             match trouble {
-                Trouble::Cut(side) => wire.sockets[side.other() as usize].incoming.put_off(now, NEVER),
-                Trouble::Slow(..) => {}
-                Trouble::Lost => {
+                ClientFault::Cut(side) => wire.sockets[side.other() as usize].incoming.put_off(now, NEVER),
+                ClientFault::Slow(..) => {}
+                ClientFault::Lost => {
                     wire.lost = Some(self.last_id);
                     wire.sockets.iter_mut().for_each(|socket| socket.incoming.put_off(now, NEVER));
                 }
@@ -262,18 +262,18 @@ impl Wires {
     }
 
     /// Ends the member's faults whose IDs satisfy `meant`. Returns false if there were none.
-    pub fn relieve(&mut self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
+    pub fn end_faults(&mut self, member: NodeId, meant: impl Fn(u64) -> bool) -> bool {
         let now = self.time.now();
         let ended: Vec<_> = self.machine(member).troubles.extract_if(.., |(id, _)| meant(*id)).collect();
         let ids: Vec<u64> = self.wires.iter().filter(|(_, wire)| wire.member == member).map(|(id, _)| *id).collect();
         for ((name, trouble), id) in ended.iter().flat_map(|ended| ids.iter().map(move |id| (ended, *id))) {
             let lost = &mut self.wires.get_mut(&id).expect("the ID was collected above").lost;
             match trouble {
-                Trouble::Cut(side) | Trouble::Slow(side, _) if lost.is_none() => {
+                ClientFault::Cut(side) | ClientFault::Slow(side, _) if lost.is_none() => {
                     let due = self.due(member, *side, now);
                     self.change(id, side.other(), |to| to.incoming.put_off(now, due));
                 }
-                Trouble::Lost if *lost == Some(*name) => {
+                ClientFault::Lost if *lost == Some(*name) => {
                     *lost = None;
                     for side in Side::BOTH {
                         let due = self.due(member, side, now);

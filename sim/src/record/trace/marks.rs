@@ -38,7 +38,7 @@ impl Marks {
 
     /// Locates the divergence of two runs. Returns the number of leading events that are known to be identical, and the
     /// number by which the runs differ. Returns `None` if all marks that both runs have are equal.
-    pub fn parting(&self, other: &Marks) -> Option<(u64, u64)> {
+    pub fn divergence(&self, other: &Marks) -> Option<(u64, u64)> {
         let every = self.every.max(other.every);
         let (a, b) = (self.coarser(every), other.coarser(every));
         let same = a.hashes.iter().zip(&b.hashes).take_while(|(a, b)| a == b).count() as u64;
@@ -76,11 +76,11 @@ mod tests {
             let marks = of(events, u64::MAX);
             assert!(marks.hashes.len() <= MARKS_MAX, "{events}");
             assert_eq!(marks.hashes.len() as u64, events / marks.every, "{events}");
-            assert_eq!(marks.parting(&of(20_000, u64::MAX)), None, "{events}");
+            assert_eq!(marks.divergence(&of(20_000, u64::MAX)), None, "{events}");
         }
         assert_eq!((of(16_384, u64::MAX).every, of(16_400, u64::MAX).every), (16, 32));
-        assert_eq!(of(1_000, u64::MAX).parting(&of(1_000, 100)), Some((96, 112)));
-        assert_eq!(of(1_000, u64::MAX).parting(&of(40_000, 100)), Some((64, 128)));
+        assert_eq!(of(1_000, u64::MAX).divergence(&of(1_000, 100)), Some((96, 112)));
+        assert_eq!(of(1_000, u64::MAX).divergence(&of(40_000, 100)), Some((64, 128)));
         assert_eq!(of(1_000, u64::MAX).reach(&of(40_000, u64::MAX)), 960);
     }
 }

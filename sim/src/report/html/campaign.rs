@@ -32,7 +32,7 @@ pub fn render(
     };
     let data = json!({
         "sums": summary.sums(), "groups": groups, "growth": summary.growth(POINTS), "lacking": lacking, "unmet": unmet, "rare": rare,
-        "gallery": super::gallery::table(gallery),
+        "gallery": super::mutant_table::table(gallery),
     });
     let scripts = [super::BASE, include_str!("campaign.js")];
     super::page(include_str!("campaign.html"), super::STYLE, &scripts, "Fuzzing run", &data)

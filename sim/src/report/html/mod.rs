@@ -9,15 +9,15 @@
 
 pub mod campaign;
 pub mod data;
-mod gallery;
 pub mod model;
+mod mutant_table;
 
 use serde_json::{Value, json};
 
-use self::model::understand;
+use self::model::parse_trace;
 use crate::record::trace_reader::Line;
 use crate::record::{RunReport, Verdict};
-use crate::triage::explain::promise;
+use crate::triage::explain::property;
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("style.css");
@@ -58,13 +58,13 @@ pub struct Source<'a> {
 
 /// Renders the page.
 pub fn render(source: &Source<'_>) -> String {
-    let model = understand(source.trace);
+    let model = parse_trace(source.trace);
     let report = source.report;
     let (name, about) = source.about;
     let verdict = match &report.verdict {
         Verdict::Pass => json!({"kind": "pass"}),
         Verdict::Violation { what, at_ns, message, .. } => {
-            json!({"kind": "violation", "what": what, "at_ns": at_ns, "message": message, "promise": promise(what)})
+            json!({"kind": "violation", "what": what, "at_ns": at_ns, "message": message, "promise": property(what)})
         }
         Verdict::Panic { message, at_ns, .. } => {
             json!({"kind": "panic", "what": "panic", "at_ns": at_ns, "message": message})

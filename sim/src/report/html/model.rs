@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::record::trace_reader::Line;
 use crate::triage::event_text;
-use crate::workload::client::LINE;
+use crate::workload::client::CLIENT_ID_STRIDE;
 
 /// A position in the trace, with its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,7 +120,7 @@ pub struct Model {
 }
 
 /// Builds the model from the lines of a trace.
-pub fn understand(lines: &[Line]) -> Model {
+pub fn parse_trace(lines: &[Line]) -> Model {
     let mut model = Model { lines: lines.len(), end: lines.last().map_or(0, |line| line.at_ns), ..Model::default() };
     let mut by_id: BTreeMap<u64, usize> = BTreeMap::new();
     let mut by_op: BTreeMap<u64, usize> = BTreeMap::new();
@@ -192,7 +192,7 @@ fn operation(line: &Line, called: Mark) -> Operation {
         op: line.number("op"),
         called,
         returned: None,
-        client: line.number("client") % LINE,
+        client: line.number("client") % CLIENT_ID_STRIDE,
         node: line.number("node"),
         text: line.text("text").to_owned(),
         keys,
@@ -212,7 +212,7 @@ fn happening(line: &Line, mark: Mark) -> Happening {
         mark,
         node: line.number("node"),
         kind: kind.to_owned(),
-        text: event_text::happening(kind, line),
+        text: event_text::describe_event(kind, line),
         ops: line.numbers("ops").into_iter().chain(line.get("op").as_u64()).collect(),
         change: change(kind, line),
     }
@@ -262,13 +262,13 @@ fn change(kind: &str, line: &Line) -> Map<String, Value> {
 }
 
 /// A fault on links: its type, the affected message kinds, and its start and end times.
-type LinkTrouble = (String, String, u64, u64);
+type LinkFault = (String, String, u64, u64);
 
 #[derive(Default)]
 struct Faults {
     /// Active link faults by rule ID: type, message kinds, link and start time.
     open: BTreeMap<u64, (String, String, (u64, u64), u64)>,
-    links: BTreeMap<LinkTrouble, Vec<(u64, u64)>>,
+    links: BTreeMap<LinkFault, Vec<(u64, u64)>>,
     /// Active member faults by member and type: description and start time.
     nodes: BTreeMap<(u64, &'static str), (String, u64)>,
     done: Vec<Fault>,

@@ -9,7 +9,7 @@ use evenkeel_check::linearizable::FinalRead;
 use evenkeel_check::suite::Finish;
 use evenkeel_check::{MemberId, Revision};
 
-use super::{Broken, Course, LOOK_INTERVAL, REVIVE_INTERVAL};
+use super::{LOOK_INTERVAL, REVIVE_INTERVAL, Run, RunFailure};
 use crate::cluster;
 use crate::cluster::connection::Connection;
 use crate::nemesis::steps;
@@ -28,7 +28,7 @@ const QUIET_MAX: Duration = Duration::from_secs(12);
 const LAST_ROUNDS: usize = 60;
 
 /// The timeout of one attempt at a final read.
-const LAST_READ_PATIENCE: Duration = Duration::from_secs(8);
+const LAST_READ_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long to wait for outstanding responses after the workload stops.
 const LAST_ANSWERS: Duration = Duration::from_secs(10);
@@ -39,15 +39,15 @@ const LAST_OPERATION: Duration = Duration::from_secs(100);
 /// How long to wait for the last watch events.
 const LAST_EVENTS_MAX: Duration = Duration::from_secs(5);
 
-impl Course {
+impl Run {
     /// Stops the workload, ends all faults, reads the whole store from each voter, and runs the final checks.
-    pub(super) async fn close(&mut self) -> Option<Broken> {
+    pub(super) async fn close(&mut self) -> Option<RunFailure> {
         let _ = self.stop.send(true);
         let now = self.run_log.now();
         self.loaded = Some(now);
         self.run_log.lock().stats.stopped(now);
-        if !self.stage.is_calm() {
-            self.stage.quiesce();
+        if !self.nemesis.is_quiesced() {
+            self.nemesis.quiesce();
         }
         let give_up = self.run_log.now() + LAST_ANSWERS;
         while !self.load.iter().all(|task| task.is_finished()) && self.run_log.now() < give_up {
@@ -55,8 +55,8 @@ impl Course {
         }
         // The final reads go to the voters, so membership changes must finish first.
         let give_up = self.run_log.now() + LAST_OPERATION;
-        while self.stage.is_operated() && self.run_log.now() < give_up {
-            self.stage.revive();
+        while self.nemesis.is_operated() && self.run_log.now() < give_up {
+            self.nemesis.revive();
             self.run_log.time().sleep(LOOK_INTERVAL).await;
         }
         self.quiet().await;
@@ -66,19 +66,19 @@ impl Course {
         }
         let (reads, hashes) = match answers {
             Ok(answers) => answers,
-            Err(message) => return Some(Broken { what: "availability".into(), at: self.run_log.now(), message }),
+            Err(message) => return Some(RunFailure { what: "availability".into(), at: self.run_log.now(), message }),
         };
         let now = self.run_log.now();
         let mut inner = self.run_log.lock();
         let moment = inner.moment(now);
         let timeouts = self.resolved.clients.iter().map(|group| group.knobs.timeout.to_std());
-        let longest = timeouts.fold(steps::REQUEST_PATIENCE, Duration::max);
+        let longest = timeouts.fold(steps::REQUEST_TIMEOUT, Duration::max);
         // On a real machine timers can fire late, so client timeouts are not checked.
         let patience_nanos = (!cluster::FROM_OUTSIDE).then_some((longest + LATE_AT_MOST).as_nanos() as u64);
         let report = inner.oracles.finish(moment, &Finish { reads, hashes, patience_nanos });
         drop(inner);
         let _ = self.finish.send(true);
-        report.first().map(Broken::by)
+        report.first().map(RunFailure::by)
     }
 
     /// Waits until the checkers can decide whether watches catch up and leases expire. This is cheap in simulated time,
@@ -95,7 +95,7 @@ impl Course {
             if judged <= self.run_log.now() {
                 return;
             }
-            self.stage.revive();
+            self.nemesis.revive();
             self.run_log.time().sleep((judged - self.run_log.now()).min(REVIVE_INTERVAL)).await;
         }
     }
@@ -150,7 +150,7 @@ impl Course {
         // them.
         let outcome = self.last_answer(number, |connection, names| async move {
             let everything = Request::Range(Range::of(KeyRange::all()));
-            match connection.call(&everything, LAST_READ_PATIENCE, &move |header| names.signer(header)).await {
+            match connection.call(&everything, LAST_READ_TIMEOUT, &move |header| names.responder(header)).await {
                 Outcome::Ok(header, Body::Range(reply)) => Ok(FinalRead { header, kvs: reply.kvs }),
                 other => Err(format!("{other:?}")),
             }
@@ -161,7 +161,7 @@ impl Course {
     async fn last_hash(&self, number: u64) -> Result<HashKv, String> {
         let member = MemberId(number);
         let outcome = self.last_answer(number, move |connection, _| async move {
-            let answer = connection.hash_kv(LAST_READ_PATIENCE).await?;
+            let answer = connection.hash_kv(LAST_READ_TIMEOUT).await?;
             let (revision, compacted) = (Revision(answer.hash_revision), Revision(answer.compact_revision));
             Ok(HashKv { member, revision, compacted, hash: answer.hash })
         });
@@ -183,7 +183,7 @@ impl Course {
                 Ok(answer) => return Ok(answer),
                 Err(reason) => last = reason,
             }
-            self.stage.revive();
+            self.nemesis.revive();
             self.run_log.time().sleep(Duration::from_millis(200)).await;
         }
         let reason = self.cluster.machine(number).look.with(|seen| seen.fatal.clone());

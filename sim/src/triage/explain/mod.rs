@@ -6,14 +6,14 @@
 //! chronological order, and ends with the check that failed and what the check observed.
 
 mod facts;
-mod leads;
+mod leadership;
 mod tell;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use self::leads::Leads;
-use self::tell::Teller;
+use self::leadership::Leadership;
+use self::tell::FactCollector;
 use crate::record::events::Event;
 use crate::record::signature::Signature;
 use crate::record::{RunReport, Verdict};
@@ -22,7 +22,7 @@ use crate::record::{RunReport, Verdict};
 const MESSAGE_MAX: usize = 300;
 
 /// Returns the property that the checker or default expectation named `what` verifies.
-pub fn promise(what: &str) -> Option<&'static str> {
+pub fn property(what: &str) -> Option<&'static str> {
     PROMISES.iter().find(|(name, _)| *name == what).map(|(_, promise)| *promise)
 }
 
@@ -52,7 +52,7 @@ const PROMISES: &[(&str, &str)] = &[
 const STUCK: [&str; 2] = ["availability", "heals"];
 
 /// Returns the timeline of a run: five to fifteen sentences, or fewer if little happened.
-pub fn story(events: &[Event], report: &RunReport) -> Vec<String> {
+pub fn timeline(events: &[Event], report: &RunReport) -> Vec<String> {
     let (at_ns, message) = match &report.verdict {
         Verdict::Violation { at_ns, message, .. } | Verdict::Panic { at_ns, message, .. } => (*at_ns, message.as_str()),
         Verdict::Pass => (u64::MAX, "nothing is wrong"),
@@ -61,10 +61,10 @@ pub fn story(events: &[Event], report: &RunReport) -> Vec<String> {
     let before: Vec<&Event> = events.iter().filter(|event| event.at_ns <= at_ns).collect();
     let is_stuck = matches!(&report.verdict, Verdict::Violation { what, .. } if STUCK.contains(&what.as_str()));
     let reads_matter = matches!(&report.verdict, Verdict::Violation { what, .. } if what == "linearizable");
-    let facts = Teller::new(named(message), is_stuck, reads_matter).told(&before);
+    let facts = FactCollector::new(named(message), is_stuck, reads_matter).told(&before);
     let mut sentences = vec![opening(&before)];
     sentences.extend(facts::chosen(facts, report.verdict.passed()));
-    sentences.extend(is_stuck.then(|| Leads::after(&before).in_words()));
+    sentences.extend(is_stuck.then(|| Leadership::after(&before).in_words()));
     sentences.extend(closing(report, at_ns, message));
     sentences
 }
@@ -109,7 +109,7 @@ fn closing(report: &RunReport, at_ns: u64, message: &str) -> Vec<String> {
     }
     let Verdict::Violation { what, .. } = &report.verdict else { return Vec::new() };
     let plain = plain(message);
-    let mut sentences = vec![match promise(what) {
+    let mut sentences = vec![match property(what) {
         Some(promise) => format!("At {} the `{what}` check fails. It requires that {promise}.", seconds(at_ns)),
         None => format!("At {} the scenario's expectation \"{what}\" fails.", seconds(at_ns)),
     }];
@@ -211,8 +211,8 @@ mod tests {
             At 1.700 s the `ledger` check fails. It requires that data is durable before anything depends on it.
             Two observations conflict. First: n2 accepts entries up to i1.
             Second: only i0 are durable."#]]
-        .assert_eq(&story(&events, &report(verdict)).join("\n"));
-        assert_eq!(story(&events, &report(Verdict::Pass)).last().unwrap(), "The run passes all checks.");
+        .assert_eq(&timeline(&events, &report(verdict)).join("\n"));
+        assert_eq!(timeline(&events, &report(Verdict::Pass)).last().unwrap(), "The run passes all checks.");
     }
 
     fn log(text: &str) -> Vec<Event> {
@@ -253,7 +253,7 @@ mod tests {
             At 0.700 s watch 2 receives an event, at revision 3.
             At 0.700 s the `watch` check fails. It requires that a watch delivers every event exactly once and in order.
             Observed: watch2 got b"a" at r3 where b"a" at r2 was next."#]]
-        .assert_eq(&story(&log(&text), &report).join("\n"));
+        .assert_eq(&timeline(&log(&text), &report).join("\n"));
     }
 
     #[test]
@@ -261,7 +261,7 @@ mod tests {
         let text = r#"{"n":0,"at_ns":1000000,"event":"booted","node":1,"term":0,"last":0}
             {"n":1,"at_ns":500000000,"event":"down","step":"r","node":1,"kind":"kill","begin_ns":0,"down_ns":1000000000}
             {"n":2,"at_ns":626000000,"event":"booted","node":1,"term":1,"last":6}"#;
-        let told = story(&log(text), &broken("raft", 900_000_000, "n1 is wrong"));
+        let told = timeline(&log(text), &broken("raft", 900_000_000, "n1 is wrong"));
         assert_eq!(
             told[1],
             "At 0.500 s n1 is killed and is down for 126 ms instead of 1.0 s, because the scenario ends."
@@ -271,9 +271,9 @@ mod tests {
             "{\"n\":2,\"at_ns\":620000000,\"event\":\"acts\",\"step\":\"q\",\"verb\":\"quiesce\",\"arguments\":\"\"}\n{\"n\":3,",
             1,
         );
-        let told = story(&log(&quiet), &broken("raft", 900_000_000, "n1 is wrong"));
+        let told = timeline(&log(&quiet), &broken("raft", 900_000_000, "n1 is wrong"));
         assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 126 ms instead of 1.0 s, because all faults end.");
-        let told = story(&log(text), &broken("raft", 600_000_000, "n1 is wrong"));
+        let told = timeline(&log(text), &broken("raft", 600_000_000, "n1 is wrong"));
         assert_eq!(told[1], "At 0.500 s n1 is killed and is down for 1.0 s.");
     }
 
@@ -296,7 +296,7 @@ mod tests {
             );
         }
         let stuck = |text: &str| {
-            story(&log(text), &broken("availability", 9_000_000_000, "with all faults healed, n2 does not answer"))
+            timeline(&log(text), &broken("availability", 9_000_000_000, "with all faults healed, n2 does not answer"))
         };
         expect![[r#"
             A cluster of 2 members starts.
@@ -344,6 +344,6 @@ mod tests {
             From 0.300 s to 18.000 s n1 finds that 60 leases have expired.
             At 9.000 s messages are dropped between n1 and n2.
             The run passes all checks."#]]
-        .assert_eq(&story(&log(&text), &report(Verdict::Pass)).join("\n"));
+        .assert_eq(&timeline(&log(&text), &report(Verdict::Pass)).join("\n"));
     }
 }

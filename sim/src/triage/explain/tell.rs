@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::duration;
 use super::facts::{Fact, Group, Noun};
-use super::leads::Asked;
+use super::leadership::PreVotePeriod;
 use crate::record::events::Event;
 use crate::triage::step_text;
 
@@ -21,7 +21,7 @@ const ENTRIES: Noun = (", at index", ", at indexes");
 const NONE: Noun = ("", "");
 
 /// Collects the facts of a run, and weights them by what the failure message names.
-pub(super) struct Teller {
+pub(super) struct FactCollector {
     named: BTreeSet<String>,
     /// Whether a liveness check failed.
     is_stuck: bool,
@@ -30,10 +30,10 @@ pub(super) struct Teller {
     facts: Vec<Fact>,
 }
 
-impl Teller {
+impl FactCollector {
     /// Creates a collector. `named` holds the identifiers in the failure message, such as `n2`, `op17` and `watch1`.
-    pub fn new(named: BTreeSet<String>, is_stuck: bool, reads_matter: bool) -> Teller {
-        Teller { named, is_stuck, reads_matter, facts: Vec::new() }
+    pub fn new(named: BTreeSet<String>, is_stuck: bool, reads_matter: bool) -> FactCollector {
+        FactCollector { named, is_stuck, reads_matter, facts: Vec::new() }
     }
 
     /// Returns all facts of a run.
@@ -245,7 +245,7 @@ impl Teller {
 
     /// Adds a fact for each period of repeated pre-votes without an election.
     fn asking(&mut self, events: &[&Event]) {
-        for asked in Asked::all(events) {
+        for asked in PreVotePeriod::all(events) {
             let goes_on = self.is_stuck && asked.goes_on;
             let fact = self.tell(asked.first, if goes_on { NAMED } else { 5 }, asked.in_words());
             (fact.at_ns.1, fact.count) = (asked.last_ns, asked.times);

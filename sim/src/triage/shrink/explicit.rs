@@ -28,7 +28,7 @@ impl Shrinker<'_> {
             return false;
         }
         let attempt = self.best.attempt(&self.file, self.best.decisions.seed());
-        let Ok((_, events)) = attempt.run_told(self.world) else { return false };
+        let Ok((_, events)) = attempt.run_with_events(self.world) else { return false };
         let mut forms = self.forms(&events);
         forms.retain(|form| self.drawn(form) < drawn);
         self.first_form(forms)

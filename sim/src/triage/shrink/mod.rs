@@ -32,7 +32,7 @@ use evenkeel_scenario::cluster::Planted;
 use evenkeel_scenario::{Decisions, Resolved, Scenario};
 
 use self::needed::Needed;
-use super::explain::story;
+use super::explain::timeline;
 use crate::generate;
 use crate::os::interrupt;
 use crate::record::events::Event;
@@ -48,9 +48,9 @@ const START_TRIES: u64 = 12;
 const TRIES: [u64; 3] = [1, 3, 8];
 /// The maximum number of rounds for each value of `TRIES`. A limit is needed because rounding can lengthen times again.
 const ROUNDS_MAX: usize = 6;
-/// The timeout of a candidate is this multiple of the original run's wall-clock time, plus `PATIENCE_SLACK`.
-const PATIENCE_FACTOR: u32 = 4;
-const PATIENCE_SLACK: Duration = Duration::from_secs(5);
+/// The timeout of a candidate is this multiple of the original run's wall-clock time, plus `TIMEOUT_SLACK`.
+const TIMEOUT_FACTOR: u32 = 4;
+const TIMEOUT_SLACK: Duration = Duration::from_secs(5);
 /// The checks that fail when clients get no responses. Without its workload, such a run would fail for another reason.
 const ABOUT_LOAD: [&str; 2] = ["heals", "availability"];
 
@@ -85,7 +85,7 @@ pub enum ShrinkError {
     /// The run does not fail.
     Passes,
     /// The run fails with the same signature when its mutants are disabled.
-    Unplanted(Signature),
+    WithoutMutants(Signature),
     /// The run could not be executed.
     Broken(String),
     /// The trace could not be written or read.
@@ -127,7 +127,7 @@ struct Shrinker<'s> {
     parallel: usize,
     deadline: Instant,
     began: Instant,
-    patience: Duration,
+    timeout: Duration,
     tries: u64,
     /// The steps and faults that every case must keep.
     needed: Needed,
@@ -167,7 +167,7 @@ pub fn shrink_resolved(
     let build = Build::current();
     let case = Case { resolved, decisions: decisions.clone() };
     let file = file.to_owned();
-    let (report, events) = case.attempt(&file, decisions.seed()).run_told(world).map_err(ShrinkError::Trace)?;
+    let (report, events) = case.attempt(&file, decisions.seed()).run_with_events(world).map_err(ShrinkError::Trace)?;
     let first_took = began.elapsed();
     let (signature, at_ns) = match (&report.verdict, Signature::of(&report.verdict)) {
         (Verdict::Error { message }, _) => return Err(ShrinkError::Broken(message.clone())),
@@ -179,7 +179,7 @@ pub fn shrink_resolved(
     if let Some(unplanted) = &planted {
         let report = unplanted.attempt(&file, decisions.seed()).run(&Extras::default(), world);
         if Signature::of(&report.verdict).as_ref() == Some(&signature) {
-            return Err(ShrinkError::Unplanted(signature));
+            return Err(ShrinkError::WithoutMutants(signature));
         }
     }
     let own_expectation = case.resolved.expects.iter().any(|expect| expect.id == signature.as_str());
@@ -191,7 +191,7 @@ pub fn shrink_resolved(
         parallel: limits.parallel,
         deadline: began + limits.time,
         began,
-        patience: first_took * PATIENCE_FACTOR + PATIENCE_SLACK,
+        timeout: first_took * TIMEOUT_FACTOR + TIMEOUT_SLACK,
         tries: 1,
         needed: Needed::default(),
         fails_in_calm: false,
@@ -321,7 +321,7 @@ impl Shrinker<'_> {
             Some(((place, seed), candidates[place].attempt(&self.file, seed)))
         });
         let (mut first, mut runs, mut cores_ns) = (None, 0, 0);
-        run_attempts(jobs, self.parallel, self.patience, &Extras::default(), self.world, |(place, seed), report| {
+        run_attempts(jobs, self.parallel, self.timeout, &Extras::default(), self.world, |(place, seed), report| {
             runs += 1;
             cores_ns += report.cpu_ns;
             let is_it = Signature::of(&report.verdict).as_ref() == Some(signature);
@@ -384,7 +384,7 @@ impl Shrinker<'_> {
     fn finish(self, from: Size, first: &RunReport, build: Build) -> Result<Outcome, ShrinkError> {
         let seed = self.best.decisions.seed();
         let attempt = self.best.attempt(&self.file, seed);
-        let (report, events) = attempt.run_told(self.world).map_err(ShrinkError::Trace)?;
+        let (report, events) = attempt.run_with_events(self.world).map_err(ShrinkError::Trace)?;
         let (at_ns, message) = match &report.verdict {
             Verdict::Violation { at_ns, message, .. } | Verdict::Panic { at_ns, message, .. } => {
                 (*at_ns, message.clone())
@@ -398,7 +398,7 @@ impl Shrinker<'_> {
             repro: VERSION,
             signature: self.signature,
             today: Today::Fails,
-            story: calm.into_iter().chain(story(&events, &report)).collect(),
+            story: calm.into_iter().chain(timeline(&events, &report)).collect(),
             failure: Failure { found_in: self.file, cell: first.cell.clone(), at_ns, message },
             shrunk: Some(Shrunk { from, to: size(&self.best.resolved, &events, at_ns) }),
             build,

@@ -7,8 +7,8 @@ use super::*;
 const TERM: u64 = 3;
 const GRACE: Duration = Duration::from_secs(1);
 const INTERVAL: Duration = Duration::from_secs(10);
-const TERMS: Terms =
-    Terms { grace: Some(GRACE), ending_per_second: Some(750), checkpoint_interval: Some(INTERVAL), hold: HOLD };
+const TERMS: LeaseTiming =
+    LeaseTiming { grace: Some(GRACE), ending_per_second: Some(750), checkpoint_interval: Some(INTERVAL), hold: HOLD };
 const HOLD: Duration = Duration::from_secs(7);
 
 struct NoValues;
@@ -39,8 +39,8 @@ impl Rig {
         rig
     }
 
-    fn begin(&mut self, terms: Terms) {
-        self.leases.reign_began(TERM, terms);
+    fn begin(&mut self, terms: LeaseTiming) {
+        self.leases.leader_term_began(TERM, terms);
         self.leases.caught_up(TERM, &self.store, true, self.now);
     }
 
@@ -98,7 +98,7 @@ fn a_lease_is_due_at_its_deadline_and_not_renewed_any_more() {
 }
 
 #[test]
-fn only_the_reign_it_was_confirmed_for_renews() {
+fn only_the_leader_term_it_was_confirmed_for_renews() {
     let rig = Rig::leading(&[(1, 5)]);
     let lease = rig.store.lease(LeaseId(1)).unwrap();
     assert_eq!(rig.leases.renew(&rig.leases.asked(LeaseId(1), TERM - 1, rig.now), lease, rig.now), Renewal::NotLeader);
@@ -131,18 +131,18 @@ fn a_new_leader_gives_what_was_left_and_the_grace() {
         let mut rig = Rig::leading(&[(1, 60)]);
         let id = LeaseId(1);
         rig.apply(Command::LeaseCheckpoint(vec![LeaseCheckpoint { id, remaining_seconds, granted_at: None }]));
-        rig.leases.reign_began(TERM, TERMS);
+        rig.leases.leader_term_began(TERM, TERMS);
         rig.leases.caught_up(TERM, &rig.store, use_remaining, rig.now);
         assert_eq!(rig.left(1), Some(expected), "{remaining_seconds} s left, which counts: {use_remaining}");
     }
 }
 
 #[test]
-fn a_reign_begins_with_what_earlier_leaders_have_promised() {
+fn a_leader_term_begins_with_what_earlier_leaders_have_promised() {
     let mut rig = Rig::leading(&[(1, 60)]);
     let checkpoint = LeaseCheckpoint { id: LeaseId(1), remaining_seconds: 20, granted_at: None };
     rig.apply(Command::LeaseCheckpoint(vec![checkpoint]));
-    rig.leases.reign_began(TERM, TERMS);
+    rig.leases.leader_term_began(TERM, TERMS);
     rig.leases.caught_up(TERM - 1, &rig.store, true, rig.now);
     assert_eq!((rig.left(1), rig.renew(1), rig.due()), (None, Renewal::Changed, vec![]), "it knows nothing yet");
     // The leader before took the checkpoint back, renewed the lease, and was gone.
@@ -209,9 +209,9 @@ fn revoked_leases_leave_nothing_behind() {
     let mut rig = Rig::leading(&[(1, 60), (2, 5)]);
     rig.revoke(1, None);
     rig.revoke(2, None);
-    let reign = rig.leases.lock();
-    let reign = reign.as_ref().unwrap();
-    assert!(reign.leases.is_empty() && reign.due.is_empty() && reign.unchecked.is_empty());
+    let leader_term = rig.leases.lock();
+    let leader_term = leader_term.as_ref().unwrap();
+    assert!(leader_term.leases.is_empty() && leader_term.due.is_empty() && leader_term.unchecked.is_empty());
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn a_renewal_that_came_in_time_holds_the_lease_until_it_is_answered() {
 #[test]
 fn a_renewal_that_came_before_its_leader_had_caught_up_is_in_time() {
     let mut rig = Rig::new();
-    rig.leases.reign_began(TERM, TERMS);
+    rig.leases.leader_term_began(TERM, TERMS);
     rig.grant(1, 10);
     let (early, given_up) = (rig.leases.asked(LeaseId(1), TERM, rig.now), rig.leases.asked(LeaseId(1), TERM, rig.now));
     drop(given_up);

@@ -18,11 +18,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::ports::connection::{Site, serve};
+use crate::ports::connection::{ListenerConfig, serve};
 use crate::service::rig::{Rig, StillClock};
 
 pub const WIDE: u32 = 1 << 30;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SOCKET_BYTES: usize = 4 << 20;
 
 /// Calls of the seams, each of which is a system call in a server, and their bytes.
@@ -44,7 +44,7 @@ pub struct Bench {
     pub rig: Rig,
     pub counts: Arc<Counts>,
     clock: Arc<StillClock>,
-    site: Arc<Site>,
+    site: Arc<ListenerConfig>,
     stop: watch::Sender<bool>,
 }
 
@@ -59,7 +59,7 @@ impl Bench {
     ) -> Bench {
         let (clock, counts) = (Arc::new(StillClock::default()), Arc::new(Counts::default()));
         let rig = Rig::start_in(clock.clone(), |disk| wrap(disk, counts.clone()), change).await;
-        let site = Arc::new(Site::for_clients(rig.services.clone()));
+        let site = Arc::new(ListenerConfig::for_clients(rig.services.clone()));
         Bench { rig, counts, clock, site, stop: watch::Sender::new(false) }
     }
 
@@ -154,7 +154,7 @@ impl Client {
             if is_so(&self.answers) {
                 return;
             }
-            let read = tokio::time::timeout(PATIENCE, self.socket.read(&mut self.buffer)).await;
+            let read = tokio::time::timeout(TIMEOUT, self.socket.read(&mut self.buffer)).await;
             let read = read.expect("something comes").ok().filter(|bytes| 0 < *bytes).expect("the connection lives");
             uncounted(|| self.take(read));
         }

@@ -8,7 +8,7 @@ const LONG: Duration = Duration::from_secs(20);
 const MANY: usize = 20_000;
 
 fn to(file: impl Into<OwnedFd>) -> Output {
-    Output::new(file.into(), Manner::Plain, |lines| format!("lost {lines}\n")).expect("a thread can be started")
+    Output::new(file.into(), SinkKind::Plain, |lines| format!("lost {lines}\n")).expect("a thread can be started")
 }
 
 fn line(number: usize) -> String {

@@ -29,23 +29,23 @@ use crate::triage::shrink::{Limits, shrink};
 const PAGE_SECONDS: u64 = 5;
 
 /// The result of shrinking.
-pub enum Told {
+pub enum ShrinkResult {
     /// The sizes before and after shrinking and the time taken, plus the reason if no HTML report was written.
     Shrunk { sizes: String, no_page: Option<String> },
     /// Why it could not be shrunk.
     Not(String),
 }
 
-impl Told {
+impl ShrinkResult {
     /// Whether both the shrunk repro file and its HTML report were written.
     pub fn is_whole(&self) -> bool {
-        matches!(self, Told::Shrunk { no_page: None, .. })
+        matches!(self, ShrinkResult::Shrunk { no_page: None, .. })
     }
 
     /// Prints the result.
     pub fn tell(&self, found: &Found, out: &mut dyn Write) -> io::Result<()> {
         match self {
-            Told::Shrunk { sizes, no_page } => {
+            ShrinkResult::Shrunk { sizes, no_page } => {
                 writeln!(out, "  shrunk: {sizes}")?;
                 writeln!(out, "    {SIM} replay {}", quoted_path(&found.shrunk()))?;
                 match no_page {
@@ -53,7 +53,7 @@ impl Told {
                     Some(why) => writeln!(out, "    no report: {why}"),
                 }
             }
-            Told::Not(why) => writeln!(out, "  not shrunk: {why}"),
+            ShrinkResult::Not(why) => writeln!(out, "  not shrunk: {why}"),
         }
     }
 }
@@ -62,10 +62,10 @@ impl Told {
 const PAGE: &str = "shrunk.html";
 
 /// Shrinks a failure, and writes its repro file and HTML report. Errors are reported but do not end the campaign.
-pub fn shrunk(first: &First, time: Duration, parallel: usize, world: &World) -> Told {
+pub fn shrunk(first: &First, time: Duration, parallel: usize, world: &World) -> ShrinkResult {
     let First { signature, found, .. } = first;
     note(format_args!("shrinking {} ({signature}) for at most {} s", found.scenario().display(), time.as_secs()));
-    let told = caught(|| attempted(first, time, parallel, world)).unwrap_or_else(Told::Not);
+    let told = caught(|| attempted(first, time, parallel, world)).unwrap_or_else(ShrinkResult::Not);
     // Print the result now as progress. The final summary repeats it.
     let _ = told.tell(found, &mut io::stderr().lock());
     told
@@ -82,19 +82,19 @@ fn caught<T>(work: impl FnOnce() -> Result<T, Error>) -> Result<T, String> {
     }
 }
 
-fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> Result<Told, Error> {
+fn attempted(first: &First, time: Duration, parallel: usize, world: &World) -> Result<ShrinkResult, Error> {
     let First { draft, found, .. } = first;
     let scenario = parse(draft);
     let limits = Limits { parallel, time, tell: &mut |line| note(format_args!("  {line}")) };
     let outcome = match shrink(&scenario, &scenario.cells()[0], &Decisions::new(draft.seed), world, limits) {
         Ok(outcome) => outcome,
-        Err(error) => return Ok(Told::Not(why_not(&error))),
+        Err(error) => return Ok(ShrinkResult::Not(why_not(&error))),
     };
     let path = found.shrunk();
     fs::write(&path, outcome.repro.to_toml())
         .map_err(|error| Error::Usage(format!("cannot write {}: {error}", path.display())))?;
     let page = caught(|| write_page(&outcome.repro, &path, &found.path(PAGE), world));
-    Ok(Told::Shrunk { sizes: sizes(&outcome), no_page: page.err() })
+    Ok(ShrinkResult::Shrunk { sizes: sizes(&outcome), no_page: page.err() })
 }
 
 /// Replays the repro file at `path` and writes its HTML report.

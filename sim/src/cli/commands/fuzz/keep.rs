@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_scenario::Cell;
 
-use super::first::Told;
-use super::place::{self, FAILURES, Place};
+use super::first::ShrinkResult;
+use super::output_dir::{self, FAILURES, OutputDir};
 use crate::cli::output::text::quoted_path;
 use crate::error::Error;
 use crate::generate::Draft;
@@ -20,7 +20,7 @@ use crate::os::program::SIM;
 use crate::record::RunReport;
 use crate::runner::repro_file::Repro;
 use crate::search::result::{Failure, Line};
-use crate::search::result_footer::Closing;
+use crate::search::result_footer::Footer;
 
 /// The maximum number of failures of one kind that are saved as files.
 const KEPT_OF_A_KIND: usize = 20;
@@ -28,10 +28,10 @@ const KEPT_OF_A_KIND: usize = 20;
 const NAMED_OF_A_KIND: usize = 3;
 
 /// The writer of a campaign's files.
-pub struct Keep {
+pub struct ResultWriter {
     /// The output directory. Without `--out`, a temporary one is created at the first failure.
     dir: Option<PathBuf>,
-    place: Option<Place>,
+    place: Option<OutputDir>,
     kinds: BTreeMap<String, Kind>,
 }
 
@@ -41,7 +41,7 @@ struct Kind {
     found: Vec<Found>,
     runs: usize,
     /// The result of shrinking the first failure.
-    told: Option<Told>,
+    told: Option<ShrinkResult>,
 }
 
 /// A failure that was saved to files.
@@ -92,11 +92,11 @@ pub struct First {
     pub found: Found,
 }
 
-impl Keep {
+impl ResultWriter {
     /// Prepares the output directory, if one is given.
-    pub fn begin(dir: Option<&Path>) -> Result<Keep, Error> {
-        let place = dir.map(place::ready).transpose()?;
-        Ok(Keep { dir: dir.map(Path::to_owned), place, kinds: BTreeMap::new() })
+    pub fn begin(dir: Option<&Path>) -> Result<ResultWriter, Error> {
+        let place = dir.map(output_dir::ready).transpose()?;
+        Ok(ResultWriter { dir: dir.map(Path::to_owned), place, kinds: BTreeMap::new() })
     }
 
     /// Saves the result of a run, and stores the path of its scenario in `line`. Returns the failure if it is the first
@@ -114,7 +114,7 @@ impl Keep {
         let file = kept.as_ref().map(|(first, _)| first.found.scenario());
         let name = file.as_deref().and_then(Path::file_name).map(|name| format!("{FAILURES}/{}", name.display()));
         line.scenario = name;
-        if let Some(Place { results, .. }) = &mut self.place {
+        if let Some(OutputDir { results, .. }) = &mut self.place {
             serde_json::to_writer(&mut *results, line).map_err(io::Error::from)?;
             results.write_all(b"\n")?;
         }
@@ -169,7 +169,7 @@ impl Keep {
     }
 
     /// Records the result of shrinking the first failure of a kind.
-    pub fn told(&mut self, signature: &str, told: Told) {
+    pub fn told(&mut self, signature: &str, told: ShrinkResult) {
         self.kinds.entry(signature.to_owned()).or_default().told = Some(told);
     }
 
@@ -193,7 +193,7 @@ impl Keep {
                 writeln!(out, "  {more} more are saved in {}", self.dir.as_ref().unwrap().join(FAILURES).display())?;
             }
         }
-        let shrunk: Vec<&Told> = self.kinds.values().filter_map(|kind| kind.told.as_ref()).collect();
+        let shrunk: Vec<&ShrinkResult> = self.kinds.values().filter_map(|kind| kind.told.as_ref()).collect();
         let lacking = shrunk.iter().filter(|told| !told.is_whole()).count();
         if 0 < lacking {
             writeln!(
@@ -206,8 +206,8 @@ impl Keep {
     }
 
     /// Writes the last line of the results.
-    pub fn close(&mut self, closing: Closing) -> Result<(), Error> {
-        if let Some(Place { results, .. }) = &mut self.place {
+    pub fn close(&mut self, closing: Footer) -> Result<(), Error> {
+        if let Some(OutputDir { results, .. }) = &mut self.place {
             serde_json::to_writer(&mut *results, &closing).map_err(io::Error::from)?;
             results.write_all(b"\n")?;
         }

@@ -6,12 +6,12 @@
 
 use std::io::Write;
 
-use crate::catalog::mutants::{GALLERY, Origin, Plant};
+use crate::catalog::mutants::{CATALOG, MutantInfo, Origin};
 use crate::cli::output::table::{Table, duration};
 use crate::error::Error;
 use crate::record::World;
 use crate::runner::plan::check;
-use crate::search::mutant_trial::{Box, Effort, Source, run_seeds, try_out};
+use crate::search::mutant_trial::{CheckerMode, Effort, Source, run_seeds, run_trials};
 use std::time::Duration;
 
 /// For each known bug, a seed at or shortly after which it is detected.
@@ -85,13 +85,13 @@ const CANARY_RUNS: u64 = 3;
 pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["mutant", "must", "result", "by", ">runs", ">CPU time"]);
     let mut holds = true;
-    let mut line = |plant: &Plant, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
+    let mut line = |plant: &MutantInfo, must: &str, good: bool, by: &str, runs: u64, spent: Duration| {
         holds &= good;
         let did = if good { "ok" } else { "FAILED" };
         table
             .row([plant.name, must, did, by].map(str::to_owned).into_iter().chain([runs.to_string(), duration(spent)]));
     };
-    for plant in GALLERY {
+    for plant in CATALOG {
         match plant.origin {
             Origin::Own => {}
             Origin::Known { .. } => {
@@ -101,7 +101,7 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
                 let own = rare.map(|(_, file, text)| check(text, file, world).expect("a scenario of ours"));
                 let of_its_own = |_| own.clone().expect("looked at below");
                 let source = if own.is_some() { Source::Seeds(&of_its_own) } else { source };
-                let score = try_out(plant, Box::White, effort, source, world)?;
+                let score = run_trials(plant, CheckerMode::White, effort, source, world)?;
                 let (spent, find) = &score.trials[0];
                 let by = find.as_ref().map_or(String::new(), |find| match find.seed == first {
                     true => find.by.clone(),
@@ -126,9 +126,15 @@ pub fn gate(parallel: usize, source: Source<'_>, world: &World, out: &mut dyn Wr
 }
 
 /// Returns the number of failed runs, the number of all runs, their CPU time, and the check that failed last.
-fn count(plant: &Plant, runs: u64, parallel: usize, source: Source<'_>, world: &World) -> (u64, u64, Duration, String) {
+fn count(
+    plant: &MutantInfo,
+    runs: u64,
+    parallel: usize,
+    source: Source<'_>,
+    world: &World,
+) -> (u64, u64, Duration, String) {
     let (mut hits, mut done, mut spent, mut by) = (0, 0, Duration::ZERO, String::new());
-    run_seeds((Some(plant), Box::White), 0..runs, parallel, source, world, |report| {
+    run_seeds((Some(plant), CheckerMode::White), 0..runs, parallel, source, world, |report| {
         done += 1;
         spent += Duration::from_nanos(report.cpu_ns);
         if let Some(what) = crate::search::mutant_trial::broken_by(&report.verdict) {

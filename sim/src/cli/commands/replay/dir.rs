@@ -125,7 +125,7 @@ impl Kept {
         };
         let same = match compare(&self.repro.chain, self.planted()) {
             Sameness::Same => format!("all {}", self.planted().chain.events),
-            Sameness::Parted { from, .. } => format!("{from} of {}", self.repro.chain.events),
+            Sameness::Diverged { from, .. } => format!("{from} of {}", self.repro.chain.events),
         };
         [stem(&self.path), since, same, ends, self.unplanted.as_ref().map_or("no mutant".to_owned(), told)]
     }

@@ -260,11 +260,11 @@ impl Observer for MemberObserver {
                 self.run_log.log("ready", &[node]);
             }
             Event::Distrusted { reason } => {
-                self.doubts(reason);
+                self.reported_corruption(reason);
                 self.run_log.log("distrusted", &[node, ("reason", Value::Text(reason))]);
             }
             Event::Fatal { reason } => {
-                self.doubts(reason);
+                self.reported_corruption(reason);
                 self.change(|seen| seen.fatal = Some(reason.to_owned()));
                 self.exited(1);
                 self.run_log.log("fatal", &[node, ("reason", Value::Text(reason))]);

@@ -1,0 +1,143 @@
+//! A member's role, the state specific to each role, and the transitions between roles.
+//!
+//! ```text
+//!               timeout                 could win               won, vote durable
+//!   Follower ------------> PreCandidate ----------> Candidate --------------------> Leader
+//!      ^                       |                        |                              |
+//!      +-----------------------+------------------------+------------------------------+
+//!         message from a leader · higher term · election lost · leader without quorum
+//! ```
+//!
+//! Leaving a role discards its state: votes, replication progress and waiting reads, which the caller must retry.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use core::mem;
+
+use crate::Raft;
+use crate::message::ReadContext;
+use crate::read::WaitingRead;
+use crate::ready::{ReadState, Role, Standing};
+use crate::replication::LeaderState;
+use crate::transfer::{SUSPICION_CAMPAIGNS, SUSPICION_TICKS};
+use crate::types::{NodeId, Term};
+
+#[derive(Clone, Debug, Hash)]
+pub(crate) enum RoleState {
+    Follower(FollowerState),
+    PreCandidate(Votes),
+    Candidate(Votes),
+    Leader(LeaderState),
+}
+
+/// The votes received so far. Only the first response of each voter counts.
+pub(crate) type Votes = BTreeMap<NodeId, bool>;
+
+#[derive(Clone, Debug, Default, Hash)]
+pub(crate) struct FollowerState {
+    pub(crate) leader: Option<NodeId>,
+    /// Read batches that were forwarded to the leader, oldest first.
+    pub(crate) forwarded: VecDeque<ReadContext>,
+}
+
+impl RoleState {
+    pub(crate) fn follower(leader: Option<NodeId>) -> RoleState {
+        RoleState::Follower(FollowerState { leader, forwarded: VecDeque::new() })
+    }
+}
+
+/// The timers, in ticks.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Ticks {
+    /// Ticks since the last message from the leader, granted vote or campaign. On a leader: since the last quorum
+    /// check.
+    pub(crate) elapsed: u32,
+    /// The randomized election timeout. A campaign starts when `elapsed` reaches it.
+    pub(crate) timeout: u32,
+    /// On a leader: ticks since the last heartbeat.
+    pub(crate) since_heartbeat: u32,
+    /// Ticks since the last message from a leader, across any number of campaigns.
+    pub(crate) leaderless: u32,
+    /// The number of shortened election timeouts that remain after a leader-down hint.
+    pub(crate) suspicion: u32,
+}
+
+impl Raft {
+    /// This member's role, term and leader.
+    pub fn standing(&self) -> Standing {
+        Standing { term: self.hard_state.term, role: self.role(), leader: self.leader() }
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        match self.stand {
+            RoleState::Follower(_) => Role::Follower,
+            RoleState::PreCandidate(_) => Role::PreCandidate,
+            RoleState::Candidate(_) => Role::Candidate,
+            RoleState::Leader(_) => Role::Leader,
+        }
+    }
+
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        match &self.stand {
+            RoleState::Follower(following) => following.leader,
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => None,
+            RoleState::Leader(_) => Some(self.config.id),
+        }
+    }
+
+    /// Changes the role. Every role change goes through this function.
+    pub(crate) fn set_role(&mut self, stand: RoleState) {
+        match mem::replace(&mut self.stand, stand) {
+            RoleState::Follower(following) => {
+                let dropped = following.forwarded.into_iter().map(|context| ReadState::Dropped { context });
+                self.read_states.extend(dropped);
+            }
+            RoleState::Leader(leading) => {
+                let local = leading.waiting.into_iter().filter_map(WaitingRead::dropped);
+                self.read_states.extend(local);
+            }
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
+        }
+        self.restart_election_clock();
+        self.ticks.since_heartbeat = 0;
+    }
+
+    pub(crate) fn restart_election_clock(&mut self) {
+        self.ticks.elapsed = 0;
+        self.ticks.timeout = match self.ticks.suspicion.checked_sub(1) {
+            Some(left) => {
+                self.ticks.suspicion = left;
+                let turn = SUSPICION_CAMPAIGNS - left;
+                1 + self.random.below((SUSPICION_TICKS * turn).min(self.config.election_ticks))
+            }
+            None => self.config.election_ticks + self.random.below(self.config.election_ticks),
+        };
+        self.ticks.timeout += self.backoff_ticks();
+    }
+
+    /// Becomes a follower without a known leader in `term`, which may be the current term.
+    pub(crate) fn become_follower(&mut self, term: Term) {
+        assert!(self.hard_state.term <= term, "the term must not decrease");
+        if self.hard_state.term < term {
+            self.hard_state.term = term;
+            self.hard_state.vote = None;
+        }
+        self.set_role(RoleState::follower(None));
+    }
+
+    /// Accepts `from` as the leader of the current term. Returns false if the term already has a different leader.
+    pub(crate) fn follow(&mut self, from: NodeId) -> bool {
+        if !matches!(self.stand, RoleState::Leader(_)) {
+            self.ticks.suspicion = 0;
+        }
+        match &self.stand {
+            RoleState::Leader(_) => return false,
+            RoleState::Follower(FollowerState { leader: Some(leader), .. }) if *leader != from => return false,
+            RoleState::Follower(FollowerState { leader: Some(_), .. }) => self.ticks.elapsed = 0,
+            RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
+                self.set_role(RoleState::follower(Some(from)));
+            }
+        }
+        self.ticks.leaderless = 0;
+        true
+    }
+}

@@ -1,0 +1,276 @@
+//! Value-log garbage collection: moves live values out of mostly dead WAL segments so that those can be freed.
+//!
+//! A segment is freed only when it has no live values, so a single old value could retain a whole segment. When the WAL
+//! grows beyond twice its live data plus a constant, the collector appends the values of the emptiest segments to the
+//! WAL as value records and updates the key index to point to them. This is local to the member: value locations are
+//! not part of the state hash, and nothing is replicated.
+//!
+//! Collection is crash-safe. A segment is freed only by a checkpoint that no longer refers to it, and until then a
+//! restart finds the values at the locations in the older checkpoint. A reader that holds an old location, such as a
+//! watch event or a pinned copy of the store, looks up the new one in the latest state (`state/to_wire.rs`). An
+//! outgoing Raft snapshot keeps its segments from being freed.
+//!
+//! The work is bounded by `collect_segments` per round, `BATCH_BYTES` in memory and `BYTES_PER_SECOND` of disk writes.
+//! On a full disk, one segment is collected at a time, and only if its values need a small part of the remaining WAL
+//! space. Raft entries, such as a compaction that would free space, take priority.
+//!
+//! The WAL does not record which key a value record belongs to, so the collector scans the key index to find a
+//! segment's live values. A scan costs about as much as a checkpoint without the writes, and runs only when there is
+//! enough space to reclaim.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use evenkeel_mvcc::{Store, ValueRef};
+use evenkeel_raft::{Mutant, Term};
+use evenkeel_storage::{Purpose, SegmentUse, ValueError};
+
+use super::log::{Log, WeakLog};
+use super::stored::Checkpoints;
+use crate::env::rate_limiter::RateLimiter;
+use crate::env::space::FreeSpace;
+use crate::env::{Event, failpoint};
+use crate::state::shared::Move;
+use crate::state::values::values_of;
+
+/// The number of rounds to skip after a scan that found nothing worth moving.
+const LOOKS_SKIPPED: u32 = 60;
+/// While a round leaves work undone, the next one follows after this fraction of the usual interval. Otherwise the
+/// limit of a round would limit the rate of collection, and a log that grows faster would grow without bound.
+const BACKLOG_SPEEDUP: u32 = 50;
+/// The size at which a batch of values is moved. A single larger value is not split.
+const BATCH_BYTES: usize = 1024 * 1024;
+/// The rate limit for moving values.
+const BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
+/// The approximate size of a value record, excluding the value.
+const CARRY_OVERHEAD: u64 = 16;
+/// The approximate size of a batch's header and padding. If this were ignored, small batches of small values would fill
+/// segments that look mostly dead again, and those values would be moved forever.
+const BATCH_OVERHEAD: usize = 512;
+/// On a full disk, collection may use the remaining WAL space divided by this number.
+const SHARE_WHEN_FULL: u64 = 4;
+/// The number of versions to visit before yielding to other tasks.
+const VERSIONS_PER_TURN: usize = 4_096;
+
+/// Runs garbage collection until the member stops.
+pub async fn run(stored: Arc<Checkpoints>, log: WeakLog) {
+    let (mut skip, pace, mut unreadable) = (0, RateLimiter::default(), BTreeSet::new());
+    let mut has_backlog = false;
+    loop {
+        let speedup = if std::mem::take(&mut has_backlog) { BACKLOG_SPEEDUP } else { 1 };
+        let Ok(()) = stored.context.sleep(stored.context.config.limits.collect_look / speedup).await else { return };
+        if 0 < skip || stored.context.config.mutants.on(Mutant::NoCollection) {
+            skip = u32::saturating_sub(skip, 1);
+            continue;
+        }
+        let Some(log) = log.upgrade() else { return };
+        let round = Round { stored: &stored, log, pace: &pace, unreadable: &unreadable };
+        tokio::select! {
+            biased;
+            () = stored.context.lifecycle.stopped() => return,
+            outcome = round.run() => match outcome {
+                Ok(Found::Nothing) | Err(Stuck::Stops) => {}
+                // On a full disk, any chance to free a segment is worth another scan.
+                Ok(Found::Vain) => skip = if is_full(&stored) { 0 } else { LOOKS_SKIPPED },
+                Ok(Found::Moved { values, bytes, is_at_limit }) => {
+                    has_backlog = is_at_limit;
+                    tracing::info!(values, bytes, "garbage collection moved live values out of WAL segments");
+                    stored.want_checkpoint();
+                }
+                // This is not fatal: the value may never be read, and the rest of the segment is intact.
+                Err(Stuck::Unreadable(segment, error)) => {
+                    tracing::error!(segment, %error, "a value cannot be read; garbage collection skips its segment");
+                    stored.context.observe(Event::Distrusted { reason: &error.to_string() });
+                    unreadable.insert(segment);
+                }
+            }
+        }
+    }
+}
+
+fn is_full(stored: &Checkpoints) -> bool {
+    stored.context.space.room() != FreeSpace::Enough
+}
+
+enum Found {
+    /// There is not much garbage.
+    Nothing,
+    /// There is garbage, but moving the live values would not reclaim enough space.
+    Vain,
+    /// Values were moved. `is_at_limit` is set if the round reached its limit of segments.
+    Moved { values: u64, bytes: u64, is_at_limit: bool },
+}
+
+struct Round<'a> {
+    stored: &'a Checkpoints,
+    log: Log,
+    pace: &'a RateLimiter,
+    /// Segments with values that could not be read.
+    unreadable: &'a BTreeSet<u32>,
+}
+
+/// Why values were not moved.
+enum Stuck {
+    /// The member is stopping, or the WAL is out of space.
+    Stops,
+    /// A value of this segment cannot be read.
+    Unreadable(u32, ValueError),
+}
+
+impl Round<'_> {
+    async fn run(self) -> Result<Found, Stuck> {
+        // Skip this round if a checkpoint is being written, because it will free segments anyway.
+        let Ok(newest) = self.stored.newest.try_lock().map(|newest| *newest) else {
+            return Ok(Found::Nothing);
+        };
+        let values = self.stored.shared.values().log();
+        let needed_from = values.log_start(newest, Term(0)).segment;
+        let config = &self.stored.context.config;
+        let slack = if is_full(self.stored) { 0 } else { config.limits.collect_slack as u64 };
+        let segments = values.segments();
+        let mut candidates = candidates(&segments, needed_from, slack * u64::from(config.wal_segment_bytes));
+        candidates.retain(|segment, _| !self.unreadable.contains(segment));
+        if candidates.is_empty() {
+            return Ok(Found::Nothing);
+        }
+        let store = self.stored.shared.drop_off_thread(self.stored.shared.view());
+        let left = segments.last().map_or(0, |current| u64::from(current.file_bytes - current.used_bytes));
+        let victims = self.worthwhile(&store, candidates, left).await;
+        if victims.is_empty() {
+            return Ok(Found::Vain);
+        }
+        failpoint!(self.stored.context, "collect.before_moves");
+        let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
+        for (count, (row, from)) in values_of(&store).enumerate() {
+            if victims.contains(&from.segment) {
+                batch_bytes += from.len as usize;
+                bytes += u64::from(from.len);
+                batch.push(Move { row, from });
+                if BATCH_BYTES <= batch_bytes || config.limits.collect_values <= batch.len() {
+                    moved += self.relocate(std::mem::take(&mut batch), batch_bytes).await?;
+                    batch_bytes = 0;
+                }
+            }
+            turn(count).await;
+        }
+        moved += self.relocate(batch, batch_bytes).await?;
+        if self.stored.context.config.mutants.on(Mutant::CollectWithoutCheckpoint) {
+            self.log.downgrade().release(values.log_start(newest, Term(0)), values.unused_segments()).await;
+        }
+        let is_at_limit = config.limits.collect_segments <= victims.len() && !is_full(self.stored);
+        Ok(Found::Moved { values: moved, bytes, is_at_limit })
+    }
+
+    /// Selects the candidates that reclaim the most space, among those whose values would take less than half of the
+    /// segment as value records. `left` is the free space in the current segment.
+    async fn worthwhile(&self, store: &Store, candidates: BTreeMap<u32, u64>, left: u64) -> BTreeSet<u32> {
+        let mut needs: BTreeMap<u32, u64> = candidates.keys().map(|segment| (*segment, 0)).collect();
+        let overhead =
+            CARRY_OVERHEAD + (BATCH_OVERHEAD / self.stored.context.config.limits.collect_values.max(1)) as u64;
+        for (count, (_, at)) in values_of(store).enumerate() {
+            if let Some(needs) = needs.get_mut(&at.segment) {
+                *needs += u64::from(at.len) + overhead;
+            }
+            turn(count).await;
+        }
+        needs.retain(|segment, needs| 2 * *needs < candidates[segment]);
+        if is_full(self.stored) {
+            let least = needs.into_iter().min_by_key(|(_, needs)| *needs);
+            return least
+                .filter(|(_, needs)| *needs < left / SHARE_WHEN_FULL)
+                .map(|(segment, _)| segment)
+                .into_iter()
+                .collect();
+        }
+        let mut gains: Vec<(u64, u32)> =
+            needs.into_iter().map(|(segment, needs)| (candidates[&segment] - needs, segment)).collect();
+        gains.sort_unstable_by(|a, b| b.cmp(a));
+        gains.into_iter().take(self.stored.context.config.limits.collect_segments).map(|(_, segment)| segment).collect()
+    }
+
+    /// Appends the values to the WAL and updates the key index. Returns how many of them were still live.
+    async fn relocate(&self, batch: Vec<Move>, batch_bytes: usize) -> Result<u64, Stuck> {
+        let clock = &self.stored.context.env.clock;
+        let turn = self.pace.book(batch_bytes, BYTES_PER_SECOND, clock.monotonic());
+        clock.sleep(turn.saturating_sub(clock.monotonic())).await;
+        let reader = self.stored.shared.values();
+        let (mut moves, mut values): (Vec<Move>, Vec<Bytes>) = Default::default();
+        let places: Vec<ValueRef> = batch.iter().map(|one| one.from).collect();
+        for (one, value) in batch.into_iter().zip(reader.read(&places, Purpose::PassOn).await) {
+            match value {
+                Ok(bytes) => {
+                    moves.push(one);
+                    values.push(bytes);
+                }
+                // The value was compacted in the meantime, and its segment was freed.
+                Err(ValueError::Gone { .. }) => {}
+                Err(error) => return Err(Stuck::Unreadable(one.from.segment, error)),
+            }
+        }
+        if moves.is_empty() {
+            return Ok(0);
+        }
+        let (places, pin) = self.log.store(values, false).await.ok_or(Stuck::Stops)?;
+        failpoint!(self.stored.context, "collect.carried");
+        let moved = self.stored.shared.relocate(&moves, &places);
+        failpoint!(self.stored.context, "collect.moved");
+        drop(pin);
+        Ok(moved)
+    }
+}
+
+async fn turn(count: usize) {
+    if count % VERSIONS_PER_TURN == VERSIONS_PER_TURN - 1 {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Returns the segments that could be collected, with their sizes, or none if the WAL is small enough. It excludes
+/// segments that a restart would replay and segments that are only waiting for a checkpoint to free them. Followers do
+/// not need old segments, because they are sent entries from memory.
+fn candidates(segments: &[SegmentUse], needed_from: u32, slack: u64) -> BTreeMap<u32, u64> {
+    let in_use = || segments.iter().filter(|segment| 0 < segment.live_bytes || needed_from <= segment.segment);
+    let total: u64 = in_use().map(|segment| u64::from(segment.file_bytes)).sum();
+    let live: u64 = segments.iter().map(|segment| segment.live_bytes).sum();
+    if total <= 2 * live + slack {
+        return BTreeMap::new();
+    }
+    (in_use().filter(|segment| segment.segment < needed_from))
+        .filter(|segment| 2 * segment.live_bytes < u64::from(segment.file_bytes))
+        .map(|segment| (segment.segment, u64::from(segment.file_bytes)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_raft::Index;
+
+    use super::*;
+
+    fn segment(segment: u32, live_bytes: u64) -> SegmentUse {
+        SegmentUse {
+            segment,
+            file_bytes: 100,
+            used_bytes: 100,
+            live_bytes,
+            next_index: Index(u64::from(segment) * 10),
+            last_index: Index(u64::from(segment) * 10 + 9),
+        }
+    }
+
+    #[test]
+    fn only_old_half_empty_segments_of_a_large_log_are_emptied() {
+        let check = |live: &[u64], slack, expected: &[u32]| {
+            let segments: Vec<_> = (1..).zip(live).map(|(number, live)| segment(number, *live)).collect();
+            let found = candidates(&segments, 5, slack);
+            assert_eq!(found.into_keys().collect::<Vec<_>>(), expected, "{live:?}");
+        };
+        check(&[10, 10, 60, 10, 10], 0, &[1, 2, 4]);
+        check(&[10, 10, 60, 10, 10], 300, &[]);
+        check(&[90, 90, 90, 90, 0], 0, &[]);
+        check(&[0, 0, 0, 0, 0], 0, &[]);
+        check(&[0, 1, 0, 0, 0], 0, &[2]);
+        check(&[10, 10, 10, 49, 0], 0, &[1, 2, 3, 4]);
+    }
+}

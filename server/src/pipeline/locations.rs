@@ -1,0 +1,86 @@
+//! The WAL locations of the payloads of entries that are durable but not yet applied.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard};
+
+use evenkeel_raft::Index;
+use evenkeel_storage::Place;
+use tokio::sync::Notify;
+
+/// The queue is not shrunk below this capacity.
+const IDLE_ROOM: usize = 4_096;
+
+/// A queue that the WAL task fills and the apply task drains.
+#[derive(Default)]
+pub struct PayloadLocations {
+    /// In log order.
+    known: Mutex<VecDeque<(Index, Place)>>,
+    filled: Notify,
+}
+
+impl PayloadLocations {
+    /// Records the locations of entries, replacing those of overwritten entries.
+    pub fn put(&self, indexes: impl Iterator<Item = Index>, places: &[Place]) {
+        self.restore(indexes.zip(places.iter().copied()));
+        self.filled.notify_one();
+    }
+
+    /// Records the locations of the entries that were recovered at startup.
+    pub fn restore(&self, found: impl Iterator<Item = (Index, Place)>) {
+        let mut known = self.known();
+        for (index, place) in found {
+            // A new entry replaces the entry at its index and all later ones.
+            while known.pop_back_if(|(last, _)| index <= *last).is_some() {}
+            known.push_back((index, place));
+        }
+    }
+
+    /// Drops the entries that a snapshot at `index` covers.
+    pub fn forget_upto(&self, index: Index) {
+        self.known().retain(|(known, _)| index < *known);
+    }
+
+    /// Removes and returns an entry's location. It is always present, because entries are applied only when durable.
+    /// The exception is a mutant that releases entries early, in which case the caller waits for
+    /// [`PayloadLocations::filled`].
+    pub fn take(&self, index: Index) -> Option<Place> {
+        let mut known = self.known();
+        while known.pop_front_if(|(first, _)| *first < index).is_some() {}
+        if known.len() < known.capacity() / 8 {
+            let room = IDLE_ROOM.max(known.capacity() / 2);
+            known.shrink_to(room);
+        }
+        known.pop_front_if(|(first, _)| *first == index).map(|(_, place)| place)
+    }
+
+    /// The location of an entry that has not been applied yet.
+    pub fn get(&self, index: Index) -> Option<Place> {
+        let known = self.known();
+        known.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| known[at].1)
+    }
+
+    /// Resolves when new locations may have been recorded.
+    pub async fn filled(&self) {
+        self.filled.notified().await;
+    }
+
+    fn known(&self) -> MutexGuard<'_, VecDeque<(Index, Place)>> {
+        self.known.lock().expect("not poisoned")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_replaces_those_from_its_index_on() {
+        let (places, place) = (PayloadLocations::default(), |offset| Place { segment: 1, offset, len: 1 });
+        places.put([1, 2, 3, 4, 3].map(Index).into_iter(), &[10, 20, 30, 40, 50].map(place));
+        places.forget_upto(Index(1));
+        assert_eq!(
+            [1, 2, 3, 3, 4].map(|index| places.take(Index(index))),
+            [None, Some(place(20)), Some(place(50)), None, None]
+        );
+    }
+}

@@ -1,0 +1,99 @@
+//! Parses the flags for corruption checks and resource limits, and scales default limits to the cgroup's memory limit.
+
+use evenkeel::config::care::{Capacity, Checks};
+use evenkeel::config::limits::Limits;
+
+use super::gates::Gates;
+use super::values::Values;
+use super::{ConfigError, Settings};
+
+/// Limits are capped at this value. A larger limit would never be reached either, and would not fit in a semaphore.
+const LIMIT_MAX: u64 = u32::MAX as u64;
+
+/// A limit whose default scales with the cgroup's memory limit: its flag, the bytes of cgroup memory per unit of the
+/// limit, and an accessor for its field.
+type Following = (&'static str, u64, fn(&mut Capacity) -> &mut usize);
+
+/// The memory budget gets a quarter of the memory. Watchers (500 bytes each) get a sixteenth, and watch streams (3,500
+/// bytes each) get an eighth.
+const FOLLOWING: [Following; 4] = [
+    ("max-bytes-in-flight", 4, |capacity| &mut capacity.bytes_in_flight),
+    ("max-watchers", 8 << 10, |capacity| &mut capacity.watchers),
+    ("max-watch-streams", 32 << 10, |capacity| &mut capacity.watch_streams),
+    ("max-client-connections", 128 << 10, |capacity| &mut capacity.client_connections),
+];
+/// Proposals stay queued after their clients have given up, so the queues need their own bound. Each queue gets half of
+/// the memory budget, but at least this many bytes.
+const QUEUE_BYTES_MIN: usize = 32 << 20;
+
+/// The flags that were set explicitly, among those whose default scales with the memory limit.
+pub(super) fn fixed_limits(values: &Values) -> Vec<&'static str> {
+    FOLLOWING.iter().map(|(flag, ..)| *flag).filter(|flag| values.source(flag).is_some()).collect()
+}
+
+impl Settings {
+    /// Derives the limits that no flag has set from the cgroup's memory limit. Only the memory budget can end up above
+    /// its usual default.
+    pub fn fit_into_memory(&mut self, memory_limit: u64) {
+        self.memory_limit = Some(memory_limit);
+        for (flag, bytes_each, place) in FOLLOWING.into_iter().filter(|(flag, ..)| !self.fixed_limits.contains(flag)) {
+            let (limit, fitting) =
+                (place(&mut self.config.capacity), (memory_limit / bytes_each).clamp(1, LIMIT_MAX) as usize);
+            *limit = if flag == "max-bytes-in-flight" { fitting } else { fitting.min(*limit) };
+        }
+        fit_queues(&mut self.config.limits, &self.config.capacity);
+    }
+}
+
+fn fit_queues(limits: &mut Limits, capacity: &Capacity) {
+    let most = QUEUE_BYTES_MIN.max(capacity.bytes_in_flight / 2);
+    limits.input_bytes = most.min(Limits::USUAL.input_bytes);
+    limits.uncommitted_bytes = most.min(Limits::USUAL.uncommitted_bytes);
+}
+
+pub(super) fn checks(values: &Values, gates: &Gates) -> Result<Checks, ConfigError> {
+    let look = values.interval("compact-hash-check-time");
+    let look = look.ok_or_else(|| ConfigError::config("--compact-hash-check-time must be >0 (set to 0s)"))?;
+    Ok(Checks {
+        at_start: gates.is_on("InitialCorruptCheck"),
+        every: values.interval("corrupt-check-time"),
+        after_compaction: gates.is_on("CompactHashCheck").then_some(look),
+        repair: values.is_true("auto-repair"),
+        rejoin: true,
+    })
+}
+
+pub(super) fn capacity(values: &Values) -> Result<Capacity, ConfigError> {
+    let most = |flag| limit(values, flag, 1).map(|most| most as usize);
+    Ok(Capacity {
+        watchers: most("max-watchers")?,
+        watchers_per_stream: most("max-watchers-per-stream")?,
+        watch_streams: most("max-watch-streams")?,
+        leases: most("max-leases")?,
+        long_reads: most("max-long-reads")?,
+        client_connections: most("max-client-connections")?,
+        calls_in_flight: most("max-calls-in-flight")?,
+        calls_per_connection: most("max-calls-per-connection")?,
+        bytes_in_flight: most("max-bytes-in-flight")?,
+        bytes_per_connection: most("max-bytes-per-connection")?,
+    })
+}
+
+pub(super) fn limits(values: &Values) -> Result<Limits, ConfigError> {
+    let (mut limits, all) = (Limits::USUAL, Limits::all());
+    for (flag, name) in [("max-apply-backlog", "apply_backlog"), ("max-waiting-reads", "waiting_reads")] {
+        let least = all.iter().find(|limit| limit.name == name).expect("a limit").least;
+        limits.set(name, limit(values, flag, least)?);
+    }
+    fit_queues(&mut limits, &capacity(values)?);
+    Ok(limits)
+}
+
+fn limit(values: &Values, flag: &str, least: u64) -> Result<u64, ConfigError> {
+    match values.unsigned(flag) {
+        value if value < least => Err(ConfigError::config(format!(
+            "--{flag} must be at least {least} (set to {value}); remove it to use the default"
+        ))),
+        value => Ok(value.min(LIMIT_MAX)),
+    }
+}

@@ -1,0 +1,97 @@
+//! Information about a caller: the metadata of its call, and what the listener knows about its connection.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::{Extensions, Request};
+
+use super::{Origin, ResponseAllowance};
+
+/// The values of [`CallInfo::METADATA`].
+type Said<'a> = [Option<&'a [u8]>; 5];
+
+/// The caller of one RPC.
+#[derive(Clone, Default)]
+pub struct CallInfo {
+    /// The metadata values. Consecutive calls on a connection share them as long as they are equal.
+    said: Arc<[Option<Bytes>; 5]>,
+    certified: Option<Arc<str>>,
+    pub(super) remote: Option<SocketAddr>,
+    /// The time at which the connection ends the call.
+    pub(super) deadline: Option<Duration>,
+    /// The call's ID on its connection, set if encoded bytes reach the client unchanged. Watch events may then take the
+    /// fast path.
+    pub call: Option<u32>,
+    /// Whether the response is passed to the connection as bytes, and so may be sent in parts. A generated service
+    /// needs a complete message.
+    pub takes_parts: bool,
+    /// The connection's memory allowances.
+    pub allowance: Arc<ResponseAllowance>,
+}
+
+impl CallInfo {
+    /// The metadata keys that the services use.
+    pub const METADATA: [&str; 5] = ["token", "authorization", "hasleader", "client-api-version", "grpcgateway-accept"];
+
+    /// Creates a caller without metadata. `known` holds the properties of its connection.
+    pub fn new(known: &Extensions) -> CallInfo {
+        CallInfo {
+            said: Arc::default(),
+            certified: known.get::<Origin>().and_then(|origin| origin.name.clone()),
+            remote: known.get().copied(),
+            deadline: None,
+            call: None,
+            takes_parts: false,
+            allowance: Arc::default(),
+        }
+    }
+
+    /// Sets the metadata and the deadline of the next call.
+    pub fn hear(&mut self, said: Said<'_>, deadline: Option<Duration>) {
+        self.deadline = deadline;
+        if !self.said.iter().map(Option::as_deref).eq(said) {
+            self.said = Arc::new(said.map(|value| value.map(Bytes::copy_from_slice)));
+        }
+    }
+
+    /// Returns the caller of a request to a generated service. The request need not have come from a connection.
+    pub(super) fn of<Q>(request: &Request<Q>) -> CallInfo {
+        request
+            .extensions()
+            .get()
+            .map(|call_info: &CallInfo| CallInfo { call: None, takes_parts: false, ..call_info.clone() })
+            .unwrap_or_else(|| {
+                let mut call_info = CallInfo::new(request.extensions());
+                call_info.hear(
+                    CallInfo::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())),
+                    None,
+                );
+                call_info
+            })
+    }
+
+    pub(super) fn token(&self) -> Option<&Bytes> {
+        let [token, authorization, ..] = &*self.said;
+        token.as_ref().or(authorization.as_ref())
+    }
+
+    /// Whether the client requires the member to have a leader.
+    pub(super) fn wants_leader(&self) -> bool {
+        let [_, _, has_leader, ..] = &*self.said;
+        has_leader.as_deref() == Some(b"true")
+    }
+
+    pub(super) fn api_version(&self) -> Option<&[u8]> {
+        let [.., version, _] = &*self.said;
+        version.as_deref()
+    }
+
+    /// The common name in the client certificate. It is ignored for the JSON gateway, which calls on behalf of other
+    /// clients.
+    pub(super) fn certified(&self) -> Option<&Arc<str>> {
+        let [.., gateway] = &*self.said;
+        self.certified.as_ref().filter(|_| gateway.is_none())
+    }
+}

@@ -1,0 +1,85 @@
+//! Caches the hashes of recent compactions. For those revisions, `HashKV` returns the same result as before the
+//! compaction, until the member restarts.
+//!
+//! Each hash is computed in the background from a pinned copy of the key index. The index has every value's checksum,
+//! so no values are read and the WAL can shrink in the meantime. The cache is not part of the replicated state.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use evenkeel_mvcc::{ByRevision, Revision, Store};
+use tokio::sync::watch;
+
+use super::{HashKv, Hasher, VERSIONS_PER_TURN, counts};
+use crate::env::{Context, block_in_place};
+
+/// The number of compactions to cache, as in etcd.
+const COMPACTIONS_MAX: usize = 10;
+/// The maximum number of hashes in progress, each of which pins a copy of the key index. As in etcd, a compaction that
+/// follows others too closely is not cached.
+const UNFINISHED_MAX: usize = 2;
+/// The approximate maximum number of scans of the key index for one hash.
+const SLICES_MAX: usize = 16;
+/// An index with at most this many versions is scanned only once.
+const SLICE_VERSIONS_MIN: usize = 1 << 16;
+
+type Compactions = VecDeque<(Revision, watch::Receiver<Option<HashKv>>)>;
+
+/// A member's cached compaction hashes, oldest first.
+#[derive(Default)]
+pub(crate) struct CompactionHashCache(Mutex<Compactions>);
+
+impl CompactionHashCache {
+    /// Starts hashing a compaction at `revision`. `before` is the store as it was before the compaction.
+    pub fn compacted(&self, context: &Arc<Context>, before: Store, revision: Revision) {
+        let mut all = self.lock();
+        // In a `HashKV` request, revision 0 means the current revision, so it could never be looked up.
+        if revision.0 == 0 || UNFINISHED_MAX <= all.iter().filter(|(_, hash)| hash.borrow().is_none()).count() {
+            return;
+        }
+        if all.len() == COMPACTIONS_MAX {
+            all.pop_front();
+        }
+        let ((found, hash), context) = (watch::channel(None), context.clone());
+        all.push_back((revision, hash));
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = found.closed() => {}
+                hash = of_compaction(&before, revision) => { found.send_replace(Some(hash)); }
+            }
+            block_in_place(&*context.env.clock, SLICE_VERSIONS_MIN < before.version_count() as usize, || drop(before));
+        });
+    }
+
+    /// Returns the hash of the compaction at `revision`, waiting for it if it is still being computed.
+    pub async fn at(&self, revision: Revision) -> Option<HashKv> {
+        let mut hash = self.lock().iter().find(|(at, _)| *at == revision)?.1.clone();
+        *hash.wait_for(Option::is_some).await.ok()?
+    }
+
+    /// Clears the cache after the state was replaced, because the old state may have been corrupt.
+    pub fn forget(&self) {
+        self.lock().clear();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Compactions> {
+        self.0.lock().expect("not poisoned")
+    }
+}
+
+async fn of_compaction(before: &Store, revision: Revision) -> HashKv {
+    let mut hasher = Hasher::new();
+    let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
+    while !versions.is_done() {
+        versions.look(before, VERSIONS_PER_TURN);
+        let some = std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN);
+        // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
+        // revision.
+        some.filter(|version| counts(before, version, revision, false)).for_each(|version| hasher.unread(&version));
+        if !versions.is_done() {
+            tokio::task::yield_now().await;
+        }
+    }
+    HashKv { hash: hasher.crc, compacted: before.compacted(), revision }
+}

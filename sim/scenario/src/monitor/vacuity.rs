@@ -1,0 +1,138 @@
+//! Detects expectations that pass vacuously. A passing expectation proves nothing if its condition never applied, if
+//! the list that it examines was always empty, or if the value that it bounds stayed far below the bound.
+
+use crate::expr::eval::{self, EvalError, Memory, Probes};
+use crate::expr::{Expr, ExprNode, Op};
+use crate::value::Value;
+
+/// The fraction of its bound that a value must reach for the bound to count as tested.
+const NEAR: f64 = 0.1;
+
+/// Tracks whether one expectation was tested. The expectation is split into the parts that must all hold.
+#[derive(Debug)]
+pub struct VacuityTracker {
+    parts: Vec<Part>,
+}
+
+/// What must happen for a part to count as tested.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "an expectation has few parts")]
+enum Needs {
+    /// The part must apply at some moment.
+    Moment,
+    /// The value must come near its bound, while `during` is in progress if that is set. `most` is the largest value so
+    /// far, as a fraction of the bound.
+    Near { value: Expr, limit: Expr, during: Option<Expr>, most: Option<f64> },
+    /// The list must be non-empty at some moment.
+    Element(Expr),
+}
+
+#[derive(Debug)]
+struct Part {
+    claim: Expr,
+    needs: Needs,
+    memory: Memory,
+    is_tested: bool,
+}
+
+impl VacuityTracker {
+    /// Tracks a condition that must always be true or, if `negated`, must never be true.
+    pub fn new(claim: &Expr, negated: bool) -> VacuityTracker {
+        let mut parts = Vec::new();
+        split(claim, if negated { Op::Or } else { Op::And }, &mut |claim| {
+            let needs = needs(claim, negated);
+            parts.push(Part { claim: claim.clone(), needs, memory: Memory::default(), is_tested: false });
+        });
+        VacuityTracker { parts }
+    }
+
+    /// Examines the current moment. Parts that are already tested are not evaluated again.
+    pub fn observe(&mut self, probes: &dyn Probes) -> Result<(), EvalError> {
+        for part in self.parts.iter_mut().filter(|part| !part.is_tested) {
+            let Part { claim, needs, memory, is_tested } = part;
+            *is_tested = match needs {
+                Needs::Moment => eval::condition(claim, probes, memory, None)?.is_some(),
+                Needs::Near { value, limit, during, most } => {
+                    let values = match during {
+                        Some(during) => eval::values_during(value, during, probes, memory)?,
+                        None => vec![eval::value(value, probes, memory)?],
+                    };
+                    let limit = eval::value(limit, probes, memory)?;
+                    *most = values.iter().filter_map(|value| share(value, &limit)).chain(*most).reduce(f64::max);
+                    most.is_some_and(|most| NEAR <= most)
+                }
+                Needs::Element(list) => {
+                    !matches!(eval::value(list, probes, memory)?, Value::List(items) if items.is_empty())
+                }
+            };
+        }
+        Ok(())
+    }
+
+    /// Describes the first part that the run did not test, if there is one.
+    pub fn missing(&self) -> Option<String> {
+        let part = self.parts.iter().find(|part| !part.is_tested)?;
+        let claim = &part.claim;
+        Some(match &part.needs {
+            Needs::Moment => format!("`{claim}`: the condition never applied"),
+            Needs::Near { value, most: None, .. } => format!("`{claim}`: `{value}` never had a value"),
+            Needs::Near { value, most: Some(most), .. } => {
+                format!("`{claim}`: `{value}` never came near its limit: it reached only {:.1} % of it", most * 100.0)
+            }
+            Needs::Element(list) => format!("`{claim}`: `{list}` was always empty"),
+        })
+    }
+}
+
+fn split(claim: &Expr, by: Op, part: &mut dyn FnMut(&Expr)) {
+    match &claim.node {
+        ExprNode::Binary(op, left, right) if *op == by => {
+            split(left, by, part);
+            split(right, by, part);
+        }
+        // `(a && b) during c` is `a during c && b during c`.
+        ExprNode::Binary(op @ (Op::While | Op::During), joined, meanwhile) => split(joined, by, &mut |one| {
+            let node = ExprNode::Binary(*op, Box::new(one.clone()), meanwhile.clone());
+            part(&Expr { node, at: claim.at });
+        }),
+        _ => part(claim),
+    }
+}
+
+fn needs(claim: &Expr, negated: bool) -> Needs {
+    let ExprNode::Binary(op, left, right) = &claim.node else { return Needs::Moment };
+    if let Op::While | Op::During = op {
+        return match needs(left, negated) {
+            Needs::Near { value, limit, most, .. } if !eval::is_state(&value) => {
+                Needs::Near { value, limit, during: Some((**right).clone()), most }
+            }
+            _ => Needs::Moment,
+        };
+    }
+    let near = |value: &Expr, limit: &Expr| match is_fixed(limit) && !is_fixed(value) {
+        true => Needs::Near { value: value.clone(), limit: limit.clone(), during: None, most: None },
+        false => Needs::Moment,
+    };
+    match (op, negated) {
+        (Op::Lt | Op::Le, false) | (Op::Gt | Op::Ge, true) => near(left, right),
+        (Op::Gt | Op::Ge, false) | (Op::Lt | Op::Le, true) => near(right, left),
+        (Op::Subset, false) => Needs::Element((**left).clone()),
+        _ => Needs::Moment,
+    }
+}
+
+/// Returns whether the expression consists only of number and duration literals and operators.
+fn is_fixed(expr: &Expr) -> bool {
+    let mut fixed = true;
+    expr.walk(&mut |part| {
+        let number = matches!(part.node, ExprNode::Literal(Value::Number(_) | Value::Duration(_)));
+        fixed &= number || matches!(part.node, ExprNode::Binary(..) | ExprNode::Negate(_));
+    });
+    fixed
+}
+
+/// Returns `value` as a fraction of `limit`. A limit of zero or less always counts as reached.
+fn share(value: &Value, limit: &Value) -> Option<f64> {
+    let (value, limit) = (value.as_f64()?, limit.as_f64()?);
+    Some(if limit <= 0.0 { 1.0 } else { value / limit })
+}
