@@ -131,12 +131,19 @@ impl Names {
 
     /// Returns whether any path refers to the file now or could do so after a power loss.
     pub fn mentions(&self, ino: Ino) -> bool {
-        let file = Target::File(ino);
-        self.view.values().chain(self.durable.values()).any(|target| *target == file)
-            || self.pending.iter().any(|(_, change)| match change {
-                NameChange::Link { target, .. } | NameChange::Rename { target, .. } => *target == file,
-                NameChange::Unlink { .. } => false,
-            })
+        self.mentioned().any(|mentioned| mentioned == ino)
+    }
+
+    /// Returns every file that [`Names::mentions`], some of them several times.
+    pub fn mentioned(&self) -> impl Iterator<Item = Ino> {
+        let pending = self.pending.iter().filter_map(|(_, change)| match change {
+            NameChange::Link { target, .. } | NameChange::Rename { target, .. } => Some(target),
+            NameChange::Unlink { .. } => None,
+        });
+        self.view.values().chain(self.durable.values()).chain(pending).filter_map(|target| match target {
+            Target::File(ino) => Some(*ino),
+            Target::Dir => None,
+        })
     }
 }
 

@@ -1,11 +1,12 @@
 //! Syncs in flight. A sync completes at its due time, whether or not a caller is waiting for it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
 use super::Choice;
 use super::calls::{Handle, dead};
-use super::names::{Ino, Target, normal};
+use super::names::{Target, normal};
 use super::store::Store;
 
 /// The caller's handle for a sync in flight.
@@ -92,9 +93,8 @@ impl Store {
         match (sync.fate, sync.target) {
             (Fate::Honest, Target::Dir) => {
                 self.names.sync(&sync.path, sync.upto);
-                let gone: Vec<Ino> =
-                    self.inodes.iter().filter(|(_, inode)| inode.handles == 0).map(|(ino, _)| *ino).collect();
-                gone.into_iter().for_each(|ino| self.collect(ino));
+                let named = BTreeSet::from_iter(self.names.mentioned());
+                self.inodes.retain(|ino, inode| 0 < inode.handles || named.contains(ino));
             }
             (Fate::Honest, Target::File(ino)) => {
                 if let Some(inode) = self.inodes.get_mut(&ino) {
