@@ -128,7 +128,7 @@ impl Driver {
                 let (reply, inquiry) = oneshot::channel();
                 let (context, voters) = (self.context.clone(), self.awaited_voters());
                 self.loss.inquiry = Some(inquiry);
-                tokio::spawn(async move { _ = reply.send(ask_twice(&context, &voters).await) });
+                tokio::spawn(async move { _ = reply.send(ask_twice(&context, &voters, missing).await) });
             }
             return;
         };
@@ -176,10 +176,10 @@ impl Driver {
     }
 }
 
-async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>>) -> Inquiry {
+async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>>, missing: MissingEntries) -> Inquiry {
     let mut reached = Position::default();
     for _ in 0..2 {
-        let responses = join_all(voters.keys().map(|id| last_position(context, *id, voters))).await;
+        let responses = join_all(voters.keys().map(|id| last_position(context, *id, voters, missing))).await;
         let silent: Vec<NodeId> =
             voters.keys().zip(&responses).filter(|(_, it)| it.is_none()).map(|(id, _)| *id).collect();
         if !silent.is_empty() {
@@ -191,7 +191,12 @@ async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>
 }
 
 /// The last log position of a voter, or of the member that has replaced it at its URLs.
-async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<Position> {
+async fn last_position(
+    context: &Context,
+    voter: NodeId,
+    voters: &BTreeMap<NodeId, Vec<String>>,
+    missing: MissingEntries,
+) -> Option<Position> {
     let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     for url in &voters[&voter] {
         let timeout = QUERY_ELECTIONS * context.config.election_timeout;
@@ -200,8 +205,9 @@ async fn last_position(context: &Context, voter: NodeId, voters: &BTreeMap<NodeI
         let is_other_voter = |id| id != voter.0 && (id == context.ids.member || voters.contains_key(&NodeId(id)));
         if response.log_is_empty && response.from == 0 || response.from != 0 && !is_other_voter(response.from) {
             // A successor that is still a learner cannot be elected, and its entries have counted towards no quorum.
+            // After a certain loss, two disks have failed and the learner may have the only copy, so an operator decides.
             let is_learner = response.members.iter().any(|member| member.id == response.from && member.is_learner);
-            if response.from != voter.0 && is_learner {
+            if response.from != voter.0 && is_learner && !missing.is_certain {
                 return Some(Position::default());
             }
             let term = Term(response.counted_term.unwrap_or(response.last_term));
