@@ -123,7 +123,7 @@ async fn identify(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeErr
             // As in etcd, --initial-advertise-peer-urls is not checked: the cluster already knows this member's URLs.
             let config = &join::without_repeated_urls(config);
             bootstrap::own_urls(config)?;
-            join::existing(config, env).await?
+            join::existing(config, env, 0).await?
         }
         None => {
             bootstrap::check_own_urls(config, env).await?;

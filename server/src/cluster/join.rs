@@ -190,11 +190,13 @@ fn who_is_there() -> Question {
 /// Determines this member's ID in a running cluster by querying its peers. The member's Raft configuration stays empty
 /// until its first snapshot. Until then it does not campaign, but it does vote, because a sole voter that added it may
 /// need that vote.
-pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
+///
+/// Only members of the cluster `cluster_id` respond, or those of any cluster if it is 0.
+pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Ids, Cluster), ServeError> {
     let (mut wants_replacement, mut round, mut adopted) = (config.replace, 0, None);
     loop {
         let config = adopted.as_ref().unwrap_or(config);
-        let survey = survey(config, env, SURVEY_TIMEOUT * (round + 1)).await;
+        let survey = survey(config, env, cluster_id, SURVEY_TIMEOUT * (round + 1)).await;
         if let Some(members) = survey.newer_members.filter(|_| config.replace && round < REPLACE_ROUNDS) {
             tracing::warn!(?members, "--initial-cluster is outdated; using the members that the cluster has now");
             (adopted, round) = (Some(Config { initial_cluster: members, ..config.clone() }), round + 1);
@@ -239,12 +241,12 @@ pub async fn existing(config: &Config, env: &Env) -> Result<(Ids, Cluster), Serv
     }
 }
 
-/// Lists each URL of `--initial-cluster` once. While a member is being replaced, `etcdctl member add` prints its URLs twice.
+/// Lists each URL of the other members in `--initial-cluster` once, because `etcdctl member add` prints the URLs of a member
+/// twice while it is being replaced. A repetition of this member's own URL is a mistake, and stays so that it is rejected.
 pub fn without_repeated_urls(config: &Config) -> Config {
     let (mut config, mut seen) = (config.clone(), BTreeSet::new());
-    let mut entries = Vec::from_iter(&mut config.initial_cluster);
-    entries.sort_by_key(|(name, _)| *name != config.name);
-    entries.into_iter().for_each(|(_, urls)| urls.retain(|url| seen.insert(url.clone())));
+    let others = config.initial_cluster.iter_mut().filter(|(name, _)| *name != config.name);
+    others.for_each(|(_, urls)| urls.retain(|url| seen.insert(url.clone())));
     config.initial_cluster.retain(|(_, urls)| !urls.is_empty());
     config
 }
@@ -293,13 +295,15 @@ struct Survey {
 
 /// Queries all other members at once. It does not wait for slow ones once a leader has confirmed the members and
 /// the start of this one is no longer in doubt.
-async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
-    let question = &Query { cluster_id: 0, from: 0, question: Some(who_is_there()) };
+async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) -> Survey {
+    let question = &Query { cluster_id, from: 0, question: Some(who_is_there()) };
     failpoint!(env, "membership.before_ask");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
         queries.push(async move { (query::ask_within(env, &url, question, timeout).await, url) });
     }
+    let own_urls = bootstrap::own_urls(config).unwrap_or_default();
+    let is_own = |member: &pb::Member| address::same(own_urls, &member.peer_urls);
     let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
     let mut reason = "--initial-cluster names no other member".to_owned();
     while let Some((answer, url)) = queries.next().await {
@@ -314,7 +318,8 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
                 reason = format!("{url}: {error}");
             }
         }
-        if !confirmed_by.is_empty()
+        // A confirmed list without this machine may come from a member that was bootstrapped alone by mistake.
+        if answers.iter().any(|answer| answer.confirmed && current(answer).any(is_own))
             && !matches!(identify(config, &answers), Some(Ok(Found { start: Start::InDoubt, .. })))
         {
             break;
@@ -326,13 +331,14 @@ async fn survey(config: &Config, env: &Env, timeout: Duration) -> Survey {
              ({reason}); check that the members in --initial-cluster run and can be reached"
         )))
     });
-    let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_flagged = |urls: &[String]| config.initial_cluster.iter().any(|(_, flagged)| address::same(flagged, urls));
     let mut lists = answers.iter().filter(|it| it.confirmed).map(|answer| initial_cluster(config, own_urls, answer));
     let newer_members = lists.find(|members| {
         let differs =
             members.len() != config.initial_cluster.len() || !members.iter().all(|(_, urls)| is_flagged(urls));
-        found.is_err() && differs && members.iter().any(|(name, _)| *name == config.name)
+        // Without the comparison of the whole list, a typo in this member's entry must not replace another member.
+        let is_advertised = address::same(own_urls, &config.initial_advertise_peer_urls);
+        found.is_err() && differs && is_advertised && members.iter().any(|(name, _)| *name == config.name)
     });
     Survey { found, confirmed_by, newer_members }
 }

@@ -98,5 +98,5 @@ fn urls_without_record(cluster: &Cluster, id: u64, holders: &BTreeSet<u64>) -> V
 async fn pass_on(context: &Context, url: &str, id: u64) -> Option<u64> {
     let report = Query { cluster_id: context.ids.cluster, from: id, question: None };
     let response = query::ask_within(&context.env, url, &report, context.config.election_timeout).await;
-    response.ok().map(|response| response.from)
+    response.ok().filter(|response| response.started.contains(&id)).map(|response| response.from)
 }

@@ -75,7 +75,7 @@ pub async fn write_initial(
     start: LogStart,
 ) -> Result<(), CheckpointError> {
     let sealed = seal_at(disk, ids, state, start, state.cluster().level()).await?;
-    sealed.publish().await.map(|_| ())
+    sealed.publish().await.map(|_| ()).map_err(space::in_doubt)
 }
 
 /// Writes a checkpoint of `state` and removes older ones. Returns `None` if one that is at least as new exists.

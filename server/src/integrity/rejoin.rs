@@ -99,8 +99,13 @@ impl Plan {
 
     /// Asks the cluster to add the replacement member. Returns the new IDs and the membership.
     pub async fn join(&self, config: &Config, env: &Env) -> Result<(Ids, Cluster), ServeError> {
-        let initial_cluster = join::initial_cluster(config, &config.initial_advertise_peer_urls, &self.0);
-        join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env).await
+        let own = &config.initial_advertise_peer_urls;
+        let mut initial_cluster = join::initial_cluster(config, own, &self.0);
+        // This member's URLs may have been updated since the marker file was written.
+        if initial_cluster.iter().all(|(name, _)| *name != config.name) {
+            initial_cluster.push((config.name.clone(), own.clone()));
+        }
+        join::existing(&Config { replace: true, initial_cluster, ..config.clone() }, env, self.0.cluster_id).await
     }
 
     /// Writes the marker file and renames the WAL and checkpoint files, so that the data directory counts as empty.

@@ -141,11 +141,17 @@ async fn the_first_member_of_a_grown_cluster_finds_its_peers_in_its_corrupt_wal(
 #[tokio::test]
 async fn a_replacement_tolerates_an_outdated_member_list_with_a_repeated_url() {
     let mut cluster = grown().await;
-    let [first, second, _] = &mut cluster.nodes[..] else { unreachable!() };
+    let [first, second, third] = &mut cluster.nodes[..] else { unreachable!() };
     second.kill();
     second.wipe();
-    second.add(&format!("--initial-cluster=n1={0},={0},n2={1}", first.peer, second.peer));
     second.add("--replace");
+    // A typo that gives this member the URL of a healthy one must not replace that member.
+    for (list, error) in [("n1=A,n2=A,n3=C", "duplicate url"), ("n2=A,n3=C", "member count is unequal")] {
+        second.add(&format!("--initial-cluster={}", list.replace('A', &first.peer).replace('C', &third.peer)));
+        second.start();
+        assert!(second.ends().1.contains(error), "{list}");
+    }
+    second.add(&format!("--initial-cluster=n1={0},={0},n2={1}", first.peer, second.peer));
     start(second);
     until("the replacement is a voter with the data", async || {
         let members = rpc(second).call("Cluster/MemberList", "").await;

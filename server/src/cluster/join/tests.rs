@@ -200,7 +200,7 @@ async fn an_id_is_taken_only_when_nobody_can_have_seen_it_start() {
     ];
     for (row, (says, expected)) in rows.iter().enumerate() {
         let (_dir, config, env) = world(says);
-        let outcome = existing(&config, &env).await;
+        let outcome = existing(&config, &env, 0).await;
         assert!(outcome.as_ref().map_or(true, |(ids, _)| *ids == OURS));
         assert_eq!(refusal(outcome), *expected, "row {row}");
     }
@@ -218,13 +218,13 @@ async fn who_has_not_heard_of_the_addition_is_a_witness_once_another_tells_of_it
     ];
     for says in known {
         let (_dir, config, env) = world(says);
-        assert_eq!(existing(&config, &env).await.map_err(|error| error.to_string()).map(|(ids, _)| ids), Ok(OURS));
+        assert_eq!(existing(&config, &env, 0).await.map_err(|error| error.to_string()).map(|(ids, _)| ids), Ok(OURS));
     }
     let unknown: [&[Says]; 4] =
         [&[Unlisted, Unlisted, Nothing], &[Unlisted, Nothing, Nothing], &[Unlisted; 3], &[UnlistedLearner, Nothing]];
     for says in unknown {
         let (_dir, config, env) = world(says);
-        let error = existing(&config, &env).await.expect_err("nobody tells who this one is").to_string();
+        let error = existing(&config, &env, 0).await.expect_err("nobody tells who this one is").to_string();
         assert!(error.contains("member count is unequal"), "{error}");
     }
     let refused: [(&[Says], _); 3] = [
@@ -234,7 +234,7 @@ async fn who_has_not_heard_of_the_addition_is_a_witness_once_another_tells_of_it
     ];
     for (says, why) in refused {
         let (_dir, config, env) = world(says);
-        assert_eq!(refusal(existing(&config, &env).await), why);
+        assert_eq!(refusal(existing(&config, &env, 0).await), why);
     }
 }
 
