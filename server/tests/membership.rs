@@ -483,16 +483,16 @@ fn as_learner() -> Option<MemberAddOptions> {
 /// This is the rule of etcd 3.7.3.
 #[tokio::test]
 async fn members_are_added_right_after_an_election_and_while_enough_voters_are_connected() {
-    let mut cluster = quick(5);
+    let mut cluster = Cluster::serving(5);
     let old = leader(&cluster, 0).await;
     let nowhere = || [format!("http://127.0.0.1:{}", support::free_port())];
-    // Every member has been connected to the others for five seconds when each can add a learner.
     for node in &cluster.nodes {
         let mut ctl = client(&node.endpoint).await;
         let added = when_ready!(ctl.member_add(nowhere(), as_learner())).unwrap();
         ctl.member_remove(added.member().unwrap().id()).await.unwrap();
     }
-    sleep(Duration::from_secs(1)).await;
+    // The next leader counts a peer once their connection has been up for this long.
+    sleep(evenkeel::config::limits::Limits::USUAL.healthy_for).await;
     cluster.nodes[old].kill();
     let mut ctl = client(&cluster.nodes[(old + 1) % 5].endpoint).await;
     support::until("there is a new leader", async || ctl.put("key", "value", None).await.is_ok()).await;
@@ -504,7 +504,7 @@ async fn members_are_added_right_after_an_election_and_while_enough_voters_are_c
     let leads = leader(&cluster, (old + 1) % 5).await;
     let follower = (2..5).map(|n| (old + n) % 5).find(|at| *at != leads).unwrap();
     cluster.nodes[follower].kill();
-    sleep(Duration::from_secs(1)).await;
+    sleep(Duration::from_secs(2)).await;
     refused(ctl.member_add(nowhere(), as_learner()).await, "etcdserver: unhealthy cluster");
 }
 
@@ -523,7 +523,10 @@ async fn a_machine_whose_addition_was_dropped_stops_and_can_be_added_again() {
 
     // Only the leader gets the entry.
     let mut ctl = client(&cluster.nodes[old].endpoint).await;
-    [first, second].iter().for_each(|other| cluster.nodes[*other].kill());
+    cluster.nodes[first].kill();
+    // The put needs `second`, whose log is then newer than that of `first`, so that it can be elected later.
+    ctl.put("key", "value", None).await.unwrap();
+    cluster.nodes[second].kill();
     let urls = [peer.clone()];
     let adding = tokio::spawn(async move { ctl.member_add(urls, as_learner()).await.map(|_| ()) });
     let segment = cluster.nodes[old].data().join("member/wal/0000000000000001.seg");

@@ -44,9 +44,7 @@ async fn a_single_member_refuses_a_corrupt_last_write_until_the_loss_is_accepted
         let mut cluster = filled(1, "").await;
         let node = &mut cluster.nodes[0];
         if is_killed {
-            let (segment, end_file) = (&files(node, "wal", ".seg")[0], node.data().join("member/wal-end"));
-            let modified = |path: &PathBuf| path.metadata().unwrap().modified().unwrap();
-            until("the end file is updated", async || modified(segment) < modified(&end_file)).await;
+            end_file_covers(node, "last").await;
             node.kill();
         } else {
             node.terminate();

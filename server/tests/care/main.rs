@@ -69,13 +69,29 @@ fn files(node: &Node, folder: &str, ending: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Changes a byte of the key's value in the member's first log segment.
-fn spoil(node: &Node, key: &str) {
+/// The member's first WAL segment, and the offset of the key's value in it.
+fn find_value(node: &Node, key: &str) -> (std::fs::File, u64) {
     let file = std::fs::File::options().read(true).write(true).open(&files(node, "wal", ".seg")[0]).unwrap();
     let (mut start, value) = (vec![0; 1 << 20], value(key));
     file.read_exact_at(&mut start, 0).unwrap();
     let at = start.windows(value.len()).position(|bytes| bytes == value.as_bytes()).expect("the value is there");
-    file.write_all_at(b"X", at as u64).unwrap();
+    (file, at as u64)
+}
+
+/// Changes a byte of the key's value.
+fn spoil(node: &Node, key: &str) {
+    let (file, at) = find_value(node, key);
+    file.write_all_at(b"X", at).unwrap();
+}
+
+/// Waits until the end file says that the key's value is durable, so that its corruption cannot be taken for a torn write.
+async fn end_file_covers(node: &Node, key: &str) {
+    let (_, at) = find_value(node, key);
+    until("the end file is updated", async || {
+        let record = std::fs::read(node.data().join("member/wal-end")).unwrap();
+        at < u64::from(u32::from_le_bytes(record[36..40].try_into().unwrap()))
+    })
+    .await;
 }
 
 fn http(node: &Node, path: &str) -> String {

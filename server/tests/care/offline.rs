@@ -60,8 +60,11 @@ async fn the_newest_directory_is_named_offline_and_by_a_member_without_a_quorum(
 async fn a_check_names_the_lost_key_and_accepting_the_loss_keeps_all_others() {
     let mut cluster = filled(1, "--snapshot-count=2").await;
     let node = &mut cluster.nodes[0];
-    let has_checkpoint_of_a =
-        async || files(node, "checkpoint", ".ckpt").iter().all(|it| *it >= it.with_file_name("0000000000000005"));
+    let has_checkpoint_of_a = async || {
+        // A checkpoint that falls due while another is written needs a further entry. A grant changes no revision.
+        rpc(node).ok("Lease/LeaseGrant", "TTL: 999").await;
+        files(node, "checkpoint", ".ckpt").iter().all(|it| *it >= it.with_file_name("0000000000000005"))
+    };
     until("a checkpoint has the first key", has_checkpoint_of_a).await;
     node.terminate();
     let intact = json(node, &["check"], 0);
@@ -134,9 +137,7 @@ async fn members_that_have_all_lost_an_entry_say_how_to_go_on() {
     let mut cluster = filled(2, "--election-timeout=500").await;
     // A clean shutdown could add a batch, with the vote of a leadership transfer.
     for node in &cluster.nodes {
-        let modified = |path: &PathBuf| path.metadata().unwrap().modified().unwrap();
-        let (segment, end_file) = (&files(node, "wal", ".seg")[0], node.data().join("member/wal-end"));
-        until("the end file is updated", async || modified(segment) < modified(&end_file)).await;
+        end_file_covers(node, "last").await;
     }
     cluster.nodes.iter_mut().for_each(Node::kill);
     for node in &mut cluster.nodes {

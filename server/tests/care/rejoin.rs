@@ -134,6 +134,7 @@ async fn the_first_member_of_a_grown_cluster_finds_its_peers_in_its_corrupt_wal(
     let mut cluster = grown().await;
     cluster.nodes[0].kill();
     spoil(&cluster.nodes[0], "b");
+    until("the others have a leader", async || rpc(&cluster.nodes[1]).call("KV/Range", "key: 'a'").await.is_ok()).await;
     start(&mut cluster.nodes[0]);
     is_whole_and_votes(&cluster, 0).await;
 }
