@@ -117,6 +117,12 @@ fn never_started(judge: &QueryAnswer, answers: &[QueryAnswer], own: u64) -> bool
     overlap_every_quorum(judge, witnesses.map(|answer| answer.from).filter(|id| *id != own).collect())
 }
 
+/// Whether the responses prove that the member `id`, which their newest log lists, has never taken part in Raft.
+pub fn has_never_started(answers: &[QueryAnswer], id: u64) -> bool {
+    !answers.iter().any(|answer| knows_start(answer, id))
+        && newest(answers).is_some_and(|judge| lists(judge, id) && never_started(judge, answers, id))
+}
+
 fn knows_start(answer: &QueryAnswer, id: u64) -> bool {
     answer.started.contains(&id) || answer.members.iter().any(|member| member.id == id && !member.name.is_empty())
 }

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_proto::peer::Query;
 use evenkeel_proto::peer::query::Question;
+use evenkeel_proto::peer::{Query, QueryAnswer};
 use evenkeel_raft::{Index, MissingEntries, NodeId, Position, Term};
 use futures_util::future::join_all;
 use prost::Message;
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::cluster::query;
+use crate::cluster::{join, query};
 use crate::env::{Context, address};
 
 /// A voter that does not respond within this many election timeouts is asked again.
@@ -179,24 +179,27 @@ impl Driver {
 async fn ask_twice(context: &Arc<Context>, voters: &BTreeMap<NodeId, Vec<String>>, missing: MissingEntries) -> Inquiry {
     let mut reached = Position::default();
     for _ in 0..2 {
-        let responses = join_all(voters.keys().map(|id| last_position(context, *id, voters, missing))).await;
-        let silent: Vec<NodeId> =
-            voters.keys().zip(&responses).filter(|(_, it)| it.is_none()).map(|(id, _)| *id).collect();
+        let responses = join_all(voters.keys().map(|id| ask_voter(context, *id, voters))).await;
+        // Only builds that report a counted position record the start of a member.
+        let witnesses = Vec::from_iter(responses.iter().flatten().filter(|it| it.counted_index.is_some()).cloned());
+        let mut silent = Vec::new();
+        for (voter, response) in voters.keys().zip(&responses) {
+            match response {
+                Some(response) => reached = reached.max(counted_position(*voter, response, missing)),
+                // A voter that was added and has never started holds no entries.
+                None if join::has_never_started(&witnesses, voter.0) => {}
+                None => silent.push(*voter),
+            }
+        }
         if !silent.is_empty() {
             return Err(silent);
         }
-        reached = responses.into_iter().flatten().fold(reached, Position::max);
     }
     Ok(reached)
 }
 
-/// The last log position of a voter, or of the member that has replaced it at its URLs.
-async fn last_position(
-    context: &Context,
-    voter: NodeId,
-    voters: &BTreeMap<NodeId, Vec<String>>,
-    missing: MissingEntries,
-) -> Option<Position> {
+/// The response of a voter, or of the member that has replaced it at its URLs.
+async fn ask_voter(context: &Context, voter: NodeId, voters: &BTreeMap<NodeId, Vec<String>>) -> Option<QueryAnswer> {
     let query = Query { cluster_id: context.ids.cluster, from: context.ids.member, question: None };
     for url in &voters[&voter] {
         let timeout = QUERY_ELECTIONS * context.config.election_timeout;
@@ -204,15 +207,20 @@ async fn last_position(
         // A member that is installing a snapshot gives neither its id nor its position.
         let is_other_voter = |id| id != voter.0 && (id == context.ids.member || voters.contains_key(&NodeId(id)));
         if response.log_is_empty && response.from == 0 || response.from != 0 && !is_other_voter(response.from) {
-            // A successor that is still a learner cannot be elected, and its entries have counted towards no quorum.
-            // After a certain loss, two disks have failed and the learner may have the only copy, so an operator decides.
-            let is_learner = response.members.iter().any(|member| member.id == response.from && member.is_learner);
-            if response.from != voter.0 && is_learner && !missing.is_certain {
-                return Some(Position::default());
-            }
-            let term = Term(response.counted_term.unwrap_or(response.last_term));
-            return Some(Position { term, index: Index(response.counted_index.unwrap_or(response.last_index)) });
+            return Some(response);
         }
     }
     None
+}
+
+/// The newest position that may be committed according to the response for `voter`.
+fn counted_position(voter: NodeId, response: &QueryAnswer, missing: MissingEntries) -> Position {
+    // A successor that is still a learner cannot be elected, and its entries have counted towards no quorum.
+    // After a certain loss, two disks have failed and the learner may have the only copy, so an operator decides.
+    let is_learner = response.members.iter().any(|member| member.id == response.from && member.is_learner);
+    if response.from != voter.0 && is_learner && !missing.is_certain {
+        return Position::default();
+    }
+    let term = Term(response.counted_term.unwrap_or(response.last_term));
+    Position { term, index: Index(response.counted_index.unwrap_or(response.last_index)) }
 }
