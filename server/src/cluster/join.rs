@@ -51,7 +51,7 @@ const ROUNDS: u32 = 5;
 const REPLACE_ROUNDS: u32 = 15;
 /// How long a bootstrapping member waits for each peer, which may not be running yet.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The first round of a joining member ends after this time, because a query may be lost. Each later round waits this
+/// The first round of a joining member ends after this time, because a member may be down. Each later round waits this
 /// much longer, because a member may be slow.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 /// The delay between rounds.
@@ -306,7 +306,7 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     failpoint!(env, "membership.before_ask");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
-        queries.push(async move { (query::ask_within(env, &url, question, timeout).await, url) });
+        queries.push(async move { (ask_repeatedly(env, &url, question, timeout).await, url) });
     }
     let own_urls = bootstrap::own_urls(config).unwrap_or_default();
     let is_own = |member: &pb::Member| address::same(own_urls, &member.peer_urls);
@@ -347,6 +347,19 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
         found.is_err() && differs && is_advertised && members.iter().any(|(name, _)| *name == config.name)
     });
     Survey { found, confirmed_by, newer_members }
+}
+
+/// The first outcome within `timeout`. The query is repeated meanwhile, so that a lost one costs only [`ROUND_PAUSE`].
+async fn ask_repeatedly(env: &Env, url: &str, question: &Query, timeout: Duration) -> Result<QueryAnswer, String> {
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        attempts.push(query::ask_within(env, url, question, timeout));
+        tokio::select! {
+            biased;
+            Some(outcome) = attempts.next() => return outcome,
+            () = env.clock.sleep(ROUND_PAUSE) => {}
+        }
+    }
 }
 
 /// Asks the members at `urls`, one after the other, to add a successor for `old`. The request includes the old ID, so
