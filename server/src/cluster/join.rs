@@ -202,7 +202,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
     let (mut wants_replacement, mut round, mut adopted) = (config.replace, 0, None);
     loop {
         let config = adopted.as_ref().unwrap_or(config);
-        let survey = survey(config, env, cluster_id, SURVEY_TIMEOUT * (round + 1)).await;
+        let timeout = SURVEY_TIMEOUT * (round + 1);
+        let survey = survey(config, env, cluster_id, timeout).await;
         if let Some(members) = survey.newer_members.filter(|_| config.replace && round < REPLACE_ROUNDS) {
             tracing::warn!(?members, "--initial-cluster is outdated; using the members that the cluster has now");
             (adopted, round) = (Some(Config { initial_cluster: members, ..config.clone() }), round + 1);
@@ -212,7 +213,7 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
         let error = match survey.found {
             Err(error) => error,
             Ok(found) if wants_replacement && has_leader && found.needs_replacement() => {
-                match replace(config, env, found.ids, &survey.confirmed_by).await {
+                match replace(config, env, found.ids, &survey.confirmed_by, timeout).await {
                     // The next survey finds the successor, and checks it like any other new member.
                     Ok(()) => {
                         wants_replacement = false;
@@ -223,7 +224,8 @@ pub async fn existing(config: &Config, env: &Env, cluster_id: u64) -> Result<(Id
             }
             Ok(found) if wants_replacement && found.needs_replacement() && found.start != Start::Never => {
                 // The others may be unable to elect a leader until each of them knows that this member's log is gone.
-                let requests = others(config).map(|url| replace(config, env, found.ids, std::slice::from_ref(url)));
+                let requests =
+                    others(config).map(|url| replace(config, env, found.ids, std::slice::from_ref(url), timeout));
                 tokio::select! {
                     biased;
                     _ = join_all(requests) => {}
@@ -364,13 +366,16 @@ async fn ask_repeatedly(env: &Env, url: &str, question: &Query, timeout: Duratio
 
 /// Asks the members at `urls`, one after the other, to add a successor for `old`. The request includes the old ID, so
 /// that a delayed duplicate cannot replace the successor.
-async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String]) -> Result<(), String> {
+async fn replace(config: &Config, env: &Env, old: Ids, urls: &[String], timeout: Duration) -> Result<(), String> {
     let peer_urls = bootstrap::own_urls(config).map_err(|error| error.to_string())?.to_vec();
     let question = Some(Question::Replace(Replace { peer_urls }));
     let question = Query { cluster_id: old.cluster, from: old.member, question };
     let mut reason = String::new();
+    // If the leader fails meanwhile, the others may be unable to elect a new one until the next round has told them.
+    let deadline = env.clock.monotonic() + timeout;
     for url in urls {
-        match query::ask(&*env.network, url, &question).await {
+        let Some(left) = deadline.checked_sub(env.clock.monotonic()).filter(|left| !left.is_zero()) else { break };
+        match query::ask_within(env, url, &question, left).await {
             Ok(_) => return Ok(()),
             Err(error) => {
                 tracing::warn!(url, %error, "failed to replace the member");

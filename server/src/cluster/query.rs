@@ -197,6 +197,10 @@ async fn replace(membership: &Arc<Membership>, urls: &[String], expected: u64) -
     if !urls_are_valid(urls) {
         return Err("these are no peer URLs".into());
     }
+    // The request must not wait for an election: by then the caller may have started under the old ID.
+    if membership.consensus.standing().leader.is_none() {
+        return Err("the cluster has no leader".into());
+    }
     let urls = sorted(urls);
     let state = membership.shared.state();
     let members = &state.cluster().members;
