@@ -361,7 +361,7 @@ impl Watches {
     /// since `calm`.
     pub fn idle(&self, at: Moment, stream: StreamId, calm: Moment, truth: &Linearizable) -> Verdict {
         let keys = self.streams.get(&stream).into_iter().flatten();
-        let idle = |key: WatchKey| self.watches[&key].idle(at, key, calm, &self.config, truth);
+        let idle = |key: WatchKey| self.watches[&key].idle(at, key, calm, &self.config);
         keys.copied().try_for_each(idle).or_else(|late| self.unless_behind(at, stream, truth, late))
     }
 
@@ -522,9 +522,7 @@ impl Watches {
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             let stream = watch.stream;
-            watch
-                .idle(at, key, calm, &self.config, truth)
-                .or_else(|late| self.unless_behind(at, stream, truth, late))?;
+            watch.idle(at, key, calm, &self.config).or_else(|late| self.unless_behind(at, stream, truth, late))?;
         }
         Ok(())
     }
@@ -534,20 +532,13 @@ impl Watch {
     /// Checks that a watch with `progress_notify` is not silent for too long while no fault is active. The server must
     /// send something within two intervals. The check allows a third for jitter and clock drift, plus the delivery
     /// time.
-    fn idle(&self, at: Moment, key: WatchKey, calm: Moment, config: &WatchConfig, truth: &Linearizable) -> Verdict {
+    fn idle(&self, at: Moment, key: WatchKey, calm: Moment, config: &WatchConfig) -> Verdict {
         let interval = config.progress_interval_nanos;
         let Some(since) = self.idle_since.filter(|_| self.request.progress_notify && 0 < interval) else {
             return Ok(());
         };
         let timeout = interval.saturating_mul(3).saturating_add(config.delivery_nanos);
-        // The client library may have resumed its watch at `next`. As in etcd, a watch gets no notification before its
-        // start revision exists.
-        let started = match self.member {
-            MemberId::ANY if truth.newest_seen() < self.next => return Ok(()),
-            MemberId::ANY => truth.first_seen(self.next).nanos,
-            _ => 0,
-        };
-        let due = since.nanos.max(calm.nanos).max(started).saturating_add(timeout);
+        let due = since.nanos.max(calm.nanos).saturating_add(timeout);
         if at.nanos <= due {
             return Ok(());
         }

@@ -298,25 +298,6 @@ fn a_quiet_watch_that_is_told_only_when_it_asks_is_caught() {
     }
 }
 
-/// The store is at revision 7. The library may have resumed a watch that has seen it at revision 8, which does not exist yet.
-#[test]
-fn a_silent_watch_of_the_client_library_is_caught_once_its_next_revision_exists() {
-    for (start, found) in [(7, true), (0, false)] {
-        let mut story = Story::new(6);
-        let (keys, start) = (KeyRange::all(), Revision(start));
-        let mut request = WatchRequest { keys, start, progress_notify: true, ..WatchRequest::default() };
-        request.filters.no_put = true;
-        let (watch, stream) = (WatchKey(1), StreamId(1));
-        story.see(Observation::WatchOpen { watch, stream, member: MemberId::ANY, request, resumes: None });
-        story.created(1, 0, 7);
-        story.oracles.finish(Moment::new(7 * NANOS_PER_SECOND, 7_000_000), &evenkeel_check::suite::Finish::default());
-        match found {
-            true => story.says("has received no periodic progress notification since"),
-            false => story.is_fine(),
-        }
-    }
-}
-
 /// A bookmark that stands behind a long history of the same stream is as late as that; one behind nothing is not excused.
 #[test]
 fn a_bookmark_behind_history_that_is_still_to_come_is_not_yet_late() {
