@@ -70,8 +70,8 @@ impl Watcher {
     /// Requests a progress notification: a response without events that confirms that all events up to its revision
     /// have been delivered.
     ///
-    /// A member ignores the request while the watch is catching up. After a watch has resumed, etcd also ignores it
-    /// until the next write. Repeat the request if no notification arrives.
+    /// A member ignores the request while the watch is catching up, and before the watch's start revision exists.
+    /// Repeat the request if no notification arrives.
     pub async fn request_progress(&self) -> Result<()> {
         let mut wishes = locked(&self.steering.wishes);
         if wishes.sender.is_none() {
@@ -98,6 +98,7 @@ impl Channel {
     /// set is the last one.
     pub async fn watch(&self, create: pb::WatchCreateRequest) -> Result<(Watcher, Messages<pb::WatchResponse>)> {
         let shows_progress = create.progress_notify;
+        let requested_start = create.start_revision;
         let told_before = if self.balancer.is_pinned { 0 } else { create.start_revision };
         // Always request progress notifications: they keep the position of an idle watch ahead of the compact revision.
         let mut create = pb::WatchCreateRequest { progress_notify: true, ..create };
@@ -114,6 +115,7 @@ impl Channel {
             create,
             receiver,
             shows_progress,
+            requested_start,
             told_before,
             failures: 0,
             lasted_at: Duration::ZERO,
@@ -173,8 +175,10 @@ struct Watch {
     create: pb::WatchCreateRequest,
     receiver: Receiver,
     shows_progress: bool,
-    /// The position at which the current stream was opened. A lagging etcd member may report earlier revisions, which
-    /// are ignored.
+    /// The start revision that the caller gave, or 0.
+    requested_start: i64,
+    /// The position at which the current stream was opened. A lagging member may report earlier revisions, which are
+    /// ignored.
     told_before: i64,
     /// The number of consecutive short-lived streams. The count resets if the current stream lasts until `lasted_at`.
     failures: u32,
@@ -201,6 +205,9 @@ impl Watch {
             let response = self.receiver.message::<pb::WatchResponse>().await?;
             let mut response = response.ok_or_else(|| Error::cut_off("the member ended the watch"))?;
             if response.canceled {
+                if (1..=self.told_before).contains(&response.compact_revision) {
+                    return Err(Error::cut_off("a lagging member compacted events that were already delivered"));
+                }
                 let error = refusal(&response.cancel_reason);
                 let goes_on = self.receiver.channel.drops_token(&error, &self.receiver.token);
                 return if goes_on { Err(Error::Unavailable(error.into())) } else { Ok(response) };
@@ -253,8 +260,8 @@ impl Watch {
                 balancer.clock.sleep(balancer.pause(self.failures)).await;
             }
             self.failures = self.failures.saturating_add(1);
-            match channel.create_watch(&self.create).await {
-                Ok((receiver, _)) => break receiver,
+            match self.reopen(&channel).await {
+                Ok(receiver) => break receiver,
                 Err(next) => error = next,
             }
         };
@@ -264,6 +271,27 @@ impl Watch {
         wishes.sender = Some(self.receiver.exchange.sender.clone());
         wishes.tell();
         Ok(())
+    }
+
+    /// Opens a stream that delivers every event from the position on.
+    ///
+    /// A member sends no progress notifications to a watch whose start revision does not exist yet, and on an idle
+    /// store the position is such a revision. In that case the watch starts at the member's current revision instead.
+    async fn reopen(&mut self, channel: &Channel) -> Result<Receiver> {
+        let position = self.create.start_revision;
+        let is_before_position = |created: &pb::WatchResponse| created.header.unwrap_or_default().revision < position;
+        let (at_position, created) = channel.create_watch(&self.create).await?;
+        if position == self.requested_start || !is_before_position(&created) {
+            return Ok(at_position);
+        }
+        at_position.exchange.sender.cancel();
+        let from_now = pb::WatchCreateRequest { start_revision: 0, ..self.create.clone() };
+        let (from_now, created) = channel.create_watch(&from_now).await?;
+        if is_before_position(&created) {
+            return Ok(from_now);
+        }
+        from_now.exchange.sender.cancel();
+        Err(Error::cut_off("the store changed while the watch was resuming"))
     }
 }
 

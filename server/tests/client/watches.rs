@@ -10,6 +10,7 @@ use crate::{Server, connect, millis, next, options, refused, stored, until};
 
 on_both!(
     a_watch_resumes_without_gap_or_repeat,
+    a_resumed_watch_gets_progress_on_an_idle_store,
     compaction_ends_a_watch_unless_progress_kept_it_ahead,
     an_unread_watch_holds_up_nothing_and_a_revision_comes_whole,
 );
@@ -57,6 +58,25 @@ async fn a_watch_resumes_without_gap_or_repeat(server: Server) {
     watcher.cancel().await.unwrap();
     assert!(next(&mut changes).await.canceled());
     assert_eq!(changes.message().await.unwrap(), None);
+}
+
+async fn a_resumed_watch_gets_progress_on_an_idle_store(server: Server) {
+    let (cluster, direct) = server.serving(1).await;
+    let way = Way::to(&cluster.nodes[0].endpoint).await;
+    let client = connect(&way.urls(), options()).await;
+    let (watcher, mut changes) = client.watch("k", None).await.unwrap();
+    direct.put("k", "before", None).await.unwrap();
+    told(&mut changes, 2..=2).await;
+    way.cut();
+    until(async || {
+        watcher.request_progress().await.unwrap();
+        let progress = tokio::time::timeout(millis(500), next(&mut changes)).await;
+        progress.is_ok_and(|progress| progress.events().is_empty() && progress.header().unwrap().revision() == 2)
+    })
+    .await;
+    assert_eq!(way.state().dials, 2);
+    direct.put("k", "after", None).await.unwrap();
+    told(&mut changes, 3..=3).await;
 }
 
 async fn compaction_ends_a_watch_unless_progress_kept_it_ahead(server: Server) {
