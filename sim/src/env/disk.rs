@@ -116,6 +116,11 @@ impl SimDisk {
         self.0.with(|store, _| store.rot(path, offset, mask))
     }
 
+    /// See [`Store::restore_bytes`].
+    pub fn restore_bytes(&self, path: &str, offset: u64, bytes: &[u8]) {
+        self.0.with(|store, _| store.restore_bytes(path, offset, bytes));
+    }
+
     /// See [`Store::move_file`].
     pub fn move_file(&self, from: &str, to: &str) {
         self.0.with(|store, _| store.move_file(from, to));

@@ -165,6 +165,13 @@ impl Store {
         hit
     }
 
+    /// Durably overwrites bytes of a file, regardless of active faults. This undoes [`Store::rot`].
+    pub fn restore_bytes(&mut self, path: &str, offset: u64, bytes: &[u8]) {
+        let Some(inode) = self.file_of(path).and_then(|ino| self.inodes.get_mut(&ino)) else { return };
+        inode.view.write(offset, bytes);
+        inode.durable.write(offset, bytes);
+    }
+
     /// Durably renames a file within its directory, regardless of active faults. Does nothing if the file does not
     /// exist.
     pub fn move_file(&mut self, from: &str, to: &str) {

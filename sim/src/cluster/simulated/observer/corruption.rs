@@ -25,11 +25,11 @@ pub(super) struct Tail {
 }
 
 pub(super) enum Fault {
-    /// The bytes starting at `offset` are XORed with `masks`.
-    Flipped {
+    /// The bytes starting at `offset` were changed from `original`.
+    Changed {
         file: String,
         offset: u64,
-        masks: Vec<u8>,
+        original: Vec<u8>,
     },
     Deleted {
         file: String,
@@ -51,19 +51,24 @@ impl MemberObserver {
         {
             return false;
         }
-        let fault = match how {
+        let peek = |offset, len: u64| Vec::from(self.disk.peek(&file, offset, len as usize).unwrap_or_default());
+        tail.fault = Some(match how {
             TailFault::Flip => {
                 let bit = below(8 * len);
-                Fault::Flipped { file, offset: offset + bit / 8, masks: vec![1 << (bit % 8)] }
+                let (offset, original) = (offset + bit / 8, peek(offset + bit / 8, 1));
+                self.disk.rot(&file, offset, 1 << (bit % 8));
+                Fault::Changed { file, offset, original }
             }
             TailFault::Zero => {
-                let masks = self.disk.peek(&file, offset, len.min(BLOCK_BYTES) as usize).unwrap_or_default().into();
-                Fault::Flipped { file, offset, masks }
+                let original = peek(offset, len.min(BLOCK_BYTES));
+                (offset..).zip(&original).for_each(|(at, byte)| _ = self.disk.rot(&file, at, *byte));
+                Fault::Changed { file, offset, original }
             }
-            TailFault::Delete => Fault::Deleted { file },
-        };
-        self.toggle(&fault, true);
-        tail.fault = Some(fault);
+            TailFault::Delete => {
+                self.disk.move_file(&file, &format!("{file}.gone"));
+                Fault::Deleted { file }
+            }
+        });
         true
     }
 
@@ -77,18 +82,11 @@ impl MemberObserver {
 
     /// Undoes the fault after the member has refused to start.
     pub(super) fn undo_corruption(&self) {
-        if let Some(fault) = self.tail.lock().expect("one thread").fault.take() {
-            self.toggle(&fault, false);
-        }
-    }
-
-    fn toggle(&self, fault: &Fault, on: bool) {
-        match fault {
-            Fault::Flipped { file, offset, masks } => {
-                (*offset..).zip(masks).for_each(|(at, mask)| _ = self.disk.rot(file, at, *mask));
-            }
-            Fault::Deleted { file } if on => self.disk.move_file(file, &format!("{file}.gone")),
-            Fault::Deleted { file } => self.disk.move_file(&format!("{file}.gone"), file),
+        match self.tail.lock().expect("one thread").fault.take() {
+            // Flipping the same bits again would be wrong: a write of the killed process may have landed since.
+            Some(Fault::Changed { file, offset, original }) => self.disk.restore_bytes(&file, offset, &original),
+            Some(Fault::Deleted { file }) => self.disk.move_file(&format!("{file}.gone"), &file),
+            None => {}
         }
     }
 
