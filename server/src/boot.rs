@@ -18,10 +18,11 @@ use crate::cluster::join::{self, Others};
 use crate::cluster::{self, bootstrap, force_new};
 use crate::config::{ClusterState, Config};
 use crate::disk::checkpoint;
-use crate::env::{Env, Event, Ids, failpoint, space};
+use crate::env::{Env, Event};
 use crate::error::ServeError;
 use crate::integrity::rejoin::{ASIDE, Plan};
 use crate::integrity::wal;
+use crate::member::{Ids, failpoint, space};
 use crate::release::{self, Release};
 use crate::state::{Cluster, State};
 

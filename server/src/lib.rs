@@ -6,7 +6,7 @@
 //!
 //! The modules form layers, and each imports only from the layers below it. From the top: [`ports`]; [`service`] and
 //! [`pipeline`]; [`leader`] and [`integrity`]; [`cluster`]; [`peers`]; [`watch`] and [`disk`]; [`consensus`];
-//! [`state`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
+//! [`state`]; [`member`]; [`metrics`] and [`util`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
 
 pub mod boot;
 pub mod cluster;
@@ -17,6 +17,8 @@ pub mod env;
 pub mod error;
 pub mod integrity;
 pub mod leader;
+pub mod member;
+pub mod metrics;
 pub mod offline;
 pub mod peers;
 pub mod pipeline;
@@ -25,6 +27,7 @@ pub mod release;
 pub mod restore;
 pub mod service;
 pub mod state;
+pub mod util;
 pub mod watch;
 
 use std::sync::Arc;
@@ -41,17 +44,18 @@ use crate::config::Config;
 use crate::config::care::Checks;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
-use crate::env::task_probe::TaskProbe;
-use crate::env::{Context, Env, Event};
+use crate::env::{Env, Event};
 use crate::integrity::Integrity;
 use crate::leader::LeaderTasks;
 use crate::leader::lease::Leases;
 use crate::leader::transfer::LeaderTransfer;
+use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::pipeline::{Owned, Pipeline};
 use crate::ports::Listeners;
 use crate::service::{Inspector, Services};
 use crate::state::shared::Shared;
+use crate::util::task_probe::TaskProbe;
 use crate::watch::hub::Hub;
 
 pub use error::ServeError;

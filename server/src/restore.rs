@@ -27,7 +27,7 @@ use crate::cluster::{bootstrap, cluster_id};
 use crate::config::Config;
 use crate::disk::backup::read::{self, Contents, Fault, Versions};
 use crate::disk::checkpoint;
-use crate::env::Ids;
+use crate::member::Ids;
 use crate::release::{Release, Version};
 use crate::state::State;
 use crate::state::auth::stored;

@@ -22,7 +22,7 @@ const TOY: World = World {
     mutants: || vec!["toy-violation", "toy-panic", "toy-abort", "toy-address", "toy-salt", "toy-salted", "toy-late"],
     switches: || vec!["toy-switch"],
     limits: evenkeel_sim::catalog::limits::all,
-    points: evenkeel::env::failpoints::POINTS,
+    points: evenkeel::member::failpoints::POINTS,
 };
 
 /// The place of the message that must not be late.

@@ -19,7 +19,7 @@ const TOY: World = World {
     mutants: || vec!["ci-ahead", "toy-abort", "toy-violation"],
     switches: Vec::new,
     limits: evenkeel_sim::catalog::limits::all,
-    points: evenkeel::env::failpoints::POINTS,
+    points: evenkeel::member::failpoints::POINTS,
 };
 
 /// In the environment of a toy: it makes this directory.

@@ -133,7 +133,7 @@ fn texts(program: &Path) -> String {
 #[test]
 fn the_points_of_the_code_are_compiled_to_nothing_in_the_server() {
     let (server, simulator) = (texts(&server()), texts(Path::new(env!("CARGO_BIN_EXE_sim"))));
-    for (name, _) in evenkeel::env::failpoints::POINTS {
+    for (name, _) in evenkeel::member::failpoints::POINTS {
         assert!(simulator.contains(name), "{name} would not be found in a program that has it");
         assert!(
             !server.contains(name),

@@ -4,7 +4,7 @@
 //! core does not panic, eventually stops producing output, delivers committed entries in order, and never reverts a
 //! term, a vote or a commit. Safety of the *cluster* is not checked, because Raft does not tolerate Byzantine members.
 
-use evenkeel::env::Ids;
+use evenkeel::member::Ids;
 use evenkeel::peers::message::{self, Content};
 use evenkeel_raft::{
     Body, Config, Configuration, Input, Message, NodeId, Raft, ReadContext, Restored, SnapshotMeta, Term,

@@ -3,8 +3,8 @@
 use evenkeel_proto::{etcdserverpb as pb, membershippb};
 
 use crate::consensus::Consensus;
-use crate::env::space::FreeSpace;
-use crate::env::{Context, failpoint};
+use crate::member::space::FreeSpace;
+use crate::member::{Context, failpoint};
 use crate::state::shared::Shared;
 
 /// The proposal is repeated after this many election timeouts without a result.

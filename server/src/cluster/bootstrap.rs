@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{cluster_id, member_id};
 use crate::config::{ClusterState, Config};
-use crate::env::{Env, Ids, address};
+use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::{Ids, address};
 use crate::state::{Cluster, MemberInfo};
 
 /// The number of attempts, one per second, to resolve a host name. The DNS records of new pods appear one by one.

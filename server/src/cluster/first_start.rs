@@ -26,7 +26,8 @@ use futures_util::stream::FuturesUnordered;
 
 use super::{NOT_A_MEMBER, join, query, removal, started};
 use crate::consensus::Consensus;
-use crate::env::{Context, QUERY_TIMEOUT, address};
+use crate::env::QUERY_TIMEOUT;
+use crate::member::{Context, address};
 use crate::state::shared::Shared;
 
 /// The most peer URLs that are queried.

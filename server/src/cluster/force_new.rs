@@ -15,8 +15,8 @@ use prost::Message;
 
 use super::{MembershipChange, apply};
 use crate::config::Config;
-use crate::env::Ids;
 use crate::error::ServeError;
+use crate::member::Ids;
 use crate::state::State;
 
 /// Makes this member the only member of the cluster.

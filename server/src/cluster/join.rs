@@ -40,8 +40,9 @@ use futures_util::stream::FuturesUnordered;
 
 use super::{bootstrap, query};
 use crate::config::Config;
-use crate::env::{Env, Ids, address, failpoint};
+use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::{Ids, address, failpoint};
 use crate::release::Version;
 use crate::state::{Cluster, MemberInfo, format};
 

@@ -19,8 +19,8 @@ use super::rules::{self, Limits};
 use super::{Change, MembershipChange, for_raft};
 use crate::consensus::input::{Input, Proposal};
 use crate::consensus::waiters::Answer;
-use crate::env::failpoint;
 use crate::error::RequestError;
+use crate::member::failpoint;
 use crate::state::auth::authorise_as_leader;
 
 /// The maximum number of requests that the leader remembers. Each is kept for as long as it may be retried.

@@ -17,7 +17,8 @@ use tokio::sync::oneshot;
 
 use super::change::Membership;
 use super::{Change, apply, member_id, rules, sorted, started, urls_are_valid};
-use crate::env::{Env, Ids, Network, address};
+use crate::env::{Env, Network};
+use crate::member::{Ids, address};
 use crate::state::shared::Shared;
 use crate::state::{Cluster, format};
 

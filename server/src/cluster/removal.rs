@@ -8,7 +8,7 @@ use std::sync::Arc;
 use evenkeel_proto::peer::Query;
 
 use super::{REMOVED, query};
-use crate::env::Context;
+use crate::member::Context;
 use crate::state::shared::Shared;
 
 /// Called after a membership change is applied. If this member was removed, stops it after a short delay.

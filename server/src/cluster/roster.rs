@@ -18,7 +18,8 @@ use prost::Message;
 use super::{Change, MembershipChange};
 use crate::consensus::Consensus;
 use crate::consensus::input::Health;
-use crate::env::{Context, Peer};
+use crate::env::Peer;
+use crate::member::Context;
 use crate::peers::contacts::Contacts;
 use crate::state::published::Published;
 

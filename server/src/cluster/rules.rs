@@ -12,8 +12,8 @@ use evenkeel_raft::{Index, MemberChange, Mutant, NodeId};
 
 use super::Change;
 use crate::consensus::input::Health;
-use crate::env::address;
 use crate::error::RequestError;
+use crate::member::address;
 use crate::state::Cluster;
 
 /// A learner is ready when its match index reaches this percentage of the leader's last durable index.

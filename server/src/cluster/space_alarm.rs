@@ -13,9 +13,9 @@ use evenkeel_proto::etcdserverpb as pb;
 use tokio::sync::watch;
 
 use crate::consensus::Consensus;
-use crate::env::space::FreeSpace;
-use crate::env::{Context, failpoint};
 use crate::error::RequestError;
+use crate::member::space::FreeSpace;
+use crate::member::{Context, failpoint};
 use crate::state::shared::Shared;
 
 /// Enforces the space quota of one member.

@@ -19,7 +19,7 @@ use evenkeel_storage::OpenMode;
 use futures_util::future::join_all;
 
 use super::query;
-use crate::env::Context;
+use crate::member::Context;
 use crate::state::Cluster;
 use crate::state::shared::Shared;
 

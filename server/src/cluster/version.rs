@@ -24,7 +24,8 @@ use tonic::Status;
 
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
-use crate::env::{Context, Event};
+use crate::env::Event;
+use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::release::{self, Version};
 use crate::state::shared::Shared;

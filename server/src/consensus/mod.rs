@@ -24,14 +24,14 @@ use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
 
-use crate::env::metrics::RequestKind;
 use crate::env::queue::{Limits, Receiver, Sender, queue};
-use crate::env::random::RandomPurpose;
-use crate::env::{Context, failpoint};
 use crate::error::RequestError;
+use crate::member::{Context, failpoint};
+use crate::metrics::RequestKind;
 use crate::release::Release;
 use crate::state::shared::Shared;
 use crate::state::{auth, feature_gates, quota};
+use crate::util::random::RandomPurpose;
 
 use input::{Health, Input};
 use readers::{Newest, Readers};

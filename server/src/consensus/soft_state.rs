@@ -109,7 +109,7 @@ impl Consensus {
         }
     }
 
-    /// When the last known leader was lost, on the clock of [`crate::env::Context::now`].
+    /// When the last known leader was lost, on the clock of [`crate::member::Context::now`].
     pub fn leaderless_since(&self) -> Duration {
         Duration::from_millis(self.leaderless_since.load(Ordering::Relaxed))
     }

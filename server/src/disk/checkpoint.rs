@@ -13,8 +13,8 @@ use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 use super::log::WeakLog;
 use super::records::{self, Rebuild};
 use super::stored::Checkpoints;
-use crate::env::space::{self, lacks_room};
-use crate::env::{Ids, failpoint};
+use crate::member::space::{self, lacks_room};
+use crate::member::{Ids, failpoint};
 use crate::release::{Release, Version};
 use crate::state::State;
 

@@ -28,10 +28,11 @@ use tokio::task::JoinHandle;
 use super::checkpoint;
 use super::log::{Log, WeakLog};
 use super::stored::Checkpoints;
-use crate::env::blocking_drop::BlockingDrop;
-use crate::env::space::{FreeSpace, lacks_room};
-use crate::env::{Event, failpoint};
+use crate::env::Event;
+use crate::member::failpoint;
+use crate::member::space::{FreeSpace, lacks_room};
 use crate::state::State;
+use crate::util::blocking_drop::BlockingDrop;
 
 /// A checkpoint requested to free segments is taken after `snapshot_count` divided by this many entries.
 const EARLIER_MAX: u64 = 8;

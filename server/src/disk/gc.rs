@@ -28,11 +28,12 @@ use evenkeel_storage::{Purpose, SegmentUse, ValueError};
 
 use super::log::{Log, WeakLog};
 use super::stored::Checkpoints;
-use crate::env::rate_limiter::RateLimiter;
-use crate::env::space::FreeSpace;
-use crate::env::{Event, failpoint};
+use crate::env::Event;
+use crate::member::failpoint;
+use crate::member::space::FreeSpace;
 use crate::state::shared::Move;
 use crate::state::values::values_of;
+use crate::util::rate_limiter::RateLimiter;
 
 /// The number of rounds to skip after a scan that found nothing worth moving.
 const LOOKS_SKIPPED: u32 = 60;

@@ -8,7 +8,7 @@ use evenkeel_raft::{Entry, Index, MissingEntries};
 use evenkeel_storage::{LogStart, Place};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::env::lifecycle::Stopped;
+use crate::member::lifecycle::Stopped;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 

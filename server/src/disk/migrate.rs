@@ -22,7 +22,7 @@ use evenkeel_storage::checkpoint::CheckpointError;
 use super::checkpoint;
 use super::stored::Checkpoints;
 use crate::env::Event;
-use crate::env::space::lacks_room;
+use crate::member::space::lacks_room;
 use crate::release::Release;
 
 /// The delay before a rejected migration is retried. etcd uses the same interval.

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use evenkeel_raft::Index;
 
-use crate::env::Context;
+use crate::member::Context;
 use crate::release::Release;
 use crate::state::shared::Shared;
 

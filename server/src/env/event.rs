@@ -11,7 +11,7 @@ use crate::release::{Release, Version};
 pub trait Observer: Send + Sync {
     /// Called synchronously, on the member's own task, when `event` happens.
     fn observe(&self, event: Event<'_>);
-    /// Called when a task reaches a [failpoint](crate::env::failpoints). The task awaits the returned future, if there
+    /// Called when a task reaches a [failpoint](crate::member::failpoints). The task awaits the returned future, if there
     /// is one.
     fn point(&self, _name: &'static str) -> Option<Pin<Box<dyn Future<Output = ()> + Send>>> {
         None

@@ -3,35 +3,15 @@
 //! `main` provides real files, sockets and clocks, and the simulator provides simulated ones. Tasks and timers have no
 //! trait here, because Cargo selects their implementation (the dependency named `tokio`).
 //!
-//! Start with [`Context`], which every component has. It holds the environment, the [`metrics`] and the member's
-//! lifecycle ([`lifecycle`]).
-//!
-//! This module imports no other folder except `config`.
+//! This module contains only the traits, the types in their signatures (such as the [`queue`] that a network delivers
+//! into), and their production implementations in `real`.
 
-pub mod address;
-pub mod blocking_drop;
-pub mod budget;
-#[cfg(not(madsim))]
-pub mod clock;
-mod context;
-pub mod corruption;
-#[cfg(not(madsim))]
-pub mod emfile_retry_disk;
 mod event;
-pub mod failpoints;
-#[cfg(not(madsim))]
-pub mod files;
-pub mod lifecycle;
-pub mod lock;
-pub mod metrics;
 mod network;
-pub mod poll_on_wake;
 pub mod queue;
-pub(crate) mod random;
-pub mod rate_limiter;
+#[cfg(not(madsim))]
+pub mod real;
 pub mod secrets;
-pub mod space;
-pub mod task_probe;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -40,10 +20,19 @@ use std::time::Duration;
 
 use evenkeel_storage::Disk;
 
-pub use context::{Context, Ids};
 pub use event::{Event, Nobody, Observer};
-pub(crate) use failpoints::failpoint;
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+// The paths under which release 0.2 exported the production implementations.
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub use real::{clock, files};
+
+/// The path under which release 0.2 exported [`real::emfile_retry_disk`].
+#[cfg(not(madsim))]
+#[doc(hidden)]
+pub mod patient_disk {
+    pub use super::real::emfile_retry_disk::EmfileRetryDisk as PatientDisk;
+}
 
 /// Everything that a member can access outside its own memory.
 #[derive(Clone)]

@@ -3,15 +3,10 @@
 //! These do not use the seed, which has only 64 bits and can be inferred from IDs. Hashing a password deliberately
 //! takes about 100 ms of CPU time. Production runs it on separate threads, and the simulator models it as elapsed time.
 
-#[cfg(not(madsim))]
-mod keys;
-#[cfg(not(madsim))]
-mod real;
-
 use futures_core::future::BoxFuture;
 
 #[cfg(not(madsim))]
-pub use real::RealSecrets;
+pub use super::real::secrets::RealSecrets;
 
 /// A password, wiped when it is dropped.
 pub type Password = zeroize::Zeroizing<String>;

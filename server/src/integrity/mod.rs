@@ -10,7 +10,7 @@
 //!
 //! Each member decides only about itself. A corrupt leader therefore cannot mark healthy members as corrupt, and the
 //! Raft log needs no entries that older releases would not understand. The rest of the server reads the result from
-//! [`crate::env::corruption`].
+//! [`crate::member::corruption`].
 //!
 //! Imports `cluster` and everything below it.
 
@@ -31,8 +31,9 @@ use crate::consensus::Consensus;
 use crate::disk::checkpoint;
 use crate::disk::log::WeakLog;
 use crate::disk::stored::Checkpoints;
-use crate::env::space::{FreeSpace, lacks_room};
-use crate::env::{Context, Event};
+use crate::env::Event;
+use crate::member::Context;
+use crate::member::space::{FreeSpace, lacks_room};
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 

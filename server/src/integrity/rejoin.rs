@@ -26,8 +26,9 @@ use prost::Message;
 
 use crate::cluster::{apply, join, query};
 use crate::config::Config;
-use crate::env::{Env, Ids, address};
+use crate::env::Env;
 use crate::error::ServeError;
+use crate::member::{Ids, address};
 use crate::state::Cluster;
 
 /// The suffix given to the corrupt member's files.

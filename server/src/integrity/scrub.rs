@@ -11,9 +11,9 @@ use evenkeel_storage::{Purpose, ValueError};
 
 use super::Integrity;
 use crate::env::block_in_place;
-use crate::env::rate_limiter::RateLimiter;
 use crate::state::shared::Move;
 use crate::state::values::{is_damage, values_of};
+use crate::util::rate_limiter::RateLimiter;
 
 /// The limits of one batch: the versions visited before yielding to other tasks, and the bytes read together.
 const BATCH_VERSIONS: usize = 1_024;

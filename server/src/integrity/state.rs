@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use super::Integrity;
 use super::verdict::Poll;
 use crate::consensus::input::Input;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
+use crate::member::space::FreeSpace;
 
 /// The maximum number of snapshot repairs per process. Repeated corruption needs an operator's attention, and each
 /// repair puts load on the leader.

@@ -18,7 +18,7 @@ use super::Integrity;
 use super::verdict::Poll;
 use crate::disk::log::WeakLog;
 use crate::env::Event;
-use crate::env::corruption::Values;
+use crate::member::corruption::Values;
 use crate::state::shared::Move;
 
 /// The limits of one request: the number of values, and the bytes of keys and values (a single value may exceed this).

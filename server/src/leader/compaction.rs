@@ -15,8 +15,9 @@ use evenkeel_proto::etcdserverpb as pb;
 use super::leader_term::LeaderTerm;
 use crate::config::Keep;
 use crate::consensus::Consensus;
-use crate::env::{Context, Event, failpoint};
+use crate::env::Event;
 use crate::error::RequestError;
+use crate::member::{Context, failpoint};
 use crate::state::shared::Shared;
 
 pub mod plan;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use crate::cluster::change::Membership;
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
-use crate::env::Context;
+use crate::member::Context;
 use crate::state::shared::Shared;
 use leader_term::LeaderTerm;
 use lease::Leases;

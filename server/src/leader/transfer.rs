@@ -14,8 +14,8 @@ use tokio::sync::oneshot;
 
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
-use crate::env::{Context, failpoint};
 use crate::error::RequestError;
+use crate::member::{Context, failpoint};
 use crate::peers::contacts::Contacts;
 use crate::state::shared::Shared;
 

@@ -13,7 +13,7 @@ use evenkeel_raft::Mutant;
 
 use super::LeaderTasks;
 use super::leader_term::LeaderTerm;
-use crate::env::failpoint;
+use crate::member::failpoint;
 use crate::release::{Release, Version};
 
 /// Returns the new cluster version, if it should change. `lowest` is the lowest server version among the members, or

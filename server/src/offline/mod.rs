@@ -14,8 +14,8 @@ use evenkeel_storage::{Disk, Options, SegmentUse, ValueError, Wal, WalError, gua
 
 use crate::cluster::apply::logged;
 use crate::disk::checkpoint::{self, Loaded};
-use crate::env::Ids;
 use crate::integrity::wal::{has_other_voters, refusal};
+use crate::member::Ids;
 use crate::state::replay::replay;
 use crate::state::values::ValueReader;
 use crate::state::{Cluster, State};

@@ -12,7 +12,8 @@ use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{ConfigEntry, Configuration, Entry, Index, NodeId, Payload, Term};
 use prost::Message as _;
 
-use crate::env::{Context, Ids, MessageKind};
+use crate::env::MessageKind;
+use crate::member::{Context, Ids};
 use crate::state::published::Published;
 
 /// The maximum number of entries in a message. A larger message is rejected before its entries are converted.

@@ -17,10 +17,11 @@ use evenkeel_raft::{NodeId, Term};
 use tokio::sync::oneshot;
 
 use super::message;
-use crate::env::random::RandomPurpose;
-use crate::env::{Context, MessageKind};
+use crate::env::MessageKind;
 use crate::error::RequestError;
+use crate::member::Context;
 use crate::state::auth;
+use crate::util::random::RandomPurpose;
 
 /// The error text with which a member responds if it is not the leader.
 const NOT_LEADER: &str = "not leader";

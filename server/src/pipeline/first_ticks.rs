@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::env::Clock;
-use crate::env::random::RandomPurpose;
+use crate::util::random::RandomPurpose;
 
 /// How often the connections are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -19,12 +19,13 @@ use crate::config::limits::Limits;
 use crate::disk::checkpoint;
 use crate::disk::log::{LogWork, size_bytes};
 use crate::disk::stored::Checkpoints;
-use crate::env::poll_on_wake::PollOnWake;
-use crate::env::{Context, Event, failpoint, space};
+use crate::env::Event;
+use crate::member::{Context, failpoint, space};
 use crate::peers::message;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
+use crate::util::poll_on_wake::PollOnWake;
 
 mod disk_full;
 

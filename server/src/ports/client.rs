@@ -17,9 +17,9 @@ use super::socket::Port;
 use super::tls::Tls;
 use crate::config::Config;
 use crate::env::Env;
-use crate::env::budget::Budget;
-use crate::env::clock::RealClock;
-use crate::env::files::ConnectionClass;
+use crate::env::real::clock::RealClock;
+use crate::env::real::files::ConnectionClass;
+use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
 

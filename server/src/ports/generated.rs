@@ -17,8 +17,8 @@ use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::{Code, Status};
 
 use super::connection::{ClientInfo, request_of};
-use crate::env::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 use crate::error::RequestError;
+use crate::member::budget::{Account, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 use crate::service::ResponseAllowance;
 use crate::service::call::{Encoded, Piece, Requests, Route, Work, malformed_request, spawn_call};
 

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::http1::HEADER_TIMEOUT;
 use super::socket::{Port, Stream};
 use super::tls::Tls;
-use crate::env::files::ConnectionClass;
+use crate::env::real::files::ConnectionClass;
 use crate::service::Origin;
 
 /// The TLS handshake timeout, which is the same as etcd's.

@@ -7,8 +7,8 @@
 use evenkeel_proto::etcdserverpb::{AlarmMember, AlarmType};
 use serde_json::json;
 
-use crate::env::metrics::facts::Facts;
-use crate::env::space::FreeSpace;
+use crate::member::space::FreeSpace;
+use crate::metrics::facts::Facts;
 use crate::release::EVENKEEL;
 use crate::service::inspect::Inspect;
 

@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::connection::{GRACE, ListenerConfig};
 use super::socket::Stream;
-use crate::env::budget::{Account, Reservation};
+use crate::member::budget::{Account, Reservation};
 
 /// The timeout for a client's first line, and again for the rest of the first request's headers.
 pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);

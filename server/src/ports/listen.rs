@@ -2,7 +2,7 @@
 //! knowledge) by the first bytes, runs one task per connection, and shuts all connections down gracefully on request.
 //!
 //! Each connection holds a permit (`ConnectionPermit`), so that enough file descriptors remain for data files and peers
-//! (see [`crate::env::files`]). When no permit is free, each port holds one accepted connection until a permit is
+//! (see [`crate::env::real::files`]). When no permit is free, each port holds one accepted connection until a permit is
 //! released, and further connections wait in the kernel's listen backlog.
 
 use std::collections::VecDeque;
@@ -26,7 +26,7 @@ use super::handshake::{Handshake, Handshakes, Transport};
 use super::http::{self, Surface};
 use super::http1;
 use super::socket::{Port, Stream};
-use crate::env::files::{self, ConnectionClass, ConnectionPermit};
+use crate::env::real::files::{self, ConnectionClass, ConnectionPermit};
 use crate::service::Origin;
 use crate::service::inspect::Inspect;
 

@@ -1,7 +1,7 @@
 //! Failpoints for tests of the real process. This module exists only with the feature `mutants`.
 //!
 //! `EVENKEEL_STAND_AT` names a file. While the file contains `NAME waits`, a task that reaches the
-//! [failpoint](evenkeel::env::failpoints) of that name waits there forever. With `NAME blocks` it also blocks its
+//! [failpoint](evenkeel::member::failpoints) of that name waits there forever. With `NAME blocks` it also blocks its
 //! thread, and with `NAME panics` it panics. Setting the variable also shortens the watchdog's timeouts.
 
 use std::future::{Future, pending};

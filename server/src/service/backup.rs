@@ -17,8 +17,8 @@ use super::Dependencies;
 use super::rpc::Source;
 use crate::consensus::Consensus;
 use crate::disk::backup::save::Backup;
-use crate::env::Context;
 use crate::error::RequestError;
+use crate::member::Context;
 use crate::state::shared::Shared;
 
 /// The maximum number of concurrent backups on one member.

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 use tonic::codegen::http::Response;
 
-use crate::env::budget::Reservation;
+use crate::member::budget::Reservation;
 
 /// How a call is started.
 pub enum Route {

@@ -14,8 +14,8 @@ use super::{Dependencies, queue_retry};
 use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::consensus::Consensus;
-use crate::env::Context;
 use crate::error::RequestError;
+use crate::member::Context;
 use crate::state::MemberInfo;
 use crate::state::shared::Shared;
 

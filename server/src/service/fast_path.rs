@@ -19,7 +19,7 @@ use super::kv::response::{Body, Built, Responded};
 use super::rpc::{Call, Method, ResponseStream};
 use super::stats::{Counted, Described};
 use super::{CallInfo, Services, kv, lease, relay};
-use crate::env::budget::Reservation;
+use crate::member::budget::Reservation;
 use crate::state::auth::needs::Needs;
 
 /// The memory that one comparison or operation of a transaction needs while it is decoded, validated and served. Its

@@ -9,9 +9,9 @@ use super::Dependencies;
 use super::maintenance::database_bytes;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
-use crate::env::Context;
-use crate::env::metrics::Metrics;
-use crate::env::metrics::facts::Facts;
+use crate::member::Context;
+use crate::metrics::Metrics;
+use crate::metrics::facts::Facts;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
 

@@ -25,14 +25,14 @@ use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
 use super::{CallInfo, Dependencies, queue_retry};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
-use crate::env::Context;
-use crate::env::random::{Generator, RandomPurpose};
 use crate::error::RequestError;
 use crate::leader::lease::Leases;
+use crate::member::Context;
 use crate::peers::rpcs::{LeaseTtl, PeerRpcs};
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
+use crate::util::random::{Generator, RandomPurpose};
 
 const SERVICE: &str = "etcdserverpb.Lease";
 pub(super) const GRANT: Method = Method::unary(SERVICE, "LeaseGrant");

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use evenkeel_mvcc::{CompareTarget, End, Op, RangeQuery, Store, Txn};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::env::{Context, block_in_place};
+use crate::env::block_in_place;
+use crate::member::Context;
 use crate::state::lookup::NoValues;
 use crate::state::shared::Shared;
 

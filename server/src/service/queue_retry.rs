@@ -6,8 +6,8 @@
 
 use crate::consensus::waiters::Answer;
 use crate::consensus::{Consensus, Prepared};
-use crate::env::Context;
 use crate::error::RequestError;
+use crate::member::Context;
 
 /// Calls [`Consensus::submit`], and retries while the queue is full.
 pub(super) async fn propose(context: &Context, consensus: &Consensus, request: &Prepared) -> Answer {

@@ -23,9 +23,9 @@ use super::call::Encoded;
 use super::kv::response::building_bytes;
 use super::rpc::Source;
 use crate::consensus::Consensus;
-use crate::env::Context;
-use crate::env::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::state::shared::Shared;
 use crate::state::{rows, to_wire};
 

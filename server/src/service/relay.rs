@@ -21,9 +21,9 @@ use tonic::{Request, Response, Status};
 
 use super::{Dependencies, Origin};
 use crate::consensus::Consensus;
-use crate::env::Context;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
 use crate::state::shared::Shared;
 
 /// The metadata key that marks a forwarded call.

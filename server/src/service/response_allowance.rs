@@ -1,6 +1,6 @@
 //! Reserves memory for the responses of one connection.
 //!
-//! A short request can have a huge response, so a call reserves memory in the member's [budget](crate::env::budget)
+//! A short request can have a huge response, so a call reserves memory in the member's [budget](crate::member::budget)
 //! before it builds one. It first takes a share of its connection's allowance, so that one connection cannot exhaust a
 //! pool. Each size class has its own allowance, so a small response never waits behind larger ones on a connection that
 //! a proxy shares between many clients.
@@ -12,9 +12,9 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::care::Capacity;
-use crate::env::Context;
-use crate::env::budget::{Account, Budget, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::budget::{Account, Budget, Pool, Reservation, SMALL_BYTES, UNRESERVED_BYTES};
 use crate::watch::hub::feed::Feed;
 
 /// The largest response of each size class but the last.

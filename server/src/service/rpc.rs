@@ -19,14 +19,14 @@ use super::auth::freshness::OUTDATED;
 use super::stats::Stats;
 use super::{CallInfo, Dependencies};
 use crate::consensus::Consensus;
-use crate::env::Context;
-use crate::env::metrics::RpcGuard;
-use crate::env::poll_on_wake::PollOnWake;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
+use crate::metrics::RpcGuard;
 use crate::release::Release;
 use crate::state::auth::needs::Needs;
 use crate::state::shared::Shared;
+use crate::util::poll_on_wake::PollOnWake;
 
 /// While a generated service responds, its message exists as fields, encoded, and framed.
 const MESSAGE_COPIES: usize = 3;

@@ -15,7 +15,7 @@ use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
 use tonic::Code;
 
 use super::rig::{self, Rig, StillClock};
-use crate::env::space::FreeSpace;
+use crate::member::space::FreeSpace;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
 /// The log may have three segments, and there is some room for a checkpoint.

@@ -15,7 +15,7 @@ use pb::response_op::Response as Done;
 use prost::Message;
 
 use super::kv::response::{Built, Responded};
-use crate::env::Context;
+use crate::member::Context;
 
 /// Logged when a count or size is not available.
 const NONE: i64 = -1;

@@ -13,7 +13,7 @@ use evenkeel_raft::Index;
 use tokio::sync::watch;
 
 use super::{Cluster, State, quota};
-use crate::env::{Context, address};
+use crate::member::{Context, address};
 use crate::release::Version;
 
 /// Properties of the state as of its last change, readable without its lock.

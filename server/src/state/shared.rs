@@ -22,11 +22,12 @@ use super::hash_kv::CompactionHashCache;
 use super::published::Published;
 use super::recent_hashes::RecentHashes;
 use super::values::ValueReader;
-use crate::env::blocking_drop::BlockingDrop;
-use crate::env::lock::acquire;
-use crate::env::{Clock, Context};
+use crate::env::Clock;
 use crate::error::RequestError;
+use crate::member::Context;
 use crate::release::Version;
+use crate::util::blocking_drop::BlockingDrop;
+use crate::util::lock::acquire;
 
 /// A cache is cleared after it has been unused for between one and two of these intervals.
 const IDLE: Duration = Duration::from_secs(60);

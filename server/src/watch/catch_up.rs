@@ -15,7 +15,7 @@ use evenkeel_mvcc::{Batch, Missed, PullLimit, Slice, Store, WatchSpec, WatcherId
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::hub::Hub;
-use crate::env::budget::{Account, Pool, Reservation};
+use crate::member::budget::{Account, Pool, Reservation};
 
 /// The memory of an event, apart from its key and value, while it is found and encoded.
 pub(super) const EVENT_BYTES: usize = 256;

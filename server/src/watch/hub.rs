@@ -26,7 +26,8 @@ use tokio::sync::Semaphore;
 use super::response::Encodings;
 use crate::config::WatchLimits;
 use crate::config::care::Capacity;
-use crate::env::{Clock, block_in_place, lock};
+use crate::env::{Clock, block_in_place};
+use crate::util::lock;
 
 pub mod feed;
 

@@ -10,8 +10,8 @@ use evenkeel_proto::{etcdserverpb as pb, mvccpb};
 use prost::Message;
 use prost::encoding::{int64, message};
 
-use crate::env::budget::Reservation;
 use crate::error::RequestError;
+use crate::member::budget::Reservation;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
 

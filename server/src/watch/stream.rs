@@ -29,11 +29,11 @@ use super::hub::{Delivery, Hub, Progress, Signal, StreamId, TooManyWatchers};
 use super::permission::{self, WatchPermission};
 use super::response::Response;
 use crate::consensus::Consensus;
-use crate::env::budget::{Account, Pool, Reservation, UNRESERVED_BYTES};
-use crate::env::random::RandomPurpose;
-use crate::env::{Context, failpoint};
 use crate::error::RequestError;
+use crate::member::budget::{Account, Pool, Reservation, UNRESERVED_BYTES};
+use crate::member::{Context, failpoint};
 use crate::state::shared::Shared;
+use crate::util::random::RandomPurpose;
 
 /// The watch ID of responses that concern no watcher, or all watchers of the stream.
 const NO_WATCH: i64 = -1;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use evenkeel::disk::checkpoint;
-use evenkeel::env::Ids;
+use evenkeel::member::Ids;
 use evenkeel::state::from_wire;
 use evenkeel::state::lookup::NoValues;
 use evenkeel_mvcc::Command;

@@ -24,9 +24,9 @@ use madsim::runtime::{Handle, NodeHandle};
 
 use super::steps::{Nemesis, REQUEST_TIMEOUT};
 use crate::cluster::connection::Connection;
-use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
 use crate::env::net::{Quality, SimNet};
+use crate::env::clock::SimClock;
 use crate::env::runtime::{create_node, node_ip};
 use crate::env::secrets::SimSecrets;
 

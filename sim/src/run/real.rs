@@ -19,7 +19,7 @@ pub const WORLD: World = World {
     mutants: mutants::names,
     switches: mutants::names,
     limits: limits::all,
-    points: evenkeel::env::failpoints::POINTS,
+    points: evenkeel::member::failpoints::POINTS,
 };
 
 /// The number of recent events that are reported with a violation.

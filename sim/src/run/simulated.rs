@@ -15,7 +15,7 @@ pub const WORLD: World = World {
     mutants: mutants::names,
     switches: mutants::names,
     limits: limits::all,
-    points: evenkeel::env::failpoints::POINTS,
+    points: evenkeel::member::failpoints::POINTS,
 };
 
 /// A run that exceeds its scenario's length by this much simulated time is considered endless.

@@ -14,7 +14,7 @@ use prost::Message;
 use super::*;
 use crate::cluster::first_start::{is_recorded, is_superseded};
 use crate::env::queue::Sender;
-use crate::env::secrets::RealSecrets;
+use crate::env::real::secrets::RealSecrets;
 use crate::env::{Clock, Inbound, MessageKind, Network, Nobody, Peer};
 use crate::release::Release;
 

@@ -14,11 +14,11 @@ use evenkeel_storage::{Hold, Purpose};
 use prost::Message;
 
 use super::schema::{self, Lease, Rows};
-use crate::env::Context;
-use crate::env::blocking_drop::BlockingDrop;
 use crate::error::RequestError;
+use crate::member::Context;
 use crate::state::shared::Shared;
 use crate::state::{State, to_wire};
+use crate::util::blocking_drop::BlockingDrop;
 
 /// Each slice of versions requires a scan of the key index, so the store is split into at most this many slices.
 const SLICES_MAX: usize = 16;

@@ -11,9 +11,10 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::config::Config;
-use crate::env::clock::RealClock;
-use crate::env::secrets::RealSecrets;
-use crate::env::{Context, Env, Nobody};
+use crate::env::real::clock::RealClock;
+use crate::env::real::secrets::RealSecrets;
+use crate::env::{Env, Nobody};
+use crate::member::Context;
 use crate::ports::peers::RealNetwork;
 use crate::state::shared::{Shared, Writer};
 use crate::state::{Cluster, MemberInfo};

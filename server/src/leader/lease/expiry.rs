@@ -15,9 +15,10 @@ use super::Leases;
 use super::deadlines::Due;
 use crate::config::limits::Limits;
 use crate::consensus::waiters::Reply;
-use crate::env::{Event, failpoint};
+use crate::env::Event;
 use crate::error::RequestError;
 use crate::leader::leader_term::LeaderTerm;
+use crate::member::failpoint;
 use crate::release::Release;
 use crate::state::feature_gates;
 

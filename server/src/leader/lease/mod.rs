@@ -27,8 +27,9 @@ use tokio::sync::watch;
 
 use super::leader_term::LeaderTerm;
 use crate::consensus::Consensus;
-use crate::env::{Context, Event, failpoint};
+use crate::env::Event;
 use crate::error::RequestError;
+use crate::member::{Context, failpoint};
 use crate::peers::rpcs::LeaseTtl;
 use crate::state::auth::authorise_as_leader;
 use crate::state::shared::Shared;

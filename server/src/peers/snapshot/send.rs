@@ -32,12 +32,13 @@ use super::window::{Chunk, Next, Window};
 use crate::consensus::Consensus;
 use crate::consensus::input::Input;
 use crate::disk::records;
-use crate::env::rate_limiter::RateLimiter;
-use crate::env::{Context, Event, MessageKind, failpoint};
+use crate::env::{Event, MessageKind};
+use crate::member::{Context, failpoint};
 use crate::peers::message;
 use crate::state::State;
 use crate::state::shared::Shared;
 use crate::state::values::ValueReader;
+use crate::util::rate_limiter::RateLimiter;
 
 /// The maximum chunk size. [`Config::snapshot_piece_bytes`](crate::config::Config::snapshot_piece_bytes) may be lower.
 pub const PIECE_BYTES_MAX: usize = 1024 * 1024;

@@ -14,7 +14,7 @@ use evenkeel_storage::Place;
 
 use crate::disk::log::Log;
 use crate::disk::records::Arrived;
-use crate::env::{Context, failpoint};
+use crate::member::{Context, failpoint};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
 

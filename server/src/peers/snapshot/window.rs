@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn everything_arrives_once_and_in_order_whatever_the_network_does() {
         for pattern in 0..200u64 {
-            let mut draw = crate::env::random::Generator::seed_from_u64(pattern);
+            let mut draw = crate::util::random::Generator::seed_from_u64(pattern);
             let (mut window, mut assembly) = (Window::new(16, 1_000), ReorderBuffer::new(16, 2_000));
             let mut network: Vec<Chunk> = Vec::new();
             let (mut made, mut got, mut now) = (0u64, Vec::new(), at(0));

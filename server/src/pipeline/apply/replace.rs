@@ -6,7 +6,8 @@ use std::time::Duration;
 use evenkeel_storage::LogStart;
 
 use super::Applier;
-use crate::env::{Event, failpoint};
+use crate::env::Event;
+use crate::member::failpoint;
 use crate::state::received::ReceivedSnapshot;
 use crate::state::values::Pin;
 

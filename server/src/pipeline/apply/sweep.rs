@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Applier, ApplyWork};
-use crate::env::{block_in_place, failpoint};
+use crate::env::block_in_place;
+use crate::member::failpoint;
 
 /// The delay between steps while idle. It gives a reader that is blocked on the state's lock time to take it.
 const PAUSE: Duration = Duration::from_millis(1);

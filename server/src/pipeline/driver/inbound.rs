@@ -10,7 +10,7 @@ use evenkeel_raft::ready::Input as RaftInput;
 use super::Driver;
 use crate::cluster::{query, version};
 use crate::env::Inbound;
-use crate::env::space::FreeSpace;
+use crate::member::space::FreeSpace;
 use crate::peers::message;
 use crate::pipeline::parking::Parked;
 

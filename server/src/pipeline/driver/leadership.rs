@@ -7,9 +7,9 @@ use evenkeel_raft::{Index, Mutant, NodeId, Term};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::leader::transfer;
+use crate::member::space::FreeSpace;
 use crate::pipeline::parking::Parked;
 
 impl Driver {

@@ -25,7 +25,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::cluster::{join, query};
-use crate::env::{Context, address};
+use crate::member::{Context, address};
 
 /// A voter that does not respond within this many election timeouts is asked again.
 const QUERY_ELECTIONS: u32 = 2;

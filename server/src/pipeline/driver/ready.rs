@@ -7,8 +7,9 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use super::Driver;
 use super::repair::Repair;
-use crate::env::lifecycle::Stopped;
-use crate::env::{Event, failpoint};
+use crate::env::Event;
+use crate::member::failpoint;
+use crate::member::lifecycle::Stopped;
 use crate::peers::message;
 use crate::pipeline::apply::ApplyWork;
 use crate::state::received::ReceivedSnapshot;

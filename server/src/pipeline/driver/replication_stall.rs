@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 
 use super::Driver;
 use crate::consensus::input::{Input, ReplicationProgress, Resignation};
-use crate::env::Context;
+use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 
 /// If the links to all followers together carry less than this, they are treated as broken.

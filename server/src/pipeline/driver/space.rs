@@ -21,9 +21,9 @@ use evenkeel_raft::{Candidacy, Index, NodeId, quorum};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
 use crate::leader::transfer;
+use crate::member::space::FreeSpace;
 
 /// How long commits may stall before writes are rejected, if this member's disk is full. The other members' disks are
 /// then likely to be full too.

@@ -16,7 +16,7 @@ use futures_util::future::OptionFuture;
 
 use super::{Halt, LogTask};
 use crate::disk::log::LogWork;
-use crate::env::space::FreeSpace;
+use crate::member::space::FreeSpace;
 use crate::peers::message;
 
 /// The interval between checks for free space.

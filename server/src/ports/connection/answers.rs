@@ -9,8 +9,8 @@ use evenkeel_http2::{Connection, StreamId, grpc};
 use tonic::Status;
 use tonic::codegen::http::Response;
 
-use crate::env::budget::Reservation;
 use crate::env::{Clock, block_in_place};
+use crate::member::budget::Reservation;
 use crate::service::call::Encoded;
 
 /// A message larger than this is not copied into the buffer that coalesces small messages.

@@ -20,8 +20,8 @@ use super::ready::Ready;
 use super::requests::RequestState;
 use super::stalls::{Progress, Review};
 use super::{ClientInfo, ListenerConfig};
-use crate::env::budget::{Reservation, SMALL_BYTES};
 use crate::error::RequestError;
+use crate::member::budget::{Reservation, SMALL_BYTES};
 use crate::service::ResponseAllowance;
 use crate::service::call::{Piece, Work};
 

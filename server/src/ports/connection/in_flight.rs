@@ -1,6 +1,6 @@
 //! The calls and bytes that one connection has in flight, and its share of the member's.
 //!
-//! Large requests and responses reserve memory in the [budget](crate::env::budget) before they take it. Everything else is counted
+//! Large requests and responses reserve memory in the [budget](crate::member::budget) before they take it. Everything else is counted
 //! here and charged once a turn. No connection waits for another one's share, or one that reads nothing could stop them all.
 
 use std::sync::Arc;

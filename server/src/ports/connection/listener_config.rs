@@ -13,8 +13,9 @@ use tonic::codegen::http::{Extensions, HeaderName, HeaderValue, Method, Request,
 
 use crate::config::care::Capacity;
 use crate::config::{Config, REQUEST_OVERHEAD_BYTES};
-use crate::env::budget::Budget;
-use crate::env::{Clock, Context};
+use crate::env::Clock;
+use crate::member::Context;
+use crate::member::budget::Budget;
 use crate::ports::routes::ClientRoutes;
 use crate::service::call::Route;
 use crate::service::{CallInfo, Services};

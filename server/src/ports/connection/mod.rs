@@ -33,8 +33,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tonic::codegen::http::Extensions;
 
-use crate::env::poll_on_wake::PollOnWake;
 use crate::service::Origin;
+use crate::util::poll_on_wake::PollOnWake;
 use calls::Calls;
 
 pub use listener_config::{ClientInfo, HttpHandler, ListenerConfig, Router, request_of};

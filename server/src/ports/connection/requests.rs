@@ -18,7 +18,7 @@ use super::answers::ResponseState;
 use super::calls::{Call, Calls};
 use super::in_flight::{InFlight, too_many_bytes};
 use super::{ListenerConfig, request_of};
-use crate::env::budget::{Pool, Reservation, SMALL_BYTES};
+use crate::member::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::service::CallInfo;
 use crate::service::call::{Piece, Requests, Route, Work};
 use crate::service::fast_path::{Weigh, weigher};

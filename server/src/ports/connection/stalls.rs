@@ -11,8 +11,8 @@ use evenkeel_http2::{Error, ErrorCode, StreamId};
 use super::answers;
 use super::calls::{CLOGGED_MAX, Calls};
 use super::in_flight::too_many_bytes;
-use crate::env::budget::Pool;
 use crate::error::RequestError;
+use crate::member::budget::Pool;
 
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream that moves fewer bytes between two reviews has stalled.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_http2::StreamId;
 
 use super::stalls::Progress;
-use crate::env::budget::Reservation;
+use crate::member::budget::Reservation;
 
 /// The memory overhead of a queued response: its stream, its queue and its trailers.
 const ENTRY_BYTES: usize = 512;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use futures_core::future::BoxFuture;
 
 use super::*;
-use crate::env::metrics::Metrics;
+use crate::metrics::Metrics;
 use crate::release::Release;
 
 #[derive(Default)]

@@ -19,16 +19,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::{Status, Streaming};
 
 use crate::env::Inbound;
-use crate::env::clock::RealClock;
-use crate::env::metrics::{PeerIn, PeerMetrics};
-use crate::env::poll_on_wake::PollOnWake;
 use crate::env::queue::Sender;
+use crate::env::real::clock::RealClock;
+use crate::metrics::{PeerIn, PeerMetrics};
 use crate::ports::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
 use crate::ports::generated;
 use crate::ports::http::Surface;
 use crate::ports::listen::{UnidentifiedPeer, plain};
 use crate::service::call::{Encoded, Piece, Route};
 use crate::service::inspect::Inspect;
+use crate::util::poll_on_wake::PollOnWake;
 
 /// The maximum message size. It is well above a batch of entries or one record of the maximum size.
 const FRAME_BYTES_MAX: usize = 512 << 20;

@@ -24,9 +24,9 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use super::lane::{Push, Queue};
-use crate::env::metrics::PeerOut;
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
+use crate::metrics::PeerOut;
 use crate::ports::dial::dial;
 use crate::ports::tls::Tls;
 

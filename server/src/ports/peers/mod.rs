@@ -19,10 +19,10 @@ use super::listen;
 use super::socket::{BindError, Port};
 use super::tls::Tls;
 use crate::config::Config;
-use crate::env::files::{self, ConnectionClass};
-use crate::env::metrics::PeerMetrics;
 use crate::env::queue::Sender;
+use crate::env::real::files::{self, ConnectionClass};
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
+use crate::metrics::PeerMetrics;
 use crate::service::inspect::Inspect;
 
 use inbound::{Own, Receiver};

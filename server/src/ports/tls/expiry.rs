@@ -9,7 +9,7 @@ use rustls::sign::CertifiedKey;
 
 use super::certificate;
 use super::reload::Reloading;
-use crate::env::metrics::Metrics;
+use crate::metrics::Metrics;
 
 /// The certificates that were loaded from one file.
 #[derive(Clone)]

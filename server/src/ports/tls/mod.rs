@@ -27,7 +27,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::socket::Stream;
 use crate::config::tls::{KeyFiles, TlsConfig};
-use crate::env::metrics::Metrics;
+use crate::metrics::Metrics;
 use expiry::Loaded;
 
 /// The server and client TLS configuration for one kind of port.

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::slice::from_ref;
 
 use evenkeel::config::Config;
-use evenkeel::env::{Env, address};
+use evenkeel::env::Env;
+use evenkeel::member::address;
 
 use super::Members;
 use super::dns::Resolver;

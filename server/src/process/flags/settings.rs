@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use evenkeel::config::{ClusterState, Config, DEFAULT_QUOTA_BYTES, LEASE_CHECKPOINT_INTERVAL};
-use evenkeel::env::address;
+use evenkeel::member::address;
 
 use super::discovery::InitialMembers;
 use super::gates::Gates;

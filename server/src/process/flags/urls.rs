@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use evenkeel::config::url::Url;
-use evenkeel::env::address::canonical;
+use evenkeel::member::address::canonical;
 
 use super::ConfigError;
 

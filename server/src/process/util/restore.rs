@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use clap::ArgAction;
 use evenkeel::config::{Config, DEFAULT_PEER_URL};
-use evenkeel::env::address;
+use evenkeel::member::address;
 use evenkeel::restore::{Options, RestoreError, Restored, restore};
 use evenkeel_storage::Disk;
 use evenkeel_storage::real::RealDisk;

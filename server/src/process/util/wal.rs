@@ -3,7 +3,7 @@
 
 use std::io::{self, BufWriter, Write};
 
-use evenkeel::env::metrics::RequestKind;
+use evenkeel::metrics::RequestKind;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Configuration, NodeId, Payload};
 use evenkeel_storage::wal::{Dump, Dumped};

@@ -22,9 +22,9 @@ use tokio::sync::watch;
 
 use crate::cluster::query;
 use crate::consensus::Consensus;
-use crate::env::Context;
-use crate::env::space::FreeSpace;
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
 use crate::peers::rpcs::PeerRpcs;
 use crate::service::Dependencies;
 use crate::state::format;

@@ -8,7 +8,8 @@ use std::cell::OnceCell;
 
 use evenkeel_mvcc::{CompareTarget, End, Interval, Op, RangeQuery, Row, SortTarget, Store, Txn};
 
-use crate::env::{Context, block_in_place};
+use crate::env::block_in_place;
+use crate::member::Context;
 use crate::state::lookup::COMPARED_BYTES;
 use crate::state::shared::Shared;
 

@@ -25,16 +25,16 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use super::KvService;
 use super::range::Asked;
 use super::response::{Body, Built, building_bytes};
-use crate::env::Context;
-use crate::env::blocking_drop::BlockingDrop;
-use crate::env::budget::{Account, Pool, Reservation};
 use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::budget::{Account, Pool, Reservation};
 use crate::service::CallInfo;
 use crate::service::call::{Piece, Work};
 use crate::state::layout::{Layout, Span};
 use crate::state::rows::{self, Frame};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
+use crate::util::blocking_drop::BlockingDrop;
 
 /// A part ends with the row that brings it to this size.
 const PART_BYTES: usize = 512 << 10;

@@ -18,8 +18,8 @@ use evenkeel_raft::Mutant;
 
 use super::State;
 use super::shared::Shared;
-use crate::env::Context;
 use crate::error::RequestError;
+use crate::member::Context;
 use needs::Needs;
 
 /// The `auth_revision` of a caller that authenticated with a client certificate instead of a login.

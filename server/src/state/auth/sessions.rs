@@ -13,7 +13,7 @@ use evenkeel_proto::etcdserverpb as pb;
 use sha2::{Digest, Sha256};
 
 use crate::config::auth::Tokens;
-use crate::env::Context;
+use crate::member::Context;
 
 /// At this many sessions, the least recently used tenth is evicted.
 const SESSIONS_MAX: usize = 100_000;

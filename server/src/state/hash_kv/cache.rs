@@ -11,7 +11,8 @@ use evenkeel_mvcc::{ByRevision, Revision, Store};
 use tokio::sync::watch;
 
 use super::{HashKv, Hasher, VERSIONS_PER_TURN, counts};
-use crate::env::{Context, block_in_place};
+use crate::env::block_in_place;
+use crate::member::Context;
 
 /// The number of compactions to cache, as in etcd.
 const COMPACTIONS_MAX: usize = 10;

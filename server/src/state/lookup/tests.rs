@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 
 use super::*;
-use crate::env::random::Generator;
+use crate::util::random::Generator;
 
 const VALUES: [&str; 8] = ["", "a", "b", "aa", "ab", "b ", "much longer", "much later "];
 

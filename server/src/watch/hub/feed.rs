@@ -20,7 +20,7 @@ use prost::Message;
 
 use super::{Hub, Inner, Owner, Signal, StreamId};
 use crate::consensus::Consensus;
-use crate::env::Context;
+use crate::member::Context;
 use crate::state::shared::Shared;
 use crate::watch::response::{Encodings, HEAD_BYTES_MAX, name_watcher};
 
@@ -76,7 +76,7 @@ pub struct ValidatedAt {
     /// The value of [`Published::auth_changes`](crate::state::published::Published::auth_changes) at which all watchers
     /// of the stream had their permissions.
     pub auth_changes: u64,
-    /// The value of [`Corruption::times`](crate::env::corruption::Corruption::times) when the stream was opened.
+    /// The value of [`Corruption::times`](crate::member::corruption::Corruption::times) when the stream was opened.
     pub damages: u64,
 }
 

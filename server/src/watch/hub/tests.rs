@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use evenkeel_mvcc::{Command, Interval, Key, LeaseId, Put, ValueRef, Values};
 
 use super::*;
-use crate::env::budget::Budget;
+use crate::member::budget::Budget;
 use crate::watch::catch_up::{CatchUp, Turn};
 
 struct NoValues;
@@ -25,7 +25,8 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let store = Store::new();
-        let hub = Hub::new(&store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new()));
+        let hub =
+            Hub::new(&store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::real::clock::RealClock::new()));
         Rig { store, hub, pulled: Default::default() }
     }
 
@@ -52,8 +53,12 @@ impl Rig {
 
     /// As after a restart: what happened is in the history only.
     fn restart_ring(&mut self) {
-        self.hub =
-            Hub::new(&self.store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new()));
+        self.hub = Hub::new(
+            &self.store,
+            WatchLimits::USUAL,
+            Capacity::USUAL,
+            Arc::new(crate::env::real::clock::RealClock::new()),
+        );
     }
 
     fn watch(&self, stream: StreamId, key: &str, start_revision: i64) -> WatcherId {
@@ -185,7 +190,12 @@ fn a_snapshot_is_caught_up_with_from_history() {
     let mut ahead = Rig {
         store: rig.store.clone(),
         pulled: Default::default(),
-        hub: Hub::new(&rig.store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::clock::RealClock::new())),
+        hub: Hub::new(
+            &rig.store,
+            WatchLimits::USUAL,
+            Capacity::USUAL,
+            Arc::new(crate::env::real::clock::RealClock::new()),
+        ),
     };
     ahead.put("a");
     ahead.put("b");

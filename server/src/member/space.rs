@@ -21,21 +21,8 @@ use evenkeel_storage::checkpoint::CheckpointError;
 use evenkeel_storage::is_out_of_space;
 use tokio::sync::watch;
 
-use super::Clock;
-
-/// How much disk space is left.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum FreeSpace {
-    /// No shortage is known.
-    #[default]
-    Enough,
-    /// The disk is full. The WAL can continue until the end of its current segment.
-    Short,
-    /// The current segment is nearly full too.
-    Low,
-    /// The current segment is full, so the WAL accepts no more entries.
-    None,
-}
+use crate::env::Clock;
+pub use crate::metrics::facts::FreeSpace;
 
 #[derive(Default)]
 struct Known {

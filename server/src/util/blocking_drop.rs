@@ -7,7 +7,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use super::Clock;
+use crate::env::Clock;
 
 /// Drops its value in `block_in_place`, so that other tasks keep running.
 pub struct BlockingDrop<T> {
@@ -51,7 +51,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::env::clock::RealClock;
+    use crate::env::real::clock::RealClock;
 
     /// Its drop blocks until another task sends a message.
     struct Slow(mpsc::Receiver<()>);

@@ -1,4 +1,4 @@
-//! Pseudo-random numbers derived from the seed of a process incarnation ([`super::Env::seed`]).
+//! Pseudo-random numbers derived from the seed of a process incarnation ([`crate::env::Env::seed`]).
 //!
 //! Each purpose has its own generator, so that using more numbers for one purpose does not affect the others. None of
 //! them is suitable for secrets.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
-use super::metrics::limits::LimitMetrics;
+use crate::metrics::limits::LimitMetrics;
 
 /// A response of this size needs no reservation: it is part of what every running call is charged.
 pub const UNRESERVED_BYTES: usize = 4 << 10;

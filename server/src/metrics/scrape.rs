@@ -7,9 +7,8 @@ use std::sync::PoisonError;
 
 use prometheus::TextEncoder;
 
-use super::facts::Facts;
+use super::facts::{Facts, FreeSpace};
 use super::{Metrics, RequestKind, as_gauge};
-use crate::env::space::FreeSpace;
 
 /// The measured memory cost of a watcher, and of a watch stream without its watchers.
 const WATCHER_BYTES: u64 = 500;

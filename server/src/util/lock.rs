@@ -2,7 +2,7 @@
 
 use std::sync::{LockResult, TryLockError, TryLockResult};
 
-use super::Clock;
+use crate::env::Clock;
 
 /// The number of times to spin on the lock. That takes longer than applying most entries.
 const SPINS: usize = 1_000;

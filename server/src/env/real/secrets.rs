@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures_core::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use super::keys::Key;
-use super::{Password, Secrets};
+use super::jwt_keys::Key;
 use crate::config::auth::{AuthConfig, Tokens};
+use crate::env::secrets::{Password, Secrets};
 
 /// The `Secrets` of a real process.
 pub struct RealSecrets {

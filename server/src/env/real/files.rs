@@ -24,8 +24,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::metrics::limits::LimitMetrics;
-
 /// Connection permits reserved for probes and scrapes.
 const OPERATORS: usize = 16;
 /// Connection permits reserved for peers.
@@ -135,6 +133,17 @@ pub fn of_this_process() -> Arc<FdBudget> {
     Arc::clone(&OF_THIS_PROCESS)
 }
 
+/// The use of the descriptors that are set aside for client connections.
+#[derive(Debug, PartialEq, Eq)]
+pub struct ClientUsage {
+    /// The maximum number of connections.
+    pub limit: usize,
+    /// The number of open connections.
+    pub used: usize,
+    /// How often a connection has had to wait for a descriptor.
+    pub waits: u64,
+}
+
 impl FdBudget {
     /// Divides an open-file limit into shares.
     pub fn new(limit: usize) -> FdBudget {
@@ -158,12 +167,11 @@ impl FdBudget {
         self.clients.forget_permits(before.saturating_sub(most));
     }
 
-    /// Updates the metrics for client connections.
-    pub fn show(&self, counted: &LimitMetrics) {
-        let most = self.clients_max.load(Ordering::Relaxed);
-        counted.set(most);
-        counted.used.set(most.saturating_sub(self.clients.available_permits()) as i64);
-        counted.reached.inc_by(self.waited.load(Ordering::Relaxed).saturating_sub(counted.reached.get()));
+    /// Returns the use of the share for client connections.
+    pub fn client_usage(&self) -> ClientUsage {
+        let limit = self.clients_max.load(Ordering::Relaxed);
+        let used = limit.saturating_sub(self.clients.available_permits());
+        ClientUsage { limit, used, waits: self.waited.load(Ordering::Relaxed) }
     }
 
     fn own(&self, guests: ConnectionClass) -> &Arc<Semaphore> {

@@ -1,6 +1,5 @@
 //! A point-in-time view of a member, for health probes and metrics scrapes.
 
-use crate::env::space::FreeSpace;
 use crate::release::Release;
 
 /// Values that are read on demand instead of being counted.
@@ -46,4 +45,18 @@ pub struct Facts {
     pub watch_streams: u64,
     pub pending_events: u64,
     pub members: Vec<evenkeel_proto::etcdserverpb::Member>,
+}
+
+/// How much disk space is left.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FreeSpace {
+    /// No shortage is known.
+    #[default]
+    Enough,
+    /// The disk is full. The WAL can continue until the end of its current segment.
+    Short,
+    /// The current segment is nearly full too.
+    Low,
+    /// The current segment is full, so the WAL accepts no more entries.
+    None,
 }

@@ -5,7 +5,7 @@
 //! its fault (such as cutting a link or the power), and then continues if it still exists. A failpoint is one line,
 //! `failpoint!(context, "NAME");`, and compiles to nothing in a release build of the server.
 
-/// Declares a failpoint ([`crate::env::failpoints::POINTS`]) at which a scenario can pause this task, or crash the
+/// Declares a failpoint ([`crate::member::failpoints::POINTS`]) at which a scenario can pause this task, or crash the
 /// member: `failpoint!(context, "NAME");`. Without the feature `mutants` it expands to nothing, and not even the name
 /// remains in the binary.
 macro_rules! failpoint {
@@ -18,7 +18,7 @@ macro_rules! failpoint {
 pub(crate) use failpoint;
 
 #[cfg(feature = "mutants")]
-impl super::Env {
+impl crate::env::Env {
     /// Pauses this task at a failpoint for as long as the scenario requires; see `point`.
     pub(crate) async fn pause_at(&self, name: &'static str) {
         if let Some(pause) = self.observer.point(name) {

@@ -6,7 +6,7 @@ use prometheus::process_collector::ProcessCollector;
 use prometheus::proto::MetricFamily;
 
 use super::Metrics;
-use crate::env::files;
+use crate::env::real::files;
 
 /// The standard `process_…` metrics, and the file descriptor metrics again under etcd's names.
 struct Process {
@@ -24,7 +24,12 @@ impl Metrics {
         ];
         self.register(Box::new(Process { usual: ProcessCollector::for_self(), again }));
         let counted = self.limits.client_connections.clone();
-        self.before_each_scrape(move || files::of_this_process().show(&counted));
+        self.before_each_scrape(move || {
+            let usage = files::of_this_process().client_usage();
+            counted.set(usage.limit);
+            counted.used.set(usage.used as i64);
+            counted.reached.inc_by(usage.waits.saturating_sub(counted.reached.get()));
+        });
     }
 }
 

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-use super::Env;
 use crate::config::{Config, DEFAULT_PEER_URL};
+use crate::env::Env;
 
 /// The timeout for resolving a host name.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);

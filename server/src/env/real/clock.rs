@@ -5,7 +5,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::Clock;
+use crate::env::Clock;
 
 /// The system's clocks.
 #[derive(Clone, Copy, Debug)]

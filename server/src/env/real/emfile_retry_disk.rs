@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evenkeel_storage::{Disk, File, OpenMode, Pending};
 
-use super::files::{self, FdBudget, OutOfFiles};
+use crate::env::real::files::{self, FdBudget, OutOfFiles};
 
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(20);

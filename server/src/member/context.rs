@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_core::future::BoxFuture;
 
-use super::corruption::Corruption;
-use super::lifecycle::{Lifecycle, Stopped};
-use super::metrics::Metrics;
-use super::space::Space;
-use super::{Env, Event};
 use crate::config::Config;
+use crate::env::{Env, Event};
+use crate::member::corruption::Corruption;
+use crate::member::lifecycle::{Lifecycle, Stopped};
+use crate::member::space::Space;
+use crate::metrics::Metrics;
 
 /// etcd's base for the time a request may take.
 const REQUEST_TIMEOUT_BASE: Duration = Duration::from_secs(5);

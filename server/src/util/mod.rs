@@ -1,0 +1,8 @@
+//! Small concurrency and scheduling helpers that know nothing about a member.
+
+pub mod blocking_drop;
+pub mod lock;
+pub mod poll_on_wake;
+pub(crate) mod random;
+pub mod rate_limiter;
+pub mod task_probe;
