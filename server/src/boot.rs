@@ -10,9 +10,9 @@ use std::time::Duration;
 use evenkeel_mvcc::Store;
 use evenkeel_raft::types::SnapshotMeta;
 use evenkeel_raft::{HardState, Index, MissingEntries, Raft, Restored, Term};
-use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, stored_identity, tidy};
+use evenkeel_storage::checkpoint::{CHECKPOINT_DIR, remove_temporary_files, stored_identity};
 use evenkeel_storage::wal::{END_FILE, Identity, LossKind, Options, Repair};
-use evenkeel_storage::{LogStart, Place, Recovered, Wal, WalError, guard, is_out_of_space, without_advice};
+use evenkeel_storage::{LogStart, Recovered, ValueLocation, Wal, WalError, guard, is_out_of_space, without_advice};
 
 use crate::cluster::join::{self, Others};
 use crate::cluster::{self, bootstrap, force_new};
@@ -43,7 +43,7 @@ pub struct Booted {
     /// The storage version of that checkpoint.
     pub storage: Release,
     /// The WAL location of the payload of each Raft entry.
-    pub places: Vec<(Index, Place)>,
+    pub places: Vec<(Index, ValueLocation)>,
     /// Whether it has just rejoined the cluster as the replacement for a corrupt member.
     pub has_rejoined: bool,
 }
@@ -152,7 +152,7 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     // previous process. Sync it now, because WAL segments will be deleted in reliance on it.
     disk.sync_dir(CHECKPOINT_DIR).await.map_err(|e| bad_data(config, e))?;
     // The previous process may have left a partial checkpoint. Remove that first, because the disk may be full.
-    tidy(&**disk).await.map_err(|e| bad_data(config, e))?;
+    remove_temporary_files(&**disk).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
     failpoint!(env, "boot.before_log");

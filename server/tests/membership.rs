@@ -492,7 +492,7 @@ async fn members_are_added_right_after_an_election_and_while_enough_voters_are_c
         ctl.member_remove(added.member().unwrap().id()).await.unwrap();
     }
     // The next leader counts a peer once their connection has been up for this long.
-    sleep(evenkeel::config::limits::Limits::USUAL.healthy_for).await;
+    sleep(evenkeel::config::limits::Limits::DEFAULT.healthy_for).await;
     cluster.nodes[old].kill();
     let mut ctl = client(&cluster.nodes[(old + 1) % 5].endpoint).await;
     support::until("there is a new leader", async || ctl.put("key", "value", None).await.is_ok()).await;
@@ -631,7 +631,7 @@ async fn a_learner_stays_a_learner_however_often_it_is_replaced() {
         ids.push(listed(&endpoint, "n2", |member| !ids.contains(&member.id())).await.id());
     }
     // The leader looks for learners to promote several times meanwhile.
-    sleep(3 * evenkeel::config::limits::Limits::USUAL.promote_look).await;
+    sleep(3 * evenkeel::config::limits::Limits::DEFAULT.promote_look).await;
     let roles: Vec<(u64, bool)> = members(&endpoint).await.iter().map(|m| (m.id(), m.is_learner())).collect();
     assert!(roles.len() == 2 && roles.contains(&(ids[2], true)), "{roles:?}");
 }

@@ -10,7 +10,7 @@ use evenkeel::state::{Cluster, State};
 use evenkeel_mvcc::{Command, DeleteRange, Interval, Revision, Values};
 use evenkeel_proto::store::CheckpointMeta;
 use evenkeel_raft::Mutants;
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 use evenkeel_storage::checkpoint::{BlockDecoder, BlockEncoder, BlockError};
 use prost::Message;
 
@@ -37,7 +37,8 @@ fn received(parts: &Parts) -> Result<Rebuild, BadRecords> {
     for (kind, record) in parts.iter().filter(|(kind, _)| *kind < HEADER) {
         rebuild.take(*kind as u8, record)?;
     }
-    let places = rebuild.arrived().iter().map(|arrived| Place { segment: 1, offset: 0, len: arrived.value.len });
+    let places =
+        rebuild.arrived().iter().map(|arrived| ValueLocation { segment: 1, offset: 0, len: arrived.value.len });
     rebuild.placed(&places.collect::<Vec<_>>())?;
     Ok(rebuild)
 }

@@ -123,7 +123,7 @@ impl Owner {
         }
         self.calls.retain(|stream, _| self.end.is_open(*stream));
         assert_eq!(self.calls.len(), self.end.streams());
-        assert_eq!(self.calls.keys().map(|stream| self.end.queued(*stream)).sum::<usize>(), self.end.queued_in_all());
+        assert_eq!(self.calls.keys().map(|stream| self.end.queued(*stream)).sum::<usize>(), self.end.total_queued());
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use evenkeel::state::from_wire;
 use evenkeel_mvcc::{Command, EventKind, Interval, Key, RangeQuery, Row, Store, ValueRef, Values};
 use evenkeel_proto::etcdserverpb::InternalRaftRequest;
-use evenkeel_storage::{Place, value_crc};
+use evenkeel_storage::{ValueLocation, value_crc};
 use prost::Message;
 
 use crate::{Verdict, parts};
@@ -51,7 +51,7 @@ pub fn assert_restorable(store: &Store) {
 }
 
 fn apply(store: &mut Store, entries: &mut Entries, payload: Bytes) -> Verdict {
-    let place = Place { segment: entries.0.len() as u32, offset: 0, len: payload.len() as u32 };
+    let place = ValueLocation { segment: entries.0.len() as u32, offset: 0, len: payload.len() as u32 };
     entries.0.push(payload.clone());
     let request = InternalRaftRequest::decode(payload.clone())?;
     let command = from_wire::command(&request, |value| from_wire::value_ref(place, &payload, value));

@@ -31,23 +31,26 @@ const TIMEOUT_MAX: Duration = Duration::from_nanos(i64::MAX as u64);
 
 /// The reason why a message was rejected. End the RPC with this status, which matches that of grpc-go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct MessageError {
     /// The value for `grpc-status`.
     pub code: i32,
     /// The value for `grpc-message`, before percent-encoding.
     pub message: String,
 }
 
-impl fmt::Display for Refusal {
+#[doc(hidden)]
+pub use self::MessageError as Refusal;
+
+impl fmt::Display for MessageError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for MessageError {}
 
-fn refuse<T>(code: i32, why: impl fmt::Display) -> Result<T, Refusal> {
-    Err(Refusal { code, message: format!("grpc: {why}") })
+fn refuse<T>(code: i32, why: impl fmt::Display) -> Result<T, MessageError> {
+    Err(MessageError { code, message: format!("grpc: {why}") })
 }
 
 #[derive(Debug)]
@@ -83,7 +86,7 @@ impl Deframer {
 
     /// Returns the next complete message, decompressed. An uncompressed message that arrived in one chunk is not
     /// copied. After this returns `None`, the deframer holds no reference to a read buffer.
-    pub fn next_message(&mut self) -> Result<Option<Bytes>, Refusal> {
+    pub fn next_message(&mut self) -> Result<Option<Bytes>, MessageError> {
         let limit = self.limit_bytes as usize;
         match self.prefix() {
             Some((_, len)) if limit < len => {
@@ -147,7 +150,7 @@ impl Deframer {
     }
 }
 
-fn gunzip(packed: &[u8], limit: usize) -> Result<Bytes, Refusal> {
+fn gunzip(packed: &[u8], limit: usize) -> Result<Bytes, MessageError> {
     let (decoder, mut message) = (MultiGzDecoder::new(packed), Vec::new());
     if decoder.header().is_none() {
         return refuse(INTERNAL, "failed to decompress the message: gzip: invalid header");

@@ -52,13 +52,13 @@ impl ByRevision {
         self.from == self.end && self.slice.is_empty()
     }
 
-    /// Returns the next version, or `None` if the cursor is done or [`look`](Self::look) must be called first.
+    /// Returns the next version, or `None` if the cursor is done or [`scan`](Self::scan) must be called first.
     pub fn take(&mut self) -> Option<VersionRow> {
         self.is_sorted.then(|| self.slice.pop())?
     }
 
     /// Scans up to `keys` more keys. Does nothing while versions are ready to be taken.
-    pub fn look(&mut self, store: &Store, keys: usize) {
+    pub fn scan(&mut self, store: &Store, keys: usize) {
         self.is_sorted &= !self.slice.is_empty();
         if self.is_sorted || self.is_done() {
             return;
@@ -79,6 +79,12 @@ impl ByRevision {
         if self.resume.is_none() {
             self.close_slice();
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `scan`")]
+    pub fn look(&mut self, store: &Store, keys: usize) {
+        self.scan(store, keys)
     }
 
     fn keep(&mut self, row: VersionRow) {

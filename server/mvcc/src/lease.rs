@@ -142,11 +142,17 @@ impl Store {
     }
 
     /// Clears all lease checkpoints, so that every lease has its full TTL again.
-    pub fn forget_remaining(&mut self) {
+    pub fn clear_lease_checkpoints(&mut self) {
         let checkpointed = self.leases().filter(|(_, lease)| lease.remaining_seconds != 0);
         let whole = |(id, _)| LeaseCheckpoint { id, remaining_seconds: 0, granted_at: None };
         let whole: Vec<LeaseCheckpoint> = checkpointed.map(whole).collect();
         self.lease_checkpoint(&whole);
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `clear_lease_checkpoints`")]
+    pub fn forget_remaining(&mut self) {
+        self.clear_lease_checkpoints()
     }
 
     /// Moves a key from one lease to another; either may be none.

@@ -112,11 +112,17 @@ impl Store {
 
     /// Prefetches the data that writes to these keys will need into the CPU cache, for at most
     /// [`FETCHED_KEYS_MAX`](crate::FETCHED_KEYS_MAX) keys. A batch takes little longer than a single key.
-    pub fn fetch(&self, keys: &[&[u8]]) {
+    pub fn prefetch(&self, keys: &[&[u8]]) {
         let found = self.keys.fetch(keys);
         let versions = || found.iter().flatten();
         black_box(versions().fold(0, |all, history| all ^ history.latest().at.main ^ history.dead_at()));
         black_box(versions().flat_map(|history| history.open_ends()).fold(0, |all, byte| all ^ byte));
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `prefetch`")]
+    pub fn fetch(&self, keys: &[&[u8]]) {
+        self.prefetch(keys)
     }
 
     /// Advances the applied index and term for an entry that does not affect the store.

@@ -205,7 +205,7 @@ impl<O> Watchers<O> {
             };
             let spec = self.spec(id).expect("a watcher that missed events exists").clone();
             let mut slice = Slice::new(store.clone(), spec, from, to, limit);
-            while !slice.look(usize::MAX) {}
+            while !slice.scan(usize::MAX) {}
             let (revisions, next) = slice.take(limit, store.compacted());
             let head = self.advance(id, from, next).expect("the cursor is unchanged during a pull");
             if !revisions.is_empty() {

@@ -87,7 +87,7 @@ impl Configuration {
         let outgoing = if moved > 1 { self.voters.clone() } else { BTreeSet::new() };
         let next = Configuration { voters, outgoing, learners };
         match next {
-            next if !next.is_possible() => Err(ChangeError::Impossible),
+            next if !next.is_valid() => Err(ChangeError::Impossible),
             next if next == *self && !changes.is_empty() => Err(ChangeError::NoChange),
             next => Ok(next),
         }
@@ -259,7 +259,7 @@ impl Raft {
             if self.config.mutants.bites(Mutant::LeaveNotReproposed, || !began_it) {
                 return;
             }
-            let configuration = newest.left();
+            let configuration = newest.leave_joint();
             self.append_own(Payload::Config(Arc::new(ConfigEntry { configuration, data: Data::default() })));
         } else if !newest.is_voter(self.config.id) {
             self.retire();

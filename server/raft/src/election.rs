@@ -177,7 +177,7 @@ impl Raft {
         let vote_of = |voter| votes.get(&voter).copied();
         let mut tally = quorum::tally(self.configuration(), vote_of);
         if self.config.mutants.on(Mutant::JointOneHalf) {
-            tally = quorum::tally(&self.configuration().left(), vote_of);
+            tally = quorum::tally(&self.configuration().leave_joint(), vote_of);
         }
         match tally {
             Tally::Open => {}

@@ -74,7 +74,9 @@ pub use message::{Body, Message, ReadContext, Round};
 pub use mutant::{Mutant, Mutants};
 pub use pending_writes::WRITES_IN_FLIGHT_MAX;
 pub use progress::{ProgressView, ReplicationState};
-pub use ready::{Data, Input, ProposeError, ReadState, Ready, Role, Standing, Write, WriteSeq};
+#[doc(hidden)]
+pub use ready::Standing;
+pub use ready::{Data, Input, ProposeError, ReadState, Ready, Role, SoftState, Write, WriteSeq};
 pub use types::{
     ConfigEntry, Configuration, Entry, HardState, Index, MissingEntries, NodeId, Payload, Position, SnapshotMeta, Term,
 };
@@ -110,7 +112,7 @@ pub struct Raft {
     read_states: Vec<ReadState>,
     snapshots_wanted: Vec<NodeId>,
     /// The soft state that was last reported in a `Ready`.
-    told: Standing,
+    told: SoftState,
 }
 
 impl Raft {
@@ -151,7 +153,7 @@ impl Raft {
             messages: Vec::new(),
             read_states: Vec::new(),
             snapshots_wanted: Vec::new(),
-            told: Standing { term: hard_state.term, ..Standing::default() },
+            told: SoftState { term: hard_state.term, ..SoftState::default() },
         };
         raft.restart_election_clock();
         raft.check();
@@ -193,7 +195,7 @@ impl Raft {
         let mut messages = mem::take(&mut self.messages);
         let write = self.pending_writes.take(self.config.id, self.hard_state, &self.log, &mut messages);
         let committed = self.deliver();
-        let standing = self.standing();
+        let standing = self.soft_state();
         let stands_anew = mem::replace(&mut self.told, standing) != standing;
         let reconfigured = self.configurations.take_changed();
         let owes = stands_anew

@@ -123,7 +123,7 @@ pub enum Role {
 
 /// A member's term, role and leader. This corresponds to `SoftState` in etcd/raft, with the term added.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct SoftState {
     /// The current term.
     pub term: Term,
     /// The member's role in that term.
@@ -132,12 +132,15 @@ pub struct Standing {
     pub leader: Option<NodeId>,
 }
 
+#[doc(hidden)]
+pub use self::SoftState as Standing;
+
 /// The pending output of a member. Process the fields in order, except that `messages` may be sent at any time.
 #[must_use]
 #[derive(Debug, Default)]
 pub struct Ready {
     /// The term, role and leader, if any of them changed.
-    pub standing: Option<Standing>,
+    pub standing: Option<SoftState>,
     /// The membership, if it changed. This is the newest configuration in the log, which may be uncommitted.
     pub configuration: Option<Configuration>,
     /// Messages to send immediately. A leader sends entries before they are on its own disk.

@@ -108,7 +108,7 @@ fn is_possible(message: &Message) -> bool {
         Body::AppendAccepted { matched } => matched.0 <= NUMBER_MAX,
         Body::AppendRejected { prev_index, hint_index, .. } => prev_index.0 <= NUMBER_MAX && hint_index.0 <= NUMBER_MAX,
         Body::Snapshot { meta } => {
-            is_position(meta.index, meta.term) && meta.term <= term && meta.configuration.is_possible()
+            is_position(meta.index, meta.term) && meta.term <= term && meta.configuration.is_valid()
         }
         Body::VoteResponse { .. }
         | Body::Heartbeat { .. }
@@ -125,7 +125,7 @@ fn continues(prev_index: Index, prev_term: Term, entries: &[Entry], term: Term) 
     let (mut index, mut newest) = (prev_index, prev_term);
     entries.iter().all(|entry| {
         let fits = entry.index == index.next() && newest <= entry.term && 0 < entry.term.0 && entry.term <= term;
-        let fits = fits && !matches!(&entry.payload, Payload::Config(config) if !config.configuration.is_possible());
+        let fits = fits && !matches!(&entry.payload, Payload::Config(config) if !config.configuration.is_valid());
         (index, newest) = (entry.index, entry.term);
         fits
     })

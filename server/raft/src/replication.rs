@@ -116,7 +116,7 @@ impl Raft {
         };
         let mut held = self.configurations.quorum_index(self.committed, matched);
         if self.config.mutants.on(Mutant::JointOneHalf) {
-            held = quorum::agreed(&self.configurations.newest().1.left(), matched);
+            held = quorum::agreed(&self.configurations.newest().1.leave_joint(), matched);
         }
         if self.config.mutants.on(Mutant::LearnerCounts) {
             let mut counted = self.configurations.newest().1.clone();

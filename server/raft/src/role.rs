@@ -16,7 +16,7 @@ use core::mem;
 use crate::Raft;
 use crate::message::ReadContext;
 use crate::read::WaitingRead;
-use crate::ready::{ReadState, Role, Standing};
+use crate::ready::{ReadState, Role, SoftState};
 use crate::replication::LeaderState;
 use crate::transfer::{SUSPICION_CAMPAIGNS, SUSPICION_TICKS};
 use crate::types::{NodeId, Term};
@@ -63,8 +63,14 @@ pub(crate) struct Ticks {
 
 impl Raft {
     /// This member's role, term and leader.
-    pub fn standing(&self) -> Standing {
-        Standing { term: self.hard_state.term, role: self.role(), leader: self.leader() }
+    pub fn soft_state(&self) -> SoftState {
+        SoftState { term: self.hard_state.term, role: self.role(), leader: self.leader() }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `soft_state`")]
+    pub fn standing(&self) -> SoftState {
+        self.soft_state()
     }
 
     pub(crate) fn role(&self) -> Role {

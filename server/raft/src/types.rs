@@ -164,13 +164,25 @@ impl Configuration {
 
     /// Returns the configuration that results from leaving this joint configuration.
     #[must_use]
-    pub fn left(&self) -> Configuration {
+    pub fn leave_joint(&self) -> Configuration {
         Configuration { outgoing: BTreeSet::new(), ..self.clone() }
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `leave_joint`")]
+    pub fn left(&self) -> Configuration {
+        self.leave_joint()
+    }
+
     /// Returns whether the configuration is valid: `voters` is not empty and has no learner, and no member has ID 0.
-    pub fn is_possible(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         !self.voters.is_empty() && self.voters.is_disjoint(&self.learners) && !self.contains(NodeId(0))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_valid`")]
+    pub fn is_possible(&self) -> bool {
+        self.is_valid()
     }
 
     fn size_bytes(&self) -> usize {

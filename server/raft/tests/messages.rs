@@ -86,7 +86,7 @@ fn only_one_leader_is_heard_in_a_term() {
     let mut raft = follower(config());
     let body = Body::Heartbeat { commit: Index(0), round: Round(9) };
     raft.step(Input::Message { from: NodeId(3), message: Message { term: Term(3), body } });
-    assert_eq!((settle(&mut raft), raft.standing().leader), (vec![], Some(LEADER)));
+    assert_eq!((settle(&mut raft), raft.soft_state().leader), (vec![], Some(LEADER)));
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn answer_to_a_round_never_begun_confirms_nothing() {
     settle(&mut raft);
     receive(&mut raft, 4, Body::AppendAccepted { matched: Index(1) });
     settle(&mut raft);
-    assert_eq!((raft.standing().role, raft.committed()), (Role::Leader, Index(1)));
+    assert_eq!((raft.soft_state().role, raft.committed()), (Role::Leader, Index(1)));
 
     receive(&mut raft, 4, Body::HeartbeatResponse { round: Round(99) });
     raft.step(Input::Read { context: ReadContext(7) });
@@ -189,7 +189,7 @@ fn learner_that_may_have_been_promoted_votes_when_asked() {
     let body = Body::VoteRequest { pre_vote: false, last_index: Index(9), last_term: Term(3), force: true };
     receive(&mut raft, 4, body);
     let granted = Body::VoteResponse { pre_vote: false, granted: true };
-    assert_eq!((settle(&mut raft), raft.standing().term), (vec![granted], Term(4)));
+    assert_eq!((settle(&mut raft), raft.soft_state().term), (vec![granted], Term(4)));
 }
 
 #[test]
@@ -243,14 +243,14 @@ fn member_with_missing_entries_votes_as_if_it_had_them_until_they_are_back() {
     let candidates = [position(3, 2), position(2, 9), position(3, 3), position(4, 1)];
     assert_eq!(candidates.map(|last| grants(&raft, last)), [false, false, true, true]);
     raft.step(Input::Campaign);
-    assert_eq!((raft.standing().role, settle(&mut raft)), (Role::Follower, vec![]));
+    assert_eq!((raft.soft_state().role, settle(&mut raft)), (Role::Follower, vec![]));
 
     append(&mut raft, 3, (1, 3), &[3], 0);
     assert!(raft.missing_entries().is_some());
     append(&mut raft, 3, (2, 3), &[3], 0);
     assert_eq!(raft.missing_entries(), None);
     raft.step(Input::Campaign);
-    assert_eq!(raft.standing().role, Role::PreCandidate);
+    assert_eq!(raft.soft_state().role, Role::PreCandidate);
 }
 
 #[test]

@@ -218,7 +218,7 @@ impl Script {
                     None => format!("n{id} down"),
                     Some(raft) => format!(
                         "n{id} {}, last {}, committed {}, leaderless {}, uncommitted {}",
-                        describe(&raft.standing()),
+                        describe(&raft.soft_state()),
                         raft.last_index(),
                         raft.committed(),
                         raft.elapsed_since_leader_ticks(),
@@ -275,7 +275,7 @@ impl Script {
             while let Some(packet) = cluster.packets.pop_front() {
                 cluster.deliver(packet);
             }
-            assert_eq!(cluster.raft(NodeId(leader)).unwrap().standing().role, Role::Leader);
+            assert_eq!(cluster.raft(NodeId(leader)).unwrap().soft_state().role, Role::Leader);
             cluster.events.clear();
         }
         *self = Script { cluster: Some(cluster), output: std::mem::take(&mut self.output), ..Script::default() };

@@ -18,7 +18,7 @@ use std::time::Duration;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb;
 use evenkeel_proto::peer::MembershipChanged;
-use evenkeel_raft::{Index, NodeId, Standing, Term};
+use evenkeel_raft::{Index, NodeId, SoftState, Term};
 
 use super::propose::{Changes, outcome_in_log};
 use super::{Change, MembershipChange, rules};
@@ -85,7 +85,7 @@ impl Membership {
     async fn route_to_leader(self: &Arc<Self>, caller: &Caller, change: Change, deadline: Duration) -> Outcome {
         let mut led = self.context.now();
         loop {
-            let Standing { leader, term, .. } = self.consensus.standing();
+            let SoftState { leader, term, .. } = self.consensus.standing();
             if leader.is_some() {
                 led = self.context.now();
             } else if LEADERLESS_ELECTIONS_MAX * self.context.config.election_timeout < self.context.now() - led {
@@ -142,7 +142,7 @@ impl Membership {
         let asking = async {
             let mut asked_before = false;
             loop {
-                let leads = |now: &Standing| now.leader == Some(leader) && now.term == term;
+                let leads = |now: &SoftState| now.leader == Some(leader) && now.term == term;
                 if standing.wait_for(leads).await.is_err() {
                     return Err(RequestError::Stopped);
                 }

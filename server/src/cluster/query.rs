@@ -76,7 +76,7 @@ impl Log {
                 .expect("the applied cluster is always yielded"),
             names: names(entries().map(|entry| &entry.payload)),
             has_gap: applied.next() < raft.first_index(),
-            leads_in: (raft.standing().role == Role::Leader).then_some(raft.standing().term.0),
+            leads_in: (raft.soft_state().role == Role::Leader).then_some(raft.soft_state().term.0),
         }
     }
 }

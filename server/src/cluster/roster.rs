@@ -252,7 +252,7 @@ impl Roster {
         let now = context.now();
         let up = self.peers.iter().map(|peer| peer.id).filter(|id| context.env.network.is_connected(*id));
         self.connected = up.map(|id| (id, self.connected.get(&id).copied().unwrap_or(now))).collect();
-        if raft.standing().role != Role::Leader {
+        if raft.soft_state().role != Role::Leader {
             self.followed = now;
         }
     }
@@ -272,10 +272,10 @@ impl Roster {
             Some((id, now.saturating_sub(connected.map_or(heard, |connected| heard.min(*connected)))))
         };
         let heard_for: BTreeMap<_, _> = self.peers.iter().filter_map(|peer| heard_for(peer.id)).collect();
-        let is_new_leader = raft.standing().role == Role::Leader && now < self.followed + config.election_timeout;
+        let is_new_leader = raft.soft_state().role == Role::Leader && now < self.followed + config.election_timeout;
         let is_awaited = |id: &NodeId| raft.configuration().is_voter(*id) && !heard_for.contains_key(id);
         Health {
-            term: raft.standing().term.0,
+            term: raft.soft_state().term.0,
             own: context.ids.member,
             configuration_index: raft.configuration_index(),
             persisted: raft.persisted(),

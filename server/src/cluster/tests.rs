@@ -52,7 +52,7 @@ fn health(heard: &[(u64, u64, u64)]) -> Health {
 /// The members, whom the leader hears, what is asked for, and what comes of it.
 type Row<A> = (&'static [(u64, char)], &'static [(u64, u64, u64)], A, Result<(), RequestError>);
 
-const HEALTHY_FOR: Duration = crate::config::limits::Limits::USUAL.healthy_for;
+const HEALTHY_FOR: Duration = crate::config::limits::Limits::DEFAULT.healthy_for;
 const STRICT: Limits = Limits { strict: true, max_learners: 1, healthy_for: HEALTHY_FOR };
 const THREE: [(u64, char); 3] = [(1, 'V'), (2, 'V'), (3, 'V')];
 const ALL_HEARD: [(u64, u64, u64); 2] = [(2, 5, 100), (3, 5, 100)];
@@ -262,7 +262,7 @@ fn applied(cluster: &mut Cluster, change: Change) -> Result<(), RequestError> {
 
 /// As the leader leaves a joint configuration.
 fn left(cluster: &mut Cluster) {
-    let entry = ConfigEntry { configuration: cluster.configuration.left(), ..ConfigEntry::default() };
+    let entry = ConfigEntry { configuration: cluster.configuration.leave_joint(), ..ConfigEntry::default() };
     assert_eq!(apply::apply(cluster, &entry), Ok(apply::Outcome { request_id: 0, result: Ok(()) }));
 }
 

@@ -20,13 +20,17 @@ pub struct Checks {
 
 impl Checks {
     /// The defaults. A comparison costs only one message per member, because the state hash is always up to date.
-    pub const USUAL: Checks = Checks {
+    pub const DEFAULT: Checks = Checks {
         at_start: true,
         every: None,
         after_compaction: Some(Duration::from_secs(60)),
         repair: true,
         rejoin: true,
     };
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `DEFAULT`")]
+    pub const USUAL: Self = Self::DEFAULT;
     /// No checks other than the checksums of the data that is read.
     pub const NONE: Checks =
         Checks { at_start: false, every: None, after_compaction: None, repair: false, rejoin: false };
@@ -61,7 +65,7 @@ pub struct Capacity {
 
 impl Capacity {
     /// The defaults.
-    pub const USUAL: Capacity = Capacity {
+    pub const DEFAULT: Capacity = Capacity {
         watchers: 1 << 20,
         watchers_per_stream: 1 << 17,
         watch_streams: 1 << 20,
@@ -73,4 +77,8 @@ impl Capacity {
         bytes_in_flight: 1 << 30,
         bytes_per_connection: 1 << 28,
     };
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `DEFAULT`")]
+    pub const USUAL: Self = Self::DEFAULT;
 }

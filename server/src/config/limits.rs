@@ -58,14 +58,18 @@ macro_rules! limits {
 
         impl Limits {
             /// The defaults.
-            pub const USUAL: Limits = Limits { $($name: $usual,)+ };
+            pub const DEFAULT: Limits = Limits { $($name: $usual,)+ };
+
+            #[doc(hidden)]
+            #[deprecated(note = "renamed to `DEFAULT`")]
+            pub const USUAL: Limits = Limits::DEFAULT;
 
             /// Describes every limit.
             pub fn all() -> Vec<Limit> {
                 vec![$(Limit {
                     name: stringify!($name),
                     about: [$($doc),+].concat().trim().to_owned(),
-                    usual: Quantity::number(Limits::USUAL.$name),
+                    usual: Quantity::number(Limits::DEFAULT.$name),
                     least: $least,
                 },)+]
             }
@@ -201,7 +205,7 @@ mod tests {
 
     #[test]
     fn the_least_of_each_is_legal_and_nothing_below() {
-        let mut least = Limits::USUAL;
+        let mut least = Limits::DEFAULT;
         for limit in Limits::all() {
             assert!(limit.least <= limit.usual && !limit.about.is_empty(), "{limit:?}");
             assert!(least.set(limit.name, limit.least));

@@ -98,7 +98,7 @@ pub struct Config {
     /// The store size at which writes are rejected; `None` means no limit.
     pub quota_backend_bytes: Option<u64>,
     /// How much history auto-compaction keeps; `None` disables auto-compaction.
-    pub auto_compaction: Option<Keep>,
+    pub auto_compaction: Option<CompactionRetention>,
     /// The interval between progress notifications to an idle watcher.
     pub watch_progress_notify_interval: Duration,
     /// Share listening ports with other processes (SO_REUSEPORT).
@@ -214,7 +214,7 @@ impl Default for Config {
             backup_slice_versions: 1 << 18,
             max_request_bytes: MAX_REQUEST_BYTES,
             watch_fragment_bytes: None,
-            watch_limits: WatchLimits::USUAL,
+            watch_limits: WatchLimits::DEFAULT,
             max_txn_ops: 128,
             quota_backend_bytes: Some(DEFAULT_QUOTA_BYTES),
             auto_compaction: None,
@@ -232,12 +232,12 @@ impl Default for Config {
             force_new_cluster: false,
             replace: false,
             auto_promote_learners: false,
-            checks: Checks::USUAL,
-            capacity: Capacity::USUAL,
+            checks: Checks::DEFAULT,
+            capacity: Capacity::DEFAULT,
             warning_unary_request_duration: Duration::from_millis(300),
             extensive_metrics: false,
             feature_gates: Vec::new(),
-            limits: Limits::USUAL,
+            limits: Limits::DEFAULT,
             mutants: Mutants::NONE,
         }
     }
@@ -260,13 +260,17 @@ pub struct WatchLimits {
 
 impl WatchLimits {
     /// The defaults.
-    pub const USUAL: WatchLimits = WatchLimits {
+    pub const DEFAULT: WatchLimits = WatchLimits {
         log_events: 1 << 15,
         batch: PullLimit { events: 1_000, bytes: 1 << 20 },
         slice_events: 1 << 15,
         keys_per_turn: 4_096,
         large_slices: 16,
     };
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `DEFAULT`")]
+    pub const USUAL: Self = Self::DEFAULT;
 }
 
 /// The interval between auto-compactions in revision mode.
@@ -274,7 +278,7 @@ pub const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How much history auto-compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keep {
+pub enum CompactionRetention {
     /// The state as of this long ago, and all later changes.
     Time(Duration),
     /// The newest revisions.
@@ -286,12 +290,15 @@ pub enum Keep {
     },
 }
 
-impl Keep {
+#[doc(hidden)]
+pub use self::CompactionRetention as Keep;
+
+impl CompactionRetention {
     /// `--auto-compaction-mode`
     pub fn mode(self) -> &'static str {
         match self {
-            Keep::Time(_) => "periodic",
-            Keep::Revisions { .. } => "revision",
+            CompactionRetention::Time(_) => "periodic",
+            CompactionRetention::Revisions { .. } => "revision",
         }
     }
 }

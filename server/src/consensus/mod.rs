@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use evenkeel_auth::{Caller, Proof};
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_raft::{Data, Mutant, NodeId, Standing};
+use evenkeel_raft::{Data, Mutant, NodeId, SoftState};
 use prost::Message as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{oneshot, watch};
@@ -61,7 +61,7 @@ pub struct Consensus {
     readers: [Newest; 2],
     first_request: u64,
     next_request: AtomicU64,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<SoftState>,
     transferring: watch::Sender<Option<NodeId>>,
     /// In milliseconds on the clock of [`Context::now`].
     leaderless_since: AtomicU64,

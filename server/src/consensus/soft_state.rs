@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{Index, NodeId, Standing};
+use evenkeel_raft::{Index, NodeId, SoftState};
 use tokio::sync::watch;
 
 use super::Consensus;
@@ -31,12 +31,12 @@ pub struct RaftStatus {
 
 impl Consensus {
     /// Term, role and leader.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> SoftState {
         *self.standing.borrow()
     }
 
     /// Subscribes to changes of the term, role and leader.
-    pub fn follow_standing(&self) -> watch::Receiver<Standing> {
+    pub fn follow_standing(&self) -> watch::Receiver<SoftState> {
         self.standing.subscribe()
     }
 
@@ -124,7 +124,7 @@ impl Consensus {
     }
 
     /// Called by the driver when the term, role or leader changes.
-    pub fn publish_standing(&self, standing: Standing) {
+    pub fn publish_standing(&self, standing: SoftState) {
         if standing.leader.is_none() && self.standing.borrow().leader.is_some() {
             self.leaderless_since.store(self.context.now().as_millis() as u64, Ordering::Relaxed);
         }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use evenkeel_raft::{Index, Mutant, Mutants, Term};
-use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_file, prune, tidy};
+use evenkeel_storage::checkpoint::{CheckpointError, Sealed, newest as newest_file, prune, remove_temporary_files};
 use evenkeel_storage::wal::Identity;
 use evenkeel_storage::{CheckpointHeader, CheckpointWriter, Disk, LogStart};
 
@@ -147,7 +147,7 @@ async fn seal(
     let lacking = sealed.as_ref().err().filter(|error| lacks_room(error));
     stored.context.space.checkpoint_lacks(lacking);
     if lacking.is_some() {
-        tidy(&**disk).await?;
+        remove_temporary_files(&**disk).await?;
     }
     Ok((sealed?, start))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use evenkeel_raft::ready::Write;
 use evenkeel_raft::{Entry, Index, MissingEntries};
-use evenkeel_storage::{LogStart, Place};
+use evenkeel_storage::{LogStart, ValueLocation};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::member::lifecycle::Stopped;
@@ -28,7 +28,7 @@ pub enum LogWork {
         /// Whether to wait for space on a full disk. If not, the reply is dropped when the disk is full.
         retry_when_full: bool,
         /// Receives the values' locations and a pin that keeps them live.
-        reply: oneshot::Sender<(Vec<Place>, Pin)>,
+        reply: oneshot::Sender<(Vec<ValueLocation>, Pin)>,
     },
     /// A checkpoint is durable, so segments that only older checkpoints needed can be freed.
     Release {
@@ -74,7 +74,7 @@ impl Log {
 
     /// Makes values durable and returns their locations, which stay valid while the pin exists. Returns `None` if the
     /// member is stopping, or if the disk is full and `retry_when_full` is false.
-    pub async fn store(&self, values: Vec<Bytes>, retry_when_full: bool) -> Option<(Vec<Place>, Pin)> {
+    pub async fn store(&self, values: Vec<Bytes>, retry_when_full: bool) -> Option<(Vec<ValueLocation>, Pin)> {
         let (reply, answer) = oneshot::channel();
         self.0.send(LogWork::StoreValues { values, retry_when_full, reply }).await.ok()?;
         answer.await.ok()

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 use evenkeel_auth::Auth;
 use evenkeel_mvcc::{Header, Key, LeaseRecord, Restore, Revision, ValueRef, VersionKind, VersionRow, codec};
 use evenkeel_proto::store as storepb;
-use evenkeel_storage::{Place, value_crc};
+use evenkeel_storage::{ValueLocation, value_crc};
 use prost::Message;
 
 use crate::release::{Release, Version};
@@ -211,7 +211,7 @@ impl Rebuild {
     }
 
     /// Supplies the WAL locations of the values in [`Rebuild::arrived`], in the same order.
-    pub fn placed(&mut self, places: &[Place]) -> Result<(), BadRecords> {
+    pub fn placed(&mut self, places: &[ValueLocation]) -> Result<(), BadRecords> {
         assert_eq!(places.len(), self.arrived.len(), "a place for each value");
         self.arrived.clear();
         let mut places = places.iter();

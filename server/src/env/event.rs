@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
-use evenkeel_raft::{Index, NodeId, Standing, Term};
+use evenkeel_raft::{Index, NodeId, SoftState, Term};
 
 use crate::release::{Release, Version};
 
@@ -51,7 +51,7 @@ pub enum Event<'a> {
         reason: &'a str,
     },
     /// The member's role, term or leader changed.
-    Standing(Standing),
+    Standing(SoftState),
     /// A batch was written to the WAL, and the disk reported it as synced.
     Placed {
         /// The segment.
@@ -182,7 +182,7 @@ pub enum Event<'a> {
         /// The compact revision.
         revision: i64,
         /// The retention policy.
-        keep: crate::config::Keep,
+        keep: crate::config::CompactionRetention,
     },
     /// This member applied a change to the cluster version or the downgrade state.
     ClusterVersion {
@@ -214,8 +214,11 @@ pub enum Event<'a> {
 
 /// An observer that ignores all events.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Nobody;
+pub struct NoopObserver;
 
-impl Observer for Nobody {
+#[doc(hidden)]
+pub use self::NoopObserver as Nobody;
+
+impl Observer for NoopObserver {
     fn observe(&self, _: Event<'_>) {}
 }

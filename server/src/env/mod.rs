@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use evenkeel_storage::Disk;
 
-pub use event::{Event, Nobody, Observer};
+#[doc(hidden)]
+pub use event::Nobody;
+pub use event::{Event, NoopObserver, Observer};
 pub use network::{Accepted, Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 // The paths under which release 0.2 exported the production implementations.
 #[cfg(not(madsim))]
@@ -47,7 +49,7 @@ pub struct Env {
     pub seed: u64,
     /// Cryptographic randomness, password hashing and token signatures.
     pub secrets: Arc<dyn secrets::Secrets>,
-    /// The observer of its events. [`Nobody`] in production.
+    /// The observer of its events. [`NoopObserver`] in production.
     pub observer: Arc<dyn Observer>,
 }
 

@@ -21,7 +21,7 @@ use evenkeel_proto::store as pb;
 use evenkeel_raft::{Entry, Index, Payload};
 use evenkeel_storage::checkpoint::CHECKPOINT_DIR;
 use evenkeel_storage::wal::{Dump, Dumped, WAL_DIR};
-use evenkeel_storage::{Disk, LogStart, OpenMode, ReadFor};
+use evenkeel_storage::{Disk, LogStart, OpenMode, ReadPriority};
 use prost::Message;
 
 use crate::cluster::{apply, join, query};
@@ -89,7 +89,7 @@ impl Plan {
             file => file?,
         };
         let all = 0..file.len().await?;
-        let bytes = file.read(vec![all], ReadFor::One).await.pop().expect("an outcome for each range")?;
+        let bytes = file.read(vec![all], ReadPriority::One).await.pop().expect("an outcome for each range")?;
         Ok(Some(Plan(QueryAnswer::decode(bytes)?)))
     }
 

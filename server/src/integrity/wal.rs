@@ -8,7 +8,7 @@
 
 use evenkeel_raft::{Configuration, NodeId};
 use evenkeel_storage::wal::{LossKind, Survey, segment_path};
-use evenkeel_storage::{Place, WalError};
+use evenkeel_storage::{ValueLocation, WalError};
 
 use crate::state::State;
 
@@ -37,8 +37,9 @@ pub fn refusal(survey: &Survey, checkpoint: &State, has_other_voters: bool) -> O
     if survey.loss().is_some() || survey.has_partial_batch() || !survey.has_end_file() {
         let mut lost = 0_u64;
         checkpoint.store.each_value(|at| {
-            lost +=
-                u64::from(0 < at.len && !survey.reaches(Place { segment: at.segment, offset: at.offset, len: at.len }));
+            lost += u64::from(
+                0 < at.len && !survey.reaches(ValueLocation { segment: at.segment, offset: at.offset, len: at.len }),
+            );
         });
         if 0 < lost {
             return Some(at_end(format!(

@@ -13,7 +13,7 @@ use evenkeel_mvcc::Revision;
 use evenkeel_proto::etcdserverpb as pb;
 
 use super::leader_term::LeaderTerm;
-use crate::config::Keep;
+use crate::config::CompactionRetention;
 use crate::consensus::Consensus;
 use crate::env::Event;
 use crate::error::RequestError;
@@ -25,7 +25,7 @@ pub mod plan;
 use plan::Plan;
 
 /// Runs automatic compaction until the member stops.
-pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Consensus>, keep: Keep) {
+pub async fn run(context: Arc<Context>, shared: Arc<Shared>, consensus: Arc<Consensus>, keep: CompactionRetention) {
     let mut plan = Plan::new(keep, context.now(), history(&shared).0.0);
     loop {
         let Ok(()) = context.sleep(plan.pause()).await else { return };
@@ -62,7 +62,12 @@ fn history(shared: &Shared) -> (Revision, Revision) {
     (state.store.revision(), state.store.compacted())
 }
 
-async fn compact(context: &Context, leader_term: &LeaderTerm, keep: Keep, revision: i64) -> Result<(), RequestError> {
+async fn compact(
+    context: &Context,
+    leader_term: &LeaderTerm,
+    keep: CompactionRetention,
+    revision: i64,
+) -> Result<(), RequestError> {
     context.observe(Event::Compacting { revision, keep });
     let compaction = Some(pb::CompactionRequest { revision, physical: false });
     let request = pb::InternalRaftRequest { compaction, ..Default::default() };

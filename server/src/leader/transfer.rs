@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_raft::{Mutant, NodeId, Raft, Standing};
+use evenkeel_raft::{Mutant, NodeId, Raft, SoftState};
 use tokio::sync::oneshot;
 
 use crate::consensus::Consensus;
@@ -118,7 +118,7 @@ impl LeaderTransfer {
             }
         };
         let decided =
-            |now: &Standing| now.leader == Some(to) || (now.leader.is_some() && leader_term < Some(now.term.0));
+            |now: &SoftState| now.leader == Some(to) || (now.leader.is_some() && leader_term < Some(now.term.0));
         tokio::select! {
             biased;
             () = self.context.lifecycle.stopped() => Err(RequestError::Stopped),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_mvcc::{Key, Revision};
 use evenkeel_storage::wal::{Dump, Dumped, END_FILE, LossKind, segment_path};
-use evenkeel_storage::{OpenMode, ReadFor, value_crc, without_advice};
+use evenkeel_storage::{OpenMode, ReadPriority, value_crc, without_advice};
 
 use super::Directory;
 use crate::state::values::values_of;
@@ -129,7 +129,7 @@ impl Directory {
                 let ranges =
                     wanted.iter().map(|(_, at)| u64::from(at.offset)..u64::from(at.offset) + u64::from(at.len));
                 let mut found = match self.disk.open(&segment_path(segment), OpenMode::Read).await {
-                    Ok(file) => file.read(ranges.collect(), ReadFor::One).await.into_iter(),
+                    Ok(file) => file.read(ranges.collect(), ReadPriority::One).await.into_iter(),
                     Err(_) => Vec::new().into_iter(),
                 };
                 for (row, at) in wanted {

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use evenkeel_mvcc::{Command, Store};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{ConfigEntry, Entry, Index, Mutant, Payload, Term};
-use evenkeel_storage::{LogStart, Place, Purpose, ValueError};
+use evenkeel_storage::{LogStart, Purpose, ValueError, ValueLocation};
 use tokio::sync::mpsc;
 
 use super::Parts;
@@ -228,7 +228,7 @@ impl Applier {
     }
 
     /// Returns the WAL location of the entry's payload, or `None` if the member stops first.
-    async fn place(&self, index: Index) -> Option<Place> {
+    async fn place(&self, index: Index) -> Option<ValueLocation> {
         loop {
             if let Some(place) = self.places.take(index) {
                 return Some(place);
@@ -259,7 +259,7 @@ impl Applier {
     }
 
     /// Decodes an entry. An error means that this member cannot apply it and must stop.
-    fn read(&self, arrived: &mut Arrived, payload: &Bytes, place: Place) -> Result<(), String> {
+    fn read(&self, arrived: &mut Arrived, payload: &Bytes, place: ValueLocation) -> Result<(), String> {
         let (index, request) = (arrived.index, &mut arrived.request);
         format::read(payload.clone(), request).map_err(|unreadable| match unreadable {
             Unreadable::Malformed(error) => format!("entry {index} cannot be decoded: {error}"),

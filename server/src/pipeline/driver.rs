@@ -130,7 +130,7 @@ impl Driver {
         let Parts { context, shared, consensus, .. } = *parts;
         let Queues { inputs, inbox, log, apply, persisted } = queues;
         let receiver = receive::Receiver::new(context, shared, consensus, log.clone());
-        let last_term = raft.standing().term.0;
+        let last_term = raft.soft_state().term.0;
         let reads_base = RandomPurpose::Reads.number(context.env.seed);
         let handed = raft.last_index();
         let limits = context.config.limits;
@@ -188,7 +188,7 @@ impl Driver {
         let mut first_ticks = FirstTicks::new(&self.context.config, Arc::clone(&clock), members);
         let context = self.context.clone();
         let mut stopped = PollOnWake::new(async move { context.lifecycle.stopped().await });
-        self.consensus.publish_standing(self.raft.standing());
+        self.consensus.publish_standing(self.raft.soft_state());
         self.roster.refresh(&self.raft, &self.context, self.shared.published(), true);
         loop {
             tokio::select! {
@@ -200,7 +200,7 @@ impl Driver {
                 }
                 ticks = first_ticks.due(|| network.active_peers()), if !first_ticks.are_over() => {
                     for _ in 0..ticks {
-                        if self.raft.standing().role == Role::Follower {
+                        if self.raft.soft_state().role == Role::Follower {
                             self.tick_core();
                         }
                     }
@@ -208,7 +208,7 @@ impl Driver {
                 changed = self.persisted.changed() => if changed.is_err() { return },
                 // Once an entry of this term is applied, nothing urgent depends on the applied index, and the next tick
                 // reads it.
-                changed = applied.changed(), if self.applied_term < self.raft.standing().term => {
+                changed = applied.changed(), if self.applied_term < self.raft.soft_state().term => {
                     if changed.is_err() { return }
                 }
                 permit = apply.reserve(), if !self.unapplied.is_empty() => match permit {
@@ -292,7 +292,7 @@ impl Driver {
         let metrics = &self.context.metrics;
         // As in etcd, count a failure if the leader's heartbeats are late by more than one interval.
         let pause = now.saturating_sub(std::mem::replace(&mut self.ticked, now));
-        if self.raft.standing().role == Role::Leader && 2 * self.context.config.heartbeat_interval < pause {
+        if self.raft.soft_state().role == Role::Leader && 2 * self.context.config.heartbeat_interval < pause {
             metrics.heartbeat_send_failures.inc_by(self.raft.progress().count() as u64);
         }
         metrics.read_indexes_failed.inc_by(self.reads.expire(now, self.context.request_timeout()));
@@ -301,7 +301,7 @@ impl Driver {
         for id in self.parking.expire(now, self.context.request_timeout()) {
             self.consensus.answer(id, Err(RequestError::TimeoutLeaderFail));
         }
-        if self.raft.standing().leader.is_some() && self.raft.transferring().is_none() {
+        if self.raft.soft_state().leader.is_some() && self.raft.transferring().is_none() {
             self.unpark(); // Covers a leader that was lost and found again within one loop iteration.
         }
         let timeout = READ_RETRY.max(self.context.config.election_timeout);
@@ -356,7 +356,7 @@ impl Driver {
     }
 
     fn change(&mut self, proposal: Proposal) {
-        let standing = self.raft.standing();
+        let standing = self.raft.soft_state();
         let outcome = if standing.term.0 != proposal.term {
             Err(ChangeError::NotLeader { hint: standing.leader })
         } else if self.raft.configuration_index() != proposal.configuration_index {
@@ -385,7 +385,7 @@ impl Driver {
     }
 
     fn propose(&mut self, data: Data, only_in_term: Option<u64>, id: u64) {
-        let standing = self.raft.standing();
+        let standing = self.raft.soft_state();
         if let Some(term) = only_in_term
             && (standing.role != Role::Leader || standing.term.0 != term)
         {

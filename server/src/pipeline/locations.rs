@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
 
 use evenkeel_raft::Index;
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 use tokio::sync::Notify;
 
 /// The queue is not shrunk below this capacity.
@@ -14,19 +14,19 @@ const IDLE_ROOM: usize = 4_096;
 #[derive(Default)]
 pub struct PayloadLocations {
     /// In log order.
-    known: Mutex<VecDeque<(Index, Place)>>,
+    known: Mutex<VecDeque<(Index, ValueLocation)>>,
     filled: Notify,
 }
 
 impl PayloadLocations {
     /// Records the locations of entries, replacing those of overwritten entries.
-    pub fn put(&self, indexes: impl Iterator<Item = Index>, places: &[Place]) {
+    pub fn put(&self, indexes: impl Iterator<Item = Index>, places: &[ValueLocation]) {
         self.restore(indexes.zip(places.iter().copied()));
         self.filled.notify_one();
     }
 
     /// Records the locations of the entries that were recovered at startup.
-    pub fn restore(&self, found: impl Iterator<Item = (Index, Place)>) {
+    pub fn restore(&self, found: impl Iterator<Item = (Index, ValueLocation)>) {
         let mut known = self.known();
         for (index, place) in found {
             // A new entry replaces the entry at its index and all later ones.
@@ -43,7 +43,7 @@ impl PayloadLocations {
     /// Removes and returns an entry's location. It is always present, because entries are applied only when durable.
     /// The exception is a mutant that releases entries early, in which case the caller waits for
     /// [`PayloadLocations::filled`].
-    pub fn take(&self, index: Index) -> Option<Place> {
+    pub fn take(&self, index: Index) -> Option<ValueLocation> {
         let mut known = self.known();
         while known.pop_front_if(|(first, _)| *first < index).is_some() {}
         if known.len() < known.capacity() / 8 {
@@ -54,7 +54,7 @@ impl PayloadLocations {
     }
 
     /// The location of an entry that has not been applied yet.
-    pub fn get(&self, index: Index) -> Option<Place> {
+    pub fn get(&self, index: Index) -> Option<ValueLocation> {
         let known = self.known();
         known.binary_search_by_key(&index, |(index, _)| *index).ok().map(|at| known[at].1)
     }
@@ -64,7 +64,7 @@ impl PayloadLocations {
         self.filled.notified().await;
     }
 
-    fn known(&self) -> MutexGuard<'_, VecDeque<(Index, Place)>> {
+    fn known(&self) -> MutexGuard<'_, VecDeque<(Index, ValueLocation)>> {
         self.known.lock().expect("not poisoned")
     }
 }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn an_entry_replaces_those_from_its_index_on() {
-        let (places, place) = (PayloadLocations::default(), |offset| Place { segment: 1, offset, len: 1 });
+        let (places, place) = (PayloadLocations::default(), |offset| ValueLocation { segment: 1, offset, len: 1 });
         places.put([1, 2, 3, 4, 3].map(Index).into_iter(), &[10, 20, 30, 40, 50].map(place));
         places.forget_upto(Index(1));
         assert_eq!(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_raft::ready::{Write, WriteSeq};
 use evenkeel_raft::{Entry, Index, Mutant, Term};
-use evenkeel_storage::{Batch, Committed, Place, Release, Wal, WalError};
+use evenkeel_storage::{Batch, Committed, Release, ValueLocation, Wal, WalError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Parts;
@@ -163,7 +163,7 @@ impl LogTask {
                 released?;
                 Ok(())
             }
-            LogWork::LeaveSegment(reply) => match self.wal.leave_segment().await {
+            LogWork::LeaveSegment(reply) => match self.wal.rotate_segment().await {
                 Ok(()) => {
                     let _ = reply.send(self.wal.last().0);
                     Ok(())
@@ -181,7 +181,7 @@ impl LogTask {
             }
             LogWork::YieldSpace => {
                 self.held.look_at(self.context.now() + disk_full::GIVEN_FOR);
-                self.wal.give_room().await?;
+                self.wal.free_spare().await?;
                 Ok(())
             }
         }
@@ -282,7 +282,7 @@ impl LogTask {
         &mut self,
         values: Vec<Bytes>,
         retry_when_full: bool,
-        reply: oneshot::Sender<(Vec<Place>, Pin)>,
+        reply: oneshot::Sender<(Vec<ValueLocation>, Pin)>,
     ) -> Result<(), Halt> {
         failpoint!(self.context, "wal.before_carry");
         if reply.is_closed() {

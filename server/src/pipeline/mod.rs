@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use evenkeel_proto::peer::Ask;
 use evenkeel_raft::{Index, NodeId, Raft};
-use evenkeel_storage::{Place, Wal};
+use evenkeel_storage::{ValueLocation, Wal};
 use futures_core::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
@@ -74,7 +74,7 @@ pub struct Owned {
     /// The WAL.
     pub wal: Wal,
     /// The WAL locations of the recovered entries' payloads.
-    pub places: Vec<(Index, Place)>,
+    pub places: Vec<(Index, ValueLocation)>,
     /// Write access to the state.
     pub writer: Writer,
     /// The driver's input queue.

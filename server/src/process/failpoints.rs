@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel::env::{Event, Nobody, Observer};
+use evenkeel::env::{Event, NoopObserver, Observer};
 
 use super::stuck_detector::{WATCHDOG_TIMEOUTS, WatchdogTimeouts};
 
@@ -37,7 +37,7 @@ impl Observer for Stand {
 
 /// The observer that triggers the failpoints, if the variable is set.
 pub fn observer() -> Arc<dyn Observer> {
-    std::env::var(VARIABLE).map_or_else(|_| Arc::new(Nobody) as _, |file| Arc::new(Stand(file)) as _)
+    std::env::var(VARIABLE).map_or_else(|_| Arc::new(NoopObserver) as _, |file| Arc::new(Stand(file)) as _)
 }
 
 /// The watchdog's timeouts.

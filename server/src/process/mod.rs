@@ -287,7 +287,7 @@ use failpoints::{observer, timeouts};
 
 #[cfg(not(feature = "mutants"))]
 fn observer() -> Arc<dyn evenkeel::env::Observer> {
-    Arc::new(evenkeel::env::Nobody)
+    Arc::new(evenkeel::env::NoopObserver)
 }
 
 #[cfg(not(feature = "mutants"))]

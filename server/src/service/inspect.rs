@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_raft::Standing;
+use evenkeel_raft::SoftState;
 use futures_core::future::BoxFuture;
 
 use super::Dependencies;
@@ -49,7 +49,7 @@ impl Inspector {
     }
 
     /// Returns the term, role and leader without blocking.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> SoftState {
         self.consensus.standing()
     }
 

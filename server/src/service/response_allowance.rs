@@ -50,7 +50,7 @@ pub struct ResponseAllowance {
 /// For a call that came without a connection.
 impl Default for ResponseAllowance {
     fn default() -> ResponseAllowance {
-        ResponseAllowance::new(&Budget::unlimited(), &Capacity::USUAL)
+        ResponseAllowance::new(&Budget::unlimited(), &Capacity::DEFAULT)
     }
 }
 

@@ -24,7 +24,7 @@ use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;
 use crate::env::real::clock::RealClock;
 use crate::env::real::secrets::RealSecrets;
-use crate::env::{Clock, Env, Nobody};
+use crate::env::{Clock, Env, NoopObserver};
 use crate::member::Context;
 use crate::ports::peers::RealNetwork;
 use crate::serve;
@@ -86,7 +86,7 @@ impl Rig {
             clock,
             seed: u64::from(number),
             secrets: Arc::new(RealSecrets::open(&config.auth).unwrap()),
-            observer: Arc::new(Nobody),
+            observer: Arc::new(NoopObserver),
         };
         let server = serve(config, env).await.expect("a fresh member starts");
         tokio::time::timeout(TIMEOUT, server.ready()).await.expect("a lone member serves soon");

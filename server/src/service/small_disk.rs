@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_auth::Caller;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
 use tonic::Code;
 
 use super::rig::{self, Rig, StillClock};
@@ -89,7 +89,7 @@ impl File for SmallFile {
     fn len(&self) -> Pending<u64> {
         self.file.len()
     }
-    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadFor) -> Reading {
+    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading {
         self.file.read(ranges, reader)
     }
     fn write_at(&self, offset: u64, data: Bytes) -> Pending {

@@ -62,7 +62,7 @@ pub fn set_cluster_version(state: &mut State, text: &str) {
         cluster.compaction = cluster.compaction.filter(|_| COMPACTION_HASH <= level);
     });
     if level < LEASE_TIME {
-        state.store.forget_remaining();
+        state.store.clear_lease_checkpoints();
     }
     match before {
         None => tracing::info!(cluster_version = %version, "set initial cluster version"),

@@ -15,7 +15,7 @@ use evenkeel_mvcc::{
     Put, RangeQuery, Revision, SortOrder, SortTarget, Txn, ValueRef,
 };
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 use pb::compare::{CompareResult as PbResult, CompareTarget as PbTarget, TargetUnion};
 use pb::request_op::Request as PbOp;
 
@@ -24,7 +24,7 @@ pub use asked::validate_txn;
 /// Computes the WAL location of `value`, given the `payload` that it was decoded from and the payload's location.
 ///
 /// Panics if `value` is not a slice of `payload`. That would mean that the decoder copied it and the location is wrong.
-pub fn value_ref(place: Place, payload: &Bytes, value: &Bytes) -> ValueRef {
+pub fn value_ref(place: ValueLocation, payload: &Bytes, value: &Bytes) -> ValueRef {
     if value.is_empty() {
         return ValueRef::EMPTY;
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use evenkeel_mvcc::Command;
 use evenkeel_raft::{Entry, Mutants, Payload};
-use evenkeel_storage::{Place, Purpose};
+use evenkeel_storage::{Purpose, ValueLocation};
 
 use super::entry::{self, MutantInputs};
 use super::format::{self, Unreadable};
@@ -16,7 +16,11 @@ use crate::release::Release;
 const ENTRIES_PER_TURN: usize = 256;
 
 /// Applies the entries after the applied index of `state`, committed or not. Membership changes are skipped.
-pub async fn replay(mut state: State, entries: &[(Entry, Place)], values: &ValueReader) -> Result<State, String> {
+pub async fn replay(
+    mut state: State,
+    entries: &[(Entry, ValueLocation)],
+    values: &ValueReader,
+) -> Result<State, String> {
     let applied = state.store.applied().0;
     for (count, (entry, place)) in entries.iter().filter(|(entry, _)| applied < entry.index.0).enumerate() {
         match &entry.payload {
@@ -36,7 +40,7 @@ pub async fn replay(mut state: State, entries: &[(Entry, Place)], values: &Value
 async fn apply(
     state: &mut State,
     entry: &Entry,
-    (payload, place): (Bytes, Place),
+    (payload, place): (Bytes, ValueLocation),
     values: &ValueReader,
 ) -> Result<(), String> {
     let mut request = Default::default();

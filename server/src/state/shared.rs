@@ -11,7 +11,7 @@ use evenkeel_auth::Caller;
 use evenkeel_mvcc::{Revision, Store, ValueRef, VersionRow};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Index, Mutant};
-use evenkeel_storage::{Place, ValueError, ValueLog};
+use evenkeel_storage::{ValueError, ValueLocation, ValueLog};
 use tokio::sync::watch;
 
 use super::State;
@@ -158,7 +158,7 @@ impl Shared {
 
     /// See [`Store::fetch`].
     pub fn fetch_keys(&self, keys: &[&[u8]]) {
-        self.read().store.fetch(keys);
+        self.read().store.prefetch(keys);
     }
 
     /// Wraps a pinned copy that may outlive many entries, so that dropping it does not block other tasks.
@@ -265,7 +265,7 @@ impl Shared {
     }
 
     /// Points the key index to the values' new locations. Returns how many of the values were still live.
-    pub fn relocate(&self, moves: &[Move], places: &[Place]) -> u64 {
+    pub fn relocate(&self, moves: &[Move], places: &[ValueLocation]) -> u64 {
         let mut state = self.write();
         let mut moved = 0;
         for (Move { row, from }, place) in moves.iter().zip(places) {

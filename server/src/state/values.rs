@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Response, Store, ValueRef, VersionKind, VersionRow};
-use evenkeel_storage::{Gathered, Hold, Place, Purpose, ValueError, ValueLog, Wanted};
+use evenkeel_storage::{Hold, Purpose, ValueBatch, ValueError, ValueLocation, ValueLog, ValueRequest};
 use tokio::sync::watch;
 
 /// Reads values and counts the live bytes in each WAL segment.
@@ -49,7 +49,7 @@ impl ValueReader {
     }
 
     /// Like [`ValueReader::read`], for callers that only copy the values.
-    pub async fn gather(&self, all: &[Wanted], purpose: Purpose) -> Gathered {
+    pub async fn gather(&self, all: &[ValueRequest], purpose: Purpose) -> ValueBatch {
         let gathered = self.log.gather(all, purpose).await;
         for (_, value) in all.iter().enumerate().filter(|(at, _)| gathered.get(*at).is_err_and(blames_the_disk)) {
             self.suspects.send_if_modified(|suspects| suspects.insert(value.place.segment));
@@ -94,7 +94,7 @@ impl ValueReader {
     }
 
     /// Counts values that no version refers to yet as live, so that their segments are kept.
-    pub fn pin<'a>(&self, places: impl IntoIterator<Item = &'a Place>) -> Pin {
+    pub fn pin<'a>(&self, places: impl IntoIterator<Item = &'a ValueLocation>) -> Pin {
         let mut bytes = BTreeMap::new();
         for place in places {
             *bytes.entry(place.segment).or_default() += u64::from(place.len);
@@ -109,11 +109,11 @@ impl ValueReader {
     /// [`ValueReader::hold`], this does not pin the whole WAL: under a steady load of transactions some response is
     /// always in flight, so nothing would ever be freed.
     pub fn pin_shown(&self, answer: &Response) -> Option<Pin> {
-        let mut places: Vec<Place> = Vec::new();
+        let mut places: Vec<ValueLocation> = Vec::new();
         answer.each_row(&mut |row| {
             let segment = row.value.segment;
             if row.value.len > 0 && places.iter().all(|place| place.segment != segment) {
-                places.push(Place { segment, offset: 0, len: 1 });
+                places.push(ValueLocation { segment, offset: 0, len: 1 });
             }
         });
         (!places.is_empty()).then(|| self.pin(&places))
@@ -168,12 +168,12 @@ fn blames_the_disk(error: &ValueError) -> bool {
 }
 
 /// Converts a value reference into a read request for the WAL.
-pub fn wanted(at: &ValueRef) -> Wanted {
-    Wanted { place: place(at), crc: at.crc }
+pub fn wanted(at: &ValueRef) -> ValueRequest {
+    ValueRequest { place: place(at), crc: at.crc }
 }
 
-fn place(at: &ValueRef) -> Place {
-    Place { segment: at.segment, offset: at.offset, len: at.len }
+fn place(at: &ValueRef) -> ValueLocation {
+    ValueLocation { segment: at.segment, offset: at.offset, len: at.len }
 }
 
 /// Yields each non-empty value once, with the first version that refers to it. Versions that share a value are

@@ -108,7 +108,7 @@ impl CatchUp {
                 Box::new(Scan { slice, memory, _permit: permit })
             }
         };
-        let is_complete = scan.slice.look(limits.keys_per_turn);
+        let is_complete = scan.slice.scan(limits.keys_per_turn);
         let bytes = scan.slice.events() * EVENT_BYTES;
         // The largest reservation is larger than its pool, so it runs alone and may hold any revision.
         if scan.memory.bytes() < bytes.min(largest) {

@@ -49,12 +49,15 @@ pub trait Disk: Send + Sync {
 
 /// The priority of a read, expressed as who waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadFor {
+pub enum ReadPriority {
     /// The whole member waits for the read, for example to apply an entry. It runs before all other reads.
     All,
     /// One client or a background task waits for the read. Such reads get equal shares of the disk.
     One,
 }
+
+#[doc(hidden)]
+pub use self::ReadPriority as ReadFor;
 
 /// The future results of several reads, in the order of the requested ranges.
 pub type Reading = Pin<Box<dyn Future<Output = Vec<io::Result<Bytes>>> + Send>>;
@@ -67,7 +70,7 @@ pub trait File: Send + Sync {
     fn len(&self) -> Pending<u64>;
     /// Reads these ranges. A range that extends past the end of the file fails with `UnexpectedEof`. The read sees all
     /// writes made before the call, and may see later ones.
-    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadFor) -> Reading;
+    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading;
     /// Writes `data` at `offset`, extending the file if necessary. The data is visible to reads immediately and durable
     /// after `sync`.
     fn write_at(&self, offset: u64, data: Bytes) -> Pending;
@@ -81,5 +84,5 @@ pub trait File: Send + Sync {
 
 /// Reads one range of a file at normal priority.
 pub(crate) async fn read_at(file: &dyn File, range: Range<u64>) -> io::Result<Bytes> {
-    file.read(vec![range], ReadFor::One).await.pop().expect("a read returns one result for each range")
+    file.read(vec![range], ReadPriority::One).await.pop().expect("a read returns one result for each range")
 }

@@ -43,11 +43,19 @@ mod cache;
 
 pub use advice::without_advice;
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter};
-pub use disk::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+#[doc(hidden)]
+pub use disk::ReadFor;
+pub use disk::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
+#[doc(hidden)]
+pub use value_log::Gathered;
+#[doc(hidden)]
+pub use value_log::Wanted;
 pub use value_log::{
-    Gathered, Hold, InMemory, OPEN_SEGMENTS_MAX, Purpose, SegmentUse, ValueError, ValueLog, Wanted, value_crc,
+    Hold, InMemory, OPEN_SEGMENTS_MAX, Purpose, SegmentUse, ValueBatch, ValueError, ValueLog, ValueRequest, value_crc,
 };
-pub use wal::{Batch, Committed, LogStart, Options, Place, Recovered, Release, Wal, WalError, is_out_of_space};
+#[doc(hidden)]
+pub use wal::Place;
+pub use wal::{Batch, Committed, LogStart, Options, Recovered, Release, ValueLocation, Wal, WalError, is_out_of_space};
 
 /// The maximum size of one record in the WAL or in a checkpoint: 256 MiB.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;

@@ -21,7 +21,11 @@ use crate::wal::{LogStart, segment};
 
 mod reads;
 
-pub use reads::{Gathered, InMemory, Purpose, Wanted};
+#[doc(hidden)]
+pub use reads::Gathered;
+#[doc(hidden)]
+pub use reads::Wanted;
+pub use reads::{InMemory, Purpose, ValueBatch, ValueRequest};
 
 /// The maximum number of open segment files. A WAL can have hundreds of segments, and file descriptors are limited.
 pub const OPEN_SEGMENTS_MAX: usize = 32;

@@ -13,8 +13,8 @@ use evenkeel_raft::{Index, Term};
 use evenkeel_storage::checkpoint::newest;
 use evenkeel_storage::real::{OpenError, RealDisk};
 use evenkeel_storage::{
-    Batch, CheckpointHeader, CheckpointWriter, Disk, LogStart, OPEN_SEGMENTS_MAX, OpenMode, Purpose, ReadFor, Release,
-    Wal, Wanted, value_crc,
+    Batch, CheckpointHeader, CheckpointWriter, Disk, LogStart, OPEN_SEGMENTS_MAX, OpenMode, Purpose, ReadPriority,
+    Release, ValueRequest, Wal, value_crc,
 };
 
 fn open(dir: &tempfile::TempDir) -> Arc<dyn Disk> {
@@ -84,7 +84,7 @@ fn a_log_of_many_segments_keeps_few_of_them_open() {
         let wanted: Vec<_> = places
             .iter()
             .zip(&entries)
-            .map(|(place, entry)| Wanted { place: *place, crc: value_crc(payload(entry)) })
+            .map(|(place, entry)| ValueRequest { place: *place, crc: value_crc(payload(entry)) })
             .collect();
         assert!(2 * OPEN_SEGMENTS_MAX < wal.values().segments().len());
         for wanted in &wanted {
@@ -144,13 +144,13 @@ fn writes_are_seen_at_once_and_in_order() {
         pending.push(file.write_at_and_sync(0, Bytes::from(vec![round; 4096])));
         pending.push(file.write_at(4096 * u64::from(round), Bytes::from(vec![round; 4096])));
         let end = 4096 * (u64::from(round) + 1);
-        let found = run(file.read(vec![0..4096, end - 4096..end], ReadFor::One));
+        let found = run(file.read(vec![0..4096, end - 4096..end], ReadPriority::One));
         assert!(found.into_iter().all(|bytes| bytes.unwrap()[..] == [round; 4096]));
         assert_eq!(run(file.len()).unwrap(), end);
     }
     pending.push(file.set_len(10));
     assert_eq!(run(file.len()).unwrap(), 10);
-    let found = run(file.read(vec![5..11, 5..10], ReadFor::All));
+    let found = run(file.read(vec![5..11, 5..10], ReadPriority::All));
     assert_eq!(found[0].as_ref().unwrap_err().kind(), ErrorKind::UnexpectedEof);
     assert_eq!(found[1].as_ref().unwrap().len(), 5);
     pending.reverse();
@@ -190,9 +190,9 @@ fn many_reads_are_answered_in_order() {
     let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(1 << 20).collect();
     run(file.write_at(0, bytes.clone().into())).unwrap();
     let ranges: Vec<_> = (0..5_000).map(|number| number * 7919 % 1_000_000).map(|at| at..at + at % 300).collect();
-    let reads: Vec<_> = (0..4).map(|_| file.read(ranges.clone(), ReadFor::One)).collect();
+    let reads: Vec<_> = (0..4).map(|_| file.read(ranges.clone(), ReadPriority::One)).collect();
     // Nobody waits for this one.
-    drop(file.read(ranges.clone(), ReadFor::One));
+    drop(file.read(ranges.clone(), ReadPriority::One));
     for read in reads {
         for (range, found) in ranges.iter().zip(run(read)) {
             assert_eq!(found.unwrap(), bytes[range.start as usize..range.end as usize]);

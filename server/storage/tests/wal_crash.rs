@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use bytes::Bytes;
 use common::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
 use evenkeel_raft::{Entry, HardState, Index, NodeId, Term};
-use evenkeel_storage::{Batch, LogStart, Place, Recovered, Release, Wal, WalError};
+use evenkeel_storage::{Batch, LogStart, Recovered, Release, ValueLocation, Wal, WalError};
 use proptest::prelude::*;
 
 /// What one batch asked for, owned.
@@ -84,9 +84,9 @@ struct Run {
     model: Model,
     start: LogStart,
     /// Values the index points to as of now, with their bytes.
-    live: BTreeMap<Place, Bytes>,
+    live: BTreeMap<ValueLocation, Bytes>,
     /// The same as of the checkpoint.
-    live_at_start: BTreeMap<Place, Bytes>,
+    live_at_start: BTreeMap<ValueLocation, Bytes>,
     salt: u64,
     in_flight: Owned,
 }
@@ -157,7 +157,7 @@ impl Run {
         Ok(())
     }
 
-    fn check_value(&self, wal: &Wal, place: Place, bytes: &[u8]) {
+    fn check_value(&self, wal: &Wal, place: ValueLocation, bytes: &[u8]) {
         assert_eq!(read(&wal.values(), place, bytes).unwrap_or_else(|error| panic!("{error}")), bytes);
     }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use common::{Chance, IDENTITY, Keep, TestDisk, entry, noise, options, payload, read, run};
 use evenkeel_raft::{Entry, HardState, Index, NodeId, Term};
 use evenkeel_storage::wal::Identity;
-use evenkeel_storage::{Batch, Disk, LogStart, Options, Place, ValueError, Wal, WalError};
+use evenkeel_storage::{Batch, Disk, LogStart, Options, ValueError, ValueLocation, Wal, WalError};
 use proptest::prelude::*;
 
 const SEGMENT_BYTES: u32 = 8192;
@@ -20,7 +20,7 @@ fn path(segment: u32) -> String {
 /// A log of a few segments, and where its batches begin.
 struct Built {
     disk: TestDisk,
-    entries: Vec<(Entry, Place)>,
+    entries: Vec<(Entry, ValueLocation)>,
     /// Segment, begin and end of every batch.
     batches: Vec<(u32, u32, u32)>,
 }

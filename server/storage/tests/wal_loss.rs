@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use common::{Chance, IDENTITY, Keep, TestDisk, entry, options, payload, read, run};
 use evenkeel_raft::{ConfigEntry, Entry, HardState, Index, MissingEntries, NodeId, Payload, Position, Term};
 use evenkeel_storage::wal::{END_FILE, LossKind, Salvage, Survey, segment_path};
-use evenkeel_storage::{Batch, LogStart, Place, Wal, WalError};
+use evenkeel_storage::{Batch, LogStart, ValueLocation, Wal, WalError};
 use proptest::prelude::*;
 
 const SEGMENT_BYTES: u32 = 64 << 10;
@@ -19,8 +19,8 @@ const VOTE: HardState = HardState { term: Term(1), vote: Some(NodeId(7)) };
 /// A WAL whose process was killed after it had acknowledged all its entries.
 struct Killed {
     disk: TestDisk,
-    entries: Vec<(Entry, Place)>,
-    last_batch: Place,
+    entries: Vec<(Entry, ValueLocation)>,
+    last_batch: ValueLocation,
     /// The disk before the last batch.
     earlier: TestDisk,
 }
@@ -29,7 +29,7 @@ struct Killed {
 fn killed(count: u64, recorded: bool) -> Killed {
     let disk = TestDisk::new();
     let mut killed =
-        Killed { disk: disk.clone(), entries: Vec::new(), last_batch: Place::default(), earlier: disk.copy() };
+        Killed { disk: disk.clone(), entries: Vec::new(), last_batch: ValueLocation::default(), earlier: disk.copy() };
     run(async {
         let mut wal = Wal::create(disk.shared(), options(SEGMENT_BYTES)).await.unwrap();
         for index in 1..=count {
@@ -56,7 +56,7 @@ fn open(disk: &TestDisk) -> Result<(Wal, evenkeel_storage::Recovered), WalError>
     run(Wal::open(disk.shared(), options(SEGMENT_BYTES), LogStart::BEGINNING))
 }
 
-fn flip(disk: &TestDisk, at: Place) {
+fn flip(disk: &TestDisk, at: ValueLocation) {
     disk.edit(&segment_path(at.segment), |bytes| bytes[at.offset as usize] ^= 1);
 }
 
@@ -208,7 +208,7 @@ fn a_full_disk_does_not_keep_a_log_without_an_end_file_from_opening() {
     assert!(survey(&disk).has_end_file());
 }
 
-fn salvage(disk: &TestDisk, start: LogStart, values: &[(Entry, Place)]) -> Result<LogStart, WalError> {
+fn salvage(disk: &TestDisk, start: LogStart, values: &[(Entry, ValueLocation)]) -> Result<LogStart, WalError> {
     let ends: BTreeMap<u32, u32> = values.iter().map(|(_, at)| (at.segment, at.offset + at.len)).collect();
     run(async {
         Salvage::read(&disk.shared(), IDENTITY, start).await?.write(&disk.shared(), options(SEGMENT_BYTES), ends).await

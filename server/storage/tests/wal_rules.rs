@@ -9,7 +9,8 @@ use bytes::Bytes;
 use common::{Chance, Keep, TestDisk, entry, noise, options, payload, read, run};
 use evenkeel_raft::{HardState, Index, NodeId, Term};
 use evenkeel_storage::{
-    Batch, Committed, Disk, LogStart, Options, Place, Purpose, Release, ValueError, Wal, WalError, Wanted, value_crc,
+    Batch, Committed, Disk, LogStart, Options, Purpose, Release, ValueError, ValueLocation, ValueRequest, Wal,
+    WalError, value_crc,
 };
 
 const BEGINNING: LogStart = LogStart::BEGINNING;
@@ -279,15 +280,15 @@ fn part_of_a_payload_is_a_value() {
                 [0];
         let values = wal.values();
         let part = &whole[100..350];
-        let inside = Place { offset: place.offset + 100, len: 250, ..place };
+        let inside = ValueLocation { offset: place.offset + 100, len: 250, ..place };
         for _ in 0..2 {
             assert_eq!(read(&values, inside, part).unwrap(), part);
         }
-        let beside = Place { offset: inside.offset + 1, ..inside };
+        let beside = ValueLocation { offset: inside.offset + 1, ..inside };
         assert!(matches!(read(&values, beside, part), Err(ValueError::Damaged { .. })));
-        let endless = Place { offset: 8000, len: u32::MAX, ..place };
+        let endless = ValueLocation { offset: 8000, len: u32::MAX, ..place };
         assert!(matches!(read(&values, endless, part), Err(ValueError::Damaged { .. })));
-        let nowhere = Place { segment: 9, offset: 0, len: 1 };
+        let nowhere = ValueLocation { segment: 9, offset: 0, len: 1 };
         assert!(matches!(read(&values, nowhere, part), Err(ValueError::Gone { segment: 9 })));
     });
 }
@@ -302,8 +303,8 @@ fn values_are_read_together_and_fail_alone() {
         let values = wal.values();
         // In any order, and some of them twice.
         let asked = || (0..80).map(|number| number * 7 % 40);
-        let wanted: Vec<Wanted> =
-            asked().map(|number| Wanted { place: places[number], crc: value_crc(&bytes[number]) }).collect();
+        let wanted: Vec<ValueRequest> =
+            asked().map(|number| ValueRequest { place: places[number], crc: value_crc(&bytes[number]) }).collect();
         let before = disk.reads();
         let found = values.read(&wanted, Purpose::Serve).await;
         assert!(asked().zip(found).all(|(number, found)| found.unwrap() == bytes[number]));
@@ -328,7 +329,7 @@ fn a_list_leaves_in_memory_only_what_is_dear_to_read_again() {
         let places = wal.commit(Batch { carries: &bytes, ..Batch::default() }).await.unwrap().carry_places;
         let values = wal.values();
         let reads = async |asked: &[usize]| {
-            let wanted = |&number: &usize| Wanted { place: places[number], crc: value_crc(&bytes[number]) };
+            let wanted = |&number: &usize| ValueRequest { place: places[number], crc: value_crc(&bytes[number]) };
             let before = disk.reads();
             let gathered = values.gather(&Vec::from_iter(asked.iter().map(wanted)), Purpose::List).await;
             assert!(asked.iter().enumerate().all(|(nth, number)| gathered.get(nth).unwrap() == bytes[*number]));

@@ -25,7 +25,7 @@ async fn fill(wal: &mut Wal) -> (Entry, usize) {
     loop {
         index = index.next();
         let next = entry(1, index.0, 1000, 0);
-        since_short += usize::from(wal.is_short());
+        since_short += usize::from(wal.lacks_next_segment());
         match wal.commit(batch(std::slice::from_ref(&next))).await {
             Ok(_) => {}
             Err(WalError::NoRoom { .. }) => return (next, since_short),
@@ -35,8 +35,8 @@ async fn fill(wal: &mut Wal) -> (Entry, usize) {
 }
 
 async fn seek_all(wal: &mut Wal) {
-    while wal.is_short() {
-        assert!(wal.seek_room().await.unwrap(), "there is room");
+    while wal.lacks_next_segment() {
+        assert!(wal.retry_preallocation().await.unwrap(), "there is room");
     }
 }
 
@@ -49,7 +49,7 @@ fn full_disk_is_known_early_and_the_log_goes_on_when_there_is_room() {
             disk.set_full(Some(reason));
             let (waiting, since_short) = fill(&mut wal).await;
             assert!(20 < since_short, "it was short for the last {since_short} entries only");
-            assert!(!wal.seek_room().await.unwrap(), "the disk is still full");
+            assert!(!wal.retry_preallocation().await.unwrap(), "the disk is still full");
             for term in 2..10 {
                 wal.commit(vote(term)).await.unwrap();
             }
@@ -80,7 +80,7 @@ fn shortage_ends_with_the_first_segment_that_is_freed() {
             wal.commit(batch(&[entry(1, index, 1000, 0)])).await.unwrap();
         }
         disk.set_full(Some(ErrorKind::StorageFull));
-        while !wal.is_short() {
+        while !wal.lacks_next_segment() {
             wal.commit(batch(&[entry(1, wal.last().0.next().0, 1000, 0)])).await.unwrap();
         }
         let (last, term) = wal.last();
@@ -89,7 +89,7 @@ fn shortage_ends_with_the_first_segment_that_is_freed() {
         assert!(!released.recycled.is_empty());
         disk.set_full(None);
         for index in last.next().0..last.0 + 300 {
-            assert!(!wal.is_short(), "at entry {index}");
+            assert!(!wal.lacks_next_segment(), "at entry {index}");
             wal.commit(batch(&[entry(1, index, 1000, 0)])).await.unwrap();
         }
     });
@@ -138,7 +138,7 @@ fn room_held_for_later_segments_can_be_given_back() {
         wal.commit(batch(&[entry(1, 1, 20_000, 0)])).await.unwrap();
         assert!(used < disk.used(), "the next segment is being prepared");
         disk.set_full(Some(ErrorKind::StorageFull));
-        wal.give_room().await.unwrap();
+        wal.free_spare().await.unwrap();
         assert_eq!(disk.used(), used);
         fill(&mut wal).await;
         disk.set_full(None);
@@ -157,6 +157,6 @@ fn lack_of_space_for_what_was_written_through_before_is_final() {
         assert!(matches!(failed, Err(WalError::Io { .. })), "{failed:?}");
         disk.clear_fuse();
         assert!(matches!(wal.commit(vote(1)).await, Err(WalError::Poisoned { .. })));
-        assert!(matches!(wal.seek_room().await, Err(WalError::Poisoned { .. })));
+        assert!(matches!(wal.retry_preallocation().await, Err(WalError::Poisoned { .. })));
     });
 }

@@ -111,7 +111,7 @@ async fn a_learner_with_a_corrupt_checkpoint_comes_back_as_a_learner() {
     spoil_checkpoint(learner);
     start(learner);
     // The leader looks for learners to promote several times meanwhile.
-    tokio::time::sleep(3 * evenkeel::config::limits::Limits::USUAL.promote_look).await;
+    tokio::time::sleep(3 * evenkeel::config::limits::Limits::DEFAULT.promote_look).await;
     let after = rpc(voter).ok("Cluster/MemberList", "").await;
     assert!(after != before && after.matches("isLearner").count() == 1, "{after}");
     assert_eq!(has(learner, "e").await, Ok(true));

@@ -55,7 +55,7 @@ struct MemberStatus {
     up: bool,
     /// When the member's process started.
     since_nanos: u64,
-    trials: [Trial; Asked::ALL.len()],
+    trials: [Trial; QuorumRequest::ALL.len()],
 }
 
 impl MemberStatus {
@@ -87,7 +87,7 @@ pub struct Availability {
     members: BTreeMap<MemberId, MemberStatus>,
     /// Only the voters of these configurations are expected to serve requests.
     configurations: Configurations,
-    outages: [Outage; Asked::ALL.len()],
+    outages: [Outage; QuorumRequest::ALL.len()],
     /// No deadline can pass before this time.
     next_check_nanos: u64,
 }
@@ -103,7 +103,7 @@ impl Availability {
             short_handed: None,
             led: false,
             members: BTreeMap::new(),
-            configurations: Configurations::new(Configuration::founded(voters)),
+            configurations: Configurations::new(Configuration::bootstrap(voters)),
             outages: Default::default(),
             next_check_nanos: u64::MAX,
         }
@@ -176,7 +176,7 @@ impl Availability {
     }
 
     /// Records a client request.
-    pub fn call(&mut self, at: Moment, member: MemberId, asked: Option<Asked>) {
+    pub fn call(&mut self, at: Moment, member: MemberId, asked: Option<QuorumRequest>) {
         let (Some(calm), Some(asked)) = (self.calm, asked) else { return };
         let elections = self.elections();
         let outage = &mut self.outages[asked as usize];
@@ -197,12 +197,13 @@ impl Availability {
     }
 
     /// Records the outcome of a request that was sent at `called`.
-    pub fn returned(&mut self, called: Moment, member: MemberId, asked: Option<Asked>, outcome: &Outcome) {
+    pub fn returned(&mut self, called: Moment, member: MemberId, asked: Option<QuorumRequest>, outcome: &Outcome) {
         // These rejections also prove availability. A put fails with "lease not found" only after it was ordered behind
         // the revocation, and a member rejects a user only after it has heard from a quorum.
         let got_through = matches!(
             outcome,
-            Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::LeaseNotFound | Refusal::Denied | Refusal::NotLoggedIn)
+            Outcome::Ok(..)
+                | Outcome::DefinitelyNot(Rejection::LeaseNotFound | Rejection::Denied | Rejection::NotLoggedIn)
         );
         if let Some(asked) = asked
             && got_through
@@ -248,14 +249,14 @@ impl Availability {
             return Err(Violation::new(NAME, at, format!("no leader {seconds:.1} s after all faults were healed"))
                 .with([Related::Moment(calm)]));
         }
-        for asked in Asked::ALL {
+        for asked in QuorumRequest::ALL {
             self.members_serve(at, settled, asked, calm)?;
             self.somebody_serves(at, settled, asked, calm)?;
         }
         Ok(())
     }
 
-    fn members_serve(&self, at: Moment, settled: u64, asked: Asked, calm: Moment) -> Verdict {
+    fn members_serve(&self, at: Moment, settled: u64, asked: QuorumRequest, calm: Moment) -> Verdict {
         for (member, standing) in &self.members {
             let trial = &standing.trials[asked as usize];
             let [first, .., last] = trial.tried[..] else { continue };
@@ -275,7 +276,7 @@ impl Availability {
         Ok(())
     }
 
-    fn somebody_serves(&self, at: Moment, settled: u64, asked: Asked, calm: Moment) -> Verdict {
+    fn somebody_serves(&self, at: Moment, settled: u64, asked: QuorumRequest, calm: Moment) -> Verdict {
         let outage = &self.outages[asked as usize];
         if let (Some(unserved), [.., last]) = (outage.unserved, &outage.retried[..])
             && outage.retried.len() == TRIES

@@ -13,19 +13,22 @@ use crate::violation::{Related, Verdict, Violation};
 pub const NAME: &str = "backup";
 
 /// A revision and all key-value pairs that a restored member returns for it.
-pub type Shown = (Revision, Vec<KeyValue>);
+pub type RestoredData = (Revision, Vec<KeyValue>);
+
+#[doc(hidden)]
+pub use self::RestoredData as Shown;
 
 /// The backup checker.
 #[derive(Clone, Debug, Default)]
 pub struct Backups {
     /// Restored data whose revision the reference model has not reached yet.
-    waiting: Vec<(MemberId, Shown)>,
+    waiting: Vec<(MemberId, RestoredData)>,
 }
 
 impl Backups {
     /// Records the result of restoring a backup that was downloaded completely from `member`. A failed restore is a
     /// violation.
-    pub fn restored(&mut self, at: Moment, member: MemberId, found: Result<Vec<Shown>, String>) -> Verdict {
+    pub fn restored(&mut self, at: Moment, member: MemberId, found: Result<Vec<RestoredData>, String>) -> Verdict {
         let found = found
             .map_err(|why| Violation::new(NAME, at, format!("a backup from {member} could not be restored: {why}")))?;
         self.waiting.extend(found.into_iter().map(|shown| (member, shown)));

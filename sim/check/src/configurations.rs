@@ -25,8 +25,14 @@ pub struct Configuration {
 
 impl Configuration {
     /// Returns the bootstrap configuration, in which members 1 to `voters` are voters.
-    pub fn founded(voters: usize) -> Configuration {
+    pub fn bootstrap(voters: usize) -> Configuration {
         Configuration { voters: (1..=voters as u64).map(MemberId).collect(), ..Configuration::default() }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `bootstrap`")]
+    pub fn founded(voters: usize) -> Configuration {
+        Self::bootstrap(voters)
     }
 
     /// Returns whether the member is a voter in either half of the configuration.
@@ -145,7 +151,7 @@ mod tests {
 
     #[test]
     fn a_change_is_decided_by_itself_or_by_what_was_before_without_those_who_go() {
-        let before = Configuration::founded(3);
+        let before = Configuration::bootstrap(3);
         let joint = Configuration { voters: set(&[1, 2, 4]), outgoing: set(&[1, 2, 3]), ..Configuration::default() };
         let without = Configuration { voters: set(&[1, 2]), ..Configuration::default() };
         for (own, has, decides) in [
@@ -161,7 +167,7 @@ mod tests {
 
     #[test]
     fn whoever_was_replaced_counts_no_more() {
-        let mut all = Configurations::new(Configuration::founded(3));
+        let mut all = Configurations::new(Configuration::bootstrap(3));
         all.replaced(MemberId(3), MemberId(3).before());
         let has = |of: &[u64]| all.settled().is_quorum(|member| of.contains(&member.0));
         assert!(has(&[1, 2]) && !has(&[1, 3]));
@@ -170,19 +176,19 @@ mod tests {
 
     #[test]
     fn what_is_committed_ends_what_was_before_and_what_was_to_be_instead() {
-        let mut all = Configurations::new(Configuration::founded(3));
-        all.appended(Index(5), Term(2), Configuration::founded(4));
-        all.appended(Index(5), Term(3), Configuration::founded(2));
+        let mut all = Configurations::new(Configuration::bootstrap(3));
+        all.appended(Index(5), Term(2), Configuration::bootstrap(4));
+        all.appended(Index(5), Term(3), Configuration::bootstrap(2));
         assert_eq!(all.all().count(), 3);
         all.applied(Index(4), Term(2));
         assert_eq!(all.all().count(), 3, "an entry that is none changes nothing");
         all.applied(Index(5), Term(3));
-        assert_eq!(all.all().collect::<Vec<_>>(), [&Configuration::founded(2)]);
-        assert_eq!(all.of(Index(5)).collect::<Vec<_>>(), [&Configuration::founded(2), &Configuration::founded(3)]);
-        assert_eq!(all.of(Index(6)).collect::<Vec<_>>(), [&Configuration::founded(2)]);
+        assert_eq!(all.all().collect::<Vec<_>>(), [&Configuration::bootstrap(2)]);
+        assert_eq!(all.of(Index(5)).collect::<Vec<_>>(), [&Configuration::bootstrap(2), &Configuration::bootstrap(3)]);
+        assert_eq!(all.of(Index(6)).collect::<Vec<_>>(), [&Configuration::bootstrap(2)]);
         all.applied(Index(5), Term(3));
         assert_eq!(all.of(Index(5)).count(), 2, "another member applies it, too");
-        all.appended(Index(5), Term(2), Configuration::founded(4));
-        assert_eq!(all.settled(), &Configuration::founded(2), "a late member's old entry changes nothing");
+        all.appended(Index(5), Term(2), Configuration::bootstrap(4));
+        assert_eq!(all.settled(), &Configuration::bootstrap(2), "a late member's old entry changes nothing");
     }
 }

@@ -197,7 +197,7 @@ impl Leases {
                 }
                 self.granted(at, called, *id, *ttl, header.revision)
             }
-            (LeaseCall::Grant(..), Outcome::DefinitelyNot(Refusal::LeaseExists)) => {
+            (LeaseCall::Grant(..), Outcome::DefinitelyNot(Rejection::LeaseExists)) => {
                 self.alive(at, called, lease, "was reported as already existing")
             }
             (LeaseCall::KeepAlive(_), Outcome::Ok(_, Body::LeaseKeepAlive { ttl })) if *ttl <= 0 => {
@@ -212,7 +212,7 @@ impl Leases {
                 Ok(())
             }
             (LeaseCall::Attach(_), Outcome::Ok(..)) => self.alive(at, called, lease, "had a key attached"),
-            (LeaseCall::Attach(_) | LeaseCall::Revoke(_), Outcome::DefinitelyNot(Refusal::LeaseNotFound)) => {
+            (LeaseCall::Attach(_) | LeaseCall::Revoke(_), Outcome::DefinitelyNot(Rejection::LeaseNotFound)) => {
                 self.gone(at, called, lease, "was reported as not found")
             }
             (LeaseCall::Revoke(_), Outcome::Ok(header, _)) => {
@@ -300,7 +300,7 @@ impl Leases {
                 attached.try_for_each(|lease| self.alive(at, called, lease, "had a key attached"))
             }
             // If the transaction names several leases, the error does not say which one is missing.
-            Outcome::DefinitelyNot(Refusal::LeaseNotFound) => match call::named(txn)[..] {
+            Outcome::DefinitelyNot(Rejection::LeaseNotFound) => match call::named(txn)[..] {
                 [lease] => self.gone(at, called, lease, "was reported as not found"),
                 _ => Ok(()),
             },
@@ -333,8 +333,14 @@ impl Leases {
 
     /// Returns the time from which [`Leases::finish`] can check the expiry of every lease that is due by `latest`,
     /// assuming that no fault occurs. Returns `None` if no lease is due by then.
-    pub fn judged_from(&self, latest: u64) -> Option<u64> {
+    pub fn decidable_from(&self, latest: u64) -> Option<u64> {
         self.deadlines().map(|(_, deadline)| deadline + 1).filter(|deadline| *deadline <= latest).max()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `decidable_from`")]
+    pub fn judged_from(&self, latest: u64) -> Option<u64> {
+        self.decidable_from(latest)
     }
 
     /// Runs the final checks at the end of the run.

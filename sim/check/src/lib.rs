@@ -1,10 +1,10 @@
 //! Checkers that verify the safety and liveness of a cluster while a test run is in progress.
 //!
-//! The simulator reports every event as an [`Observation`], in the order of simulated time. [`Oracles`] passes the
+//! The simulator reports every event as an [`Observation`], in the order of simulated time. [`Checkers`] passes the
 //! observations to the checkers and collects their [`Violation`]s. (In identifiers, *oracle* means checker.)
 //!
 //! *Black-box* observations are those that clients and the test environment can make, such as requests and responses.
-//! *White-box* observations are reports from inside a member, on which [`raft`], [`state_hash`] and [`ledger`] depend.
+//! *White-box* observations are reports from inside a member, on which [`raft`], [`state_hash`] and [`durability`] depend.
 //! White-box checking can be switched off with [`Config::black_box_only`].
 //!
 //! The crate is deterministic. It uses no clock, randomness, I/O or randomly seeded hashing, so the same observations
@@ -22,7 +22,7 @@
 //! | [`state_hash`] | All members have the same state at the same applied index. |
 //! | [`headers`] | Response headers carry the member's own ID and a term that does not decrease. |
 //! | [`hash_kv`] | All members return the same HashKV result for the same revision history. |
-//! | [`ledger`] | A member sends a vote, acknowledgement or response only after the state behind it is durable. |
+//! | [`durability`] | A member sends a vote, acknowledgement or response only after the state behind it is durable. |
 //! | [`availability`] | The cluster serves requests again within a bounded time after all faults are healed. |
 //!
 //! [`configurations`] tracks cluster membership for the checkers that need it. [`wgl`] is a general linearizability
@@ -32,12 +32,12 @@ pub mod access;
 pub mod availability;
 pub mod backup;
 pub mod configurations;
+pub mod durability;
 pub mod hash_kv;
 pub mod headers;
 pub mod history;
 pub mod ids;
 pub mod lease;
-pub mod ledger;
 pub mod linearizable;
 pub mod model;
 pub mod observation;
@@ -49,7 +49,12 @@ pub mod violation;
 pub mod watch;
 pub mod wgl;
 
+#[doc(hidden)]
+pub use durability as ledger;
+
 pub use ids::*;
 pub use observation::Observation;
-pub use suite::{Config, Finish, Oracles};
+#[doc(hidden)]
+pub use suite::Oracles;
+pub use suite::{Checkers, Config, Finish};
 pub use violation::{Related, Verdict, Violation};

@@ -70,7 +70,7 @@ pub enum Stored {
 
 /// An outgoing message that requires durability: what it states must still be true after a power loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Promise {
+pub enum DurableMessage {
     /// An acknowledgement that the member has every entry up to `matched`.
     AppendAccepted {
         /// The last acknowledged entry.
@@ -96,6 +96,9 @@ pub enum Promise {
         revision: Revision,
     },
 }
+
+#[doc(hidden)]
+pub use self::DurableMessage as Promise;
 
 /// The Raft state that a member recovers from its disk when it starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -206,13 +209,13 @@ pub enum Observation {
         what: &'static str,
     },
     /// An authentication or authorization event.
-    Users(Box<crate::access::Told>),
+    Users(Box<crate::access::AuthEvent>),
     /// A backup was restored into a new cluster.
     Restored {
         /// The member from which the backup was taken.
         member: MemberId,
         /// The data of the new cluster, or the reason why the restore failed.
-        found: Result<Vec<crate::backup::Shown>, String>,
+        found: Result<Vec<crate::backup::RestoredData>, String>,
     },
     /// A fault begins. Liveness is not checked until the next [`Observation::Calm`].
     Disturbed,
@@ -379,7 +382,7 @@ pub enum Observation {
         /// The member.
         member: MemberId,
         /// The message.
-        promise: Promise,
+        promise: DurableMessage,
     },
 }
 

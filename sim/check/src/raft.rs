@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::configurations::{Configuration, Configurations};
 use crate::ids::*;
-use crate::observation::{Booted, Promise};
+use crate::observation::{Booted, DurableMessage};
 use crate::tail::{POSITIONS_KEPT, Tail};
 use crate::violation::{Related, Verdict, Violation};
 
@@ -74,7 +74,7 @@ impl Raft {
     /// Creates the checker for a cluster with this many initial voters.
     pub fn new(voters: usize) -> Raft {
         Raft {
-            configurations: Configurations::new(Configuration::founded(voters)),
+            configurations: Configurations::new(Configuration::bootstrap(voters)),
             members: BTreeMap::new(),
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
@@ -399,24 +399,24 @@ impl Raft {
     }
 
     /// Checks a message that the member sends, and records its votes and acknowledgements.
-    pub fn promised(&mut self, at: Moment, member: MemberId, promise: Promise) -> Verdict {
+    pub fn promised(&mut self, at: Moment, member: MemberId, promise: DurableMessage) -> Verdict {
         self.changes(at, member)?;
         match promise {
-            Promise::VoteGranted { term, to } => match self.votes.insert((member, term), to) {
+            DurableMessage::VoteGranted { term, to } => match self.votes.insert((member, term), to) {
                 Some(other) if other != to => {
                     let message = format!("votes for {to} in {term}, but it already voted for {other} in that term");
                     Err(fail(at, member, message).with([Related::Member(to), Related::Member(other)]))
                 }
                 _ => Ok(()),
             },
-            Promise::AppendAccepted { matched, term } => {
+            DurableMessage::AppendAccepted { matched, term } => {
                 let life = self.life(member);
                 let acked = if life.acked.0 == term { life.acked.1.max(matched) } else { matched };
                 life.acked = (term, acked);
                 life.term = life.term.max(term);
                 Ok(())
             }
-            Promise::Message { .. } | Promise::Answer { .. } => Ok(()),
+            DurableMessage::Message { .. } | DurableMessage::Answer { .. } => Ok(()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The suite that runs all checkers on one stream of observations.
 //!
-//! [`Oracles::observe`] accepts observations in order, and [`Oracles::violations`] returns the violations found so far.
+//! [`Checkers::observe`] accepts observations in order, and [`Checkers::violations`] returns the violations found so far.
 //! A checker that has reported a violation is not consulted again, because its state may be wrong from then on; the
 //! other checkers continue. Checkers can be disabled by name. In black-box mode the suite uses only what clients and
 //! the test environment can observe.
@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::access::{self, Access};
 use crate::availability::{self, Availability, AvailabilityConfig};
 use crate::backup::{self, Backups};
+use crate::durability::{self, Durability};
 use crate::hash_kv::{self, HashKv};
 use crate::headers::{self, Headers};
 use crate::history::*;
 use crate::ids::*;
 use crate::lease::{self, LeaseCall, LeaseConfig, Leases};
-use crate::ledger::{self, Ledger};
 use crate::linearizable::{self, FinalRead, Linearizable};
-use crate::observation::{Cause, Observation, Promise};
+use crate::observation::{Cause, DurableMessage, Observation};
 use crate::raft::{self, Raft};
 use crate::state_hash::{self, StateHash};
 use crate::violation::{Related, Verdict, Violation};
@@ -30,7 +30,7 @@ pub const NAMES: [&str; 11] = [
     lease::NAME,
     raft::NAME,
     state_hash::NAME,
-    ledger::NAME,
+    durability::NAME,
     availability::NAME,
     hash_kv::NAME,
     headers::NAME,
@@ -101,7 +101,7 @@ struct Called {
     at: Moment,
     client: ClientId,
     member: MemberId,
-    asked: Option<Asked>,
+    asked: Option<QuorumRequest>,
     /// Whether the response header carries a revision that the operation read or created.
     shows: bool,
     lease: LeaseCall,
@@ -109,7 +109,7 @@ struct Called {
 
 /// The suite of all checkers.
 #[derive(Clone, Debug)]
-pub struct Oracles {
+pub struct Checkers {
     black_box_only: bool,
     off: BTreeSet<&'static str>,
     /// The checkers that have found a violation.
@@ -125,14 +125,17 @@ pub struct Oracles {
     leases: Leases,
     raft: Raft,
     state_hash: StateHash,
-    ledger: Ledger,
+    ledger: Durability,
     availability: Availability,
     headers: Headers,
     access: Access,
     backups: Backups,
 }
 
-impl Oracles {
+#[doc(hidden)]
+pub use self::Checkers as Oracles;
+
+impl Checkers {
     /// Creates the checkers for a new cluster with an empty store. Fails if `config.off` contains an unknown name.
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut off = BTreeSet::new();
@@ -143,7 +146,7 @@ impl Oracles {
             };
         }
         let white_box = !config.black_box_only;
-        Ok(Oracles {
+        Ok(Checkers {
             black_box_only: config.black_box_only,
             off,
             spoken: BTreeSet::new(),
@@ -168,7 +171,7 @@ impl Oracles {
             }),
             raft: Raft::new(config.voters),
             state_hash: StateHash::default(),
-            ledger: Ledger::new(config.voters),
+            ledger: Durability::new(config.voters),
             availability: Availability::new(
                 AvailabilityConfig { election_timeout_nanos: config.election_timeout_nanos, white_box },
                 config.voters,
@@ -197,10 +200,16 @@ impl Oracles {
     /// Returns the time until which the run must continue, without further load or faults, for the final liveness
     /// checks to be decisive: whether every open watch has caught up, and whether every lease that must expire by
     /// `latest` has expired. Returns `None` if a fault is active or there is nothing to wait for.
-    pub fn judged_from(&self, latest: u64) -> Option<u64> {
+    pub fn decidable_from(&self, latest: u64) -> Option<u64> {
         let calm = self.calm?;
-        let watches = self.watches.judged_from(calm, &self.linearizable);
-        watches.max(self.leases.judged_from(latest))
+        let watches = self.watches.decidable_from(calm, &self.linearizable);
+        watches.max(self.leases.decidable_from(latest))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `decidable_from`")]
+    pub fn judged_from(&self, latest: u64) -> Option<u64> {
+        self.decidable_from(latest)
     }
 
     /// Runs the final checks and returns all violations, earliest first.
@@ -276,7 +285,7 @@ impl Oracles {
                 self.access.forgot(at, member);
                 if !self.black_box_only {
                     self.raft.booted(member, found);
-                    self.ask(ledger::NAME, |all| all.ledger.booted(at, member, found));
+                    self.ask(durability::NAME, |all| all.ledger.booted(at, member, found));
                 }
             }
             Stopping { member } => self.availability.stopping(member),
@@ -335,16 +344,16 @@ impl Oracles {
             RenewalAsked { member, lease } => self.leases.renewal_asked(at, member, lease),
             RenewalAnswered { member, lease } => self.leases.renewal_answered(member, lease),
             LeaseExpired { member, lease } => {
-                self.ask(lease::NAME, |all| all.leases.taken_for_expired(at, member, lease));
+                self.ask(lease::NAME, |all| all.leases.declared_expired(at, member, lease));
             }
             Committed { member, index } => {
                 self.ask(raft::NAME, |all| all.raft.committed(at, member, index));
-                self.ask(ledger::NAME, |all| all.ledger.committed(at, member, index));
+                self.ask(durability::NAME, |all| all.ledger.committed(at, member, index));
             }
             Applied { member, applied } => self.applied(at, member, &applied),
-            Durable { member, stored } => self.ask(ledger::NAME, |all| all.ledger.durable(at, member, stored)),
+            Durable { member, stored } => self.ask(durability::NAME, |all| all.ledger.durable(at, member, stored)),
             Promised { member, promise } => {
-                self.ask(ledger::NAME, |all| all.ledger.outgoing(at, member, promise));
+                self.ask(durability::NAME, |all| all.ledger.outgoing(at, member, promise));
                 self.ask(raft::NAME, |all| all.raft.promised(at, member, promise));
             }
             watch => self.watch(at, watch),
@@ -381,8 +390,8 @@ impl Oracles {
                 && shows
                 && !self.black_box_only
             {
-                let promise = Promise::Answer { revision: header.revision };
-                self.ask(ledger::NAME, |all| all.ledger.outgoing(at, header.member, promise));
+                let promise = DurableMessage::Answer { revision: header.revision };
+                self.ask(durability::NAME, |all| all.ledger.outgoing(at, header.member, promise));
             }
             if lease != LeaseCall::Other {
                 self.ask(lease::NAME, |all| all.leases.returned(at, called, &lease, &outcome, &all.linearizable));

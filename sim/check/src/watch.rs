@@ -482,11 +482,17 @@ impl Watches {
 
     /// Returns the time from which [`Watches::finish`] can check that every open watch has received all writes made so
     /// far. Returns `None` if no watch is open.
-    pub fn judged_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
+    pub fn decidable_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
         let late = self.config.delivery_nanos + self.config.reader_nanos;
         let newest = truth.first_seen(truth.model().head()).nanos;
         let open = self.watches.values().filter(|watch| watch.state != State::Over);
         open.map(|watch| watch.opened.nanos.max(calm.nanos).max(newest) + late).max()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `decidable_from`")]
+    pub fn judged_from(&self, calm: Moment, truth: &Linearizable) -> Option<u64> {
+        self.decidable_from(calm, truth)
     }
 
     /// Runs the final checks. `calm` is when the last fault was healed, or `None` if a fault is still active.

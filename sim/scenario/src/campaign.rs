@@ -5,7 +5,7 @@ use crate::expr::{Expr, ExprNode, eval};
 use crate::matrix::Cell;
 use crate::monitor::Outcome;
 use crate::scenario::Scenario;
-use crate::stats::{Proportion, gather};
+use crate::stats::{Proportion, aggregate};
 use crate::value::Value;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +25,7 @@ pub struct RunSummary {
 
 /// The verdict on one expectation, for one cell or for all cells.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Judgement {
+pub struct ExpectationVerdict {
     /// The expectation's name.
     pub expect: String,
     /// The cell, or `None` if the verdict covers all cells.
@@ -38,7 +38,10 @@ pub struct Judgement {
     pub detail: String,
 }
 
-impl fmt::Display for Judgement {
+#[doc(hidden)]
+pub use self::ExpectationVerdict as Judgement;
+
+impl fmt::Display for ExpectationVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let cell = self.cell.as_ref().map(Cell::to_string).filter(|cell| !cell.is_empty());
         let cell = cell.map(|cell| format!(" [{cell}]")).unwrap_or_default();
@@ -53,7 +56,7 @@ impl fmt::Display for Judgement {
 
 /// Evaluates every expectation for which `runs` have an outcome. Cells and expectations are returned in the order of
 /// their first appearance in the runs.
-pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<Judgement> {
+pub fn judge(scenario: &Scenario, runs: &[RunSummary]) -> Vec<ExpectationVerdict> {
     let mut judgements = Vec::new();
     let mut ids: Vec<&str> = Vec::new();
     for (id, _) in runs.iter().flat_map(|run| &run.outcomes) {
@@ -102,7 +105,7 @@ fn outcomes<'r>(id: &'r str, cell: &'r Cell, runs: &'r [RunSummary]) -> impl Ite
     of_cell.flat_map(move |run| run.outcomes.iter().filter(move |(name, _)| name == id).map(|(_, o)| (run.seed, o)))
 }
 
-fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Judgement> {
+fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<ExpectationVerdict> {
     let (mut all, mut vacuous, mut untested, mut bad) = (0u64, 0u64, Vec::new(), Vec::new());
     for (seed, outcome) in outcomes(id, cell, runs) {
         all += 1;
@@ -123,7 +126,7 @@ fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Judgement> {
         None if vacuous > 0 => format!("in {vacuous} of {all} runs the `after` event did not occur"),
         None => format!("{all} runs"),
     };
-    Some(Judgement {
+    Some(ExpectationVerdict {
         expect: id.to_owned(),
         cell: Some(cell.clone()),
         holds: bad.is_empty(),
@@ -132,7 +135,7 @@ fn judge_runs(id: &str, cell: &Cell, runs: &[RunSummary]) -> Option<Judgement> {
     })
 }
 
-fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> Judgement {
+fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> ExpectationVerdict {
     let seen_by = |index: usize| {
         let seen = |run: &&RunSummary| {
             run.outcomes.iter().any(|(name, outcome)| {
@@ -147,7 +150,7 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> Judgem
         0 => format!("`{condition}` was never seen in {all} runs: the scenario does not reach this situation"),
         _ => format!("`{condition}` in {count} of {all} runs"),
     });
-    Judgement {
+    ExpectationVerdict {
         expect: id.to_owned(),
         cell: None,
         holds: counts.iter().all(|count| *count > 0),
@@ -156,7 +159,7 @@ fn judge_sometimes(id: &str, conditions: &[Expr], runs: &[RunSummary]) -> Judgem
     }
 }
 
-fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Option<Judgement> {
+fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Option<ExpectationVerdict> {
     let mut proportion = Proportion { hits: 0, runs: 0 };
     for (_, outcome) in outcomes(id, cell, runs) {
         if let Outcome::Counts(counts) = outcome {
@@ -176,7 +179,7 @@ fn judge_ratio(id: &str, cell: &Cell, bound: Bound, runs: &[RunSummary]) -> Opti
         bound.high
     );
     let holds = (bound.low..=bound.high).contains(&proportion.share());
-    Some(Judgement { expect: id.to_owned(), cell: Some(cell.clone()), holds, asked: true, detail })
+    Some(ExpectationVerdict { expect: id.to_owned(), cell: Some(cell.clone()), holds, asked: true, detail })
 }
 
 /// Returns one verdict for each group of cells that differ only in the compared parameter.
@@ -185,7 +188,7 @@ fn judge_across(
     comparison: &Comparison,
     runs: &[&RunSummary],
     constants: &BTreeMap<String, Value>,
-) -> Vec<Judgement> {
+) -> Vec<ExpectationVerdict> {
     let rest = |cell: &Cell| Cell(cell.0.iter().filter(|(name, _)| *name != comparison.param).cloned().collect());
     let mut groups: Vec<(Cell, Vec<&RunSummary>)> = Vec::new();
     for run in runs {
@@ -198,7 +201,7 @@ fn judge_across(
     let judge_group = |(cell, members): (Cell, Vec<&RunSummary>)| {
         let filled = fill(&comparison.compare.substitute(constants), &comparison.param, &members);
         let nothing = BTreeMap::new();
-        Judgement {
+        ExpectationVerdict {
             expect: id.to_owned(),
             cell: Some(cell),
             holds: eval::cell_condition(&filled, &nothing),
@@ -269,7 +272,7 @@ fn fill(expr: &Expr, param: &str, runs: &[&RunSummary]) -> Expr {
         let name = of.to_string();
         let of_cell = runs.iter().filter(|run| run.cell.get(param).is_some_and(|value| value.value == *label));
         let values: Vec<Value> = of_cell.map(|run| run.metrics.get(&name).cloned().unwrap_or(Value::Missing)).collect();
-        Some(Expr::literal(gather(*function, &values)))
+        Some(Expr::literal(aggregate(*function, &values)))
     })
 }
 

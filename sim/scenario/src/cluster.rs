@@ -158,15 +158,15 @@ section! {
         /// Settings of the members' clocks.
         clock: Clock = Clock::defaults(),
         /// Mutants (deliberate bugs) to enable.
-        mutants: Planted = Some(Planted::default()),
+        mutants: MutantList = Some(MutantList::default()),
         /// Server mechanisms to disable.
-        switches: Planted = Some(Planted::default()),
+        switches: MutantList = Some(MutantList::default()),
     }
 }
 
 /// One mutant or switch, and the members in which it is enabled.
 #[derive(Clone, Debug)]
-pub struct Plant {
+pub struct MutantSelection {
     /// The name of the mutant or switch, such as `ack-before-fsync`.
     pub name: String,
     /// The members in which it is enabled.
@@ -174,24 +174,30 @@ pub struct Plant {
     span: Range<usize>,
 }
 
-impl Plant {
+#[doc(hidden)]
+pub use self::MutantSelection as Plant;
+
+impl MutantSelection {
     /// Enables `name` in the members that `on` selects.
-    pub fn new(name: impl Into<String>, on: Selector) -> Plant {
-        Plant { name: name.into(), on, span: 0..0 }
+    pub fn new(name: impl Into<String>, on: Selector) -> MutantSelection {
+        MutantSelection { name: name.into(), on, span: 0..0 }
     }
 }
 
-impl PartialEq for Plant {
-    fn eq(&self, other: &Plant) -> bool {
+impl PartialEq for MutantSelection {
+    fn eq(&self, other: &MutantSelection) -> bool {
         self.name == other.name && self.on == other.on
     }
 }
 
 /// A list of mutants or switches, each enabled in all members or in selected ones: `["a", { name = "b", on = "n2" }]`.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Planted(pub Vec<Plant>);
+pub struct MutantList(pub Vec<MutantSelection>);
 
-impl Planted {
+#[doc(hidden)]
+pub use self::MutantList as Planted;
+
+impl MutantList {
     /// Returns the list as TOML, or `None` if it is empty.
     pub fn toml(&self) -> Option<String> {
         self.toml_plain()
@@ -206,7 +212,7 @@ impl Planted {
     }
 }
 
-impl Plain for Planted {
+impl Plain for MutantList {
     const KIND: &'static str = "a list of names, or of tables { name, on }";
     fn plain_schema() -> Value {
         let name = json!({ "type": "string", "minLength": 1 });
@@ -218,12 +224,14 @@ impl Plain for Planted {
         });
         json!({ "type": "array", "items": { "anyOf": [name, table] } })
     }
-    fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Planted> {
+    fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<MutantList> {
         let Tree::List(items) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
-        let plants: Vec<Option<Plant>> = items
+        let plants: Vec<Option<MutantSelection>> = items
             .iter()
             .map(|item| match &item.tree {
-                Tree::Text(name) => Some(Plant { name: name.clone(), on: Selector::All, span: item.span.clone() }),
+                Tree::Text(name) => {
+                    Some(MutantSelection { name: name.clone(), on: Selector::All, span: item.span.clone() })
+                }
                 _ => {
                     let mut reader = Reader::new(cx, item, "mutants and switches")?;
                     let name = reader
@@ -235,11 +243,11 @@ impl Plain for Planted {
                     };
                     reader.finish(cx);
                     let (name, span) = name?;
-                    Some(Plant { name, on: on?, span })
+                    Some(MutantSelection { name, on: on?, span })
                 }
             })
             .collect();
-        plants.into_iter().collect::<Option<Vec<Plant>>>().map(Planted)
+        plants.into_iter().collect::<Option<Vec<MutantSelection>>>().map(MutantList)
     }
     fn toml_plain(&self) -> Option<String> {
         if self.0.is_empty() {
@@ -253,7 +261,7 @@ impl Plain for Planted {
     }
 }
 
-plain_fields!(Planted);
+plain_fields!(MutantList);
 
 /// Checks the constraints that the types cannot express: value ranges and relations between keys.
 pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &ClusterSpec) {

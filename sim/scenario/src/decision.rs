@@ -103,8 +103,14 @@ impl Decisions {
 
     /// Reseeds all draws after the first `count` with `seed`, so that the run is identical up to that point and
     /// diverges afterwards. Overrides still apply.
-    pub fn anew_after(&mut self, count: u64, seed: u64) {
+    pub fn reseed_after(&mut self, count: u64, seed: u64) {
         self.anew = Some((count, seed));
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `reseed_after`")]
+    pub fn anew_after(&mut self, count: u64, seed: u64) {
+        self.reseed_after(count, seed)
     }
 
     /// Overrides draw number `occurrence` of `label`, counted from 0, with `value`.
@@ -168,9 +174,15 @@ pub fn unit(drawn: u64) -> f64 {
 }
 
 /// Parses `label#occurrence`, the notation with which a repro file identifies one draw.
-pub fn parse_point(text: &str) -> Option<(&str, u64)> {
+pub fn parse_draw_id(text: &str) -> Option<(&str, u64)> {
     let (label, occurrence) = text.rsplit_once('#')?;
     Some((label, occurrence.parse().ok()?))
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `parse_draw_id`")]
+pub fn parse_point(text: &str) -> Option<(&str, u64)> {
+    parse_draw_id(text)
 }
 
 #[cfg(test)]
@@ -227,7 +239,7 @@ mod tests {
     #[test]
     fn an_override_changes_one_draw_and_no_other() {
         let (mut plain, mut changed) = (Decisions::new(9), Decisions::new(9));
-        let (label, occurrence) = parse_point("bug/wal#fsync#2").unwrap();
+        let (label, occurrence) = parse_draw_id("bug/wal#fsync#2").unwrap();
         changed.set_override(label, occurrence, 42);
         let pairs: Vec<(u64, u64)> =
             (0..5).map(|_| (plain.draw("bug/wal#fsync"), changed.draw("bug/wal#fsync"))).collect();
@@ -239,7 +251,7 @@ mod tests {
     #[test]
     fn drawn_anew_is_the_same_up_to_there_and_different_after() {
         let (mut plain, mut anew) = (Decisions::new(9), Decisions::new(9));
-        anew.anew_after(6, 1);
+        anew.reseed_after(6, 1);
         for draw in 0..12 {
             let label = ["x", "y"][draw % 2];
             assert_eq!(plain.draw(label) == anew.draw(label), draw < 6, "draw {draw}");

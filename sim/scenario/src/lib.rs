@@ -44,9 +44,15 @@ mod tree;
 mod value;
 pub mod verb;
 
-pub use campaign::{Judgement, RunSummary, judge};
+#[doc(hidden)]
+pub use campaign::Judgement;
+pub use campaign::{ExpectationVerdict, RunSummary, judge};
 pub use client::{Client, KeyShape, Mix, Operation};
-pub use cluster::{Cluster, Plant, Planted, Release};
+#[doc(hidden)]
+pub use cluster::Plant;
+#[doc(hidden)]
+pub use cluster::Planted;
+pub use cluster::{Cluster, MutantList, MutantSelection, Release};
 pub use decision::{Decisions, Label};
 pub use defaults::WHITE_BOX;
 pub use expect::{Expect, ExpectKind};
@@ -55,7 +61,9 @@ pub use expr::{Event, EventFilter, Expr, ProbeCall, Window};
 pub use field::{Bytes, Scalar, Setting, Share, Spread, Word, quote};
 pub use limits::Limits;
 pub use matrix::{Cell, ParamValue};
-pub use monitor::{Monitor, Outcome, Violation, Watch};
+#[doc(hidden)]
+pub use monitor::Watch;
+pub use monitor::{Monitor, Outcome, Violation, WhenTrigger};
 pub use problem::{Problem, nearest};
 pub use resolve::{Resolved, RunLength};
 pub use scenario::{Scenario, Seeds};

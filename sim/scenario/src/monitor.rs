@@ -7,7 +7,7 @@ mod vacuity;
 
 use self::vacuity::VacuityTracker;
 use crate::expect::{Expect, ExpectKind};
-use crate::expr::eval::{self, EvalError, Memory, Probes, Quantity};
+use crate::expr::eval::{self, EvalError, Memory, Probes, Quantifier};
 use crate::expr::{EventFilter, Expr, ExprNode, Op, Window};
 use crate::time::Nanos;
 use std::collections::VecDeque;
@@ -117,7 +117,7 @@ impl Monitor {
                 Some(false) => Some(explain(expr, false, probes)),
                 _ => None,
             },
-            State::Never(expr) => match eval::quantified(expr, probes, &mut self.memory, None, Quantity::One)? {
+            State::Never(expr) => match eval::quantified(expr, probes, &mut self.memory, None, Quantifier::One)? {
                 Some(true) => Some(explain(expr, true, probes)),
                 _ => None,
             },
@@ -132,7 +132,7 @@ impl Monitor {
             }
             State::Sometimes { conditions, seen } => {
                 for (condition, seen) in conditions.iter().zip(seen).filter(|(_, seen)| !**seen) {
-                    let truth = eval::quantified(condition, probes, &mut self.memory, None, Quantity::One)?;
+                    let truth = eval::quantified(condition, probes, &mut self.memory, None, Quantifier::One)?;
                     *seen = truth == Some(true);
                 }
                 None
@@ -265,18 +265,21 @@ fn explain(expr: &Expr, value: bool, probes: &dyn Probes) -> String {
 
 /// Evaluates a step's `when` trigger, which fires on the n-th occurrence of a condition or an event.
 #[derive(Debug)]
-pub struct Watch {
+pub struct WhenTrigger {
     condition: Expr,
     left: u64,
     was: bool,
     memory: Memory,
 }
 
-impl Watch {
+#[doc(hidden)]
+pub use self::WhenTrigger as Watch;
+
+impl WhenTrigger {
     /// Creates a trigger for the n-th occurrence, counted from 1.
-    pub fn new(condition: &Expr, nth: u64) -> Watch {
+    pub fn new(condition: &Expr, nth: u64) -> WhenTrigger {
         assert!(nth > 0, "nth is counted from 1");
-        Watch { condition: condition.clone(), left: nth, was: false, memory: Memory::default() }
+        WhenTrigger { condition: condition.clone(), left: nth, was: false, memory: Memory::default() }
     }
 
     /// Checks the trigger at the current moment, and returns true at most once. An event counts each time it occurs,

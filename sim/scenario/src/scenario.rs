@@ -105,10 +105,16 @@ impl Scenario {
     }
 
     /// Returns an error for each mutant that is not in `mutants` and each switch that is not in `switches`.
-    pub fn check_planted(&self, mutants: &[&str], switches: &[&str]) -> Vec<Problem> {
+    pub fn check_mutants(&self, mutants: &[&str], switches: &[&str]) -> Vec<Problem> {
         let mut problems = self.cluster.mutants.check(&self.source, "mutant", mutants);
         problems.extend(self.cluster.switches.check(&self.source, "switch", switches));
         problems
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `check_mutants`")]
+    pub fn check_planted(&self, mutants: &[&str], switches: &[&str]) -> Vec<Problem> {
+        self.check_mutants(mutants, switches)
     }
 
     /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
@@ -117,7 +123,7 @@ impl Scenario {
     }
 
     /// Returns an error for each failpoint name or pattern that matches none of the `known` failpoints.
-    pub fn check_points(&self, known: &[&str]) -> Vec<Problem> {
+    pub fn check_failpoints(&self, known: &[&str]) -> Vec<Problem> {
         let is_known = |name: &str| known.iter().any(|point| covers(name, point));
         let strangers = self.points.iter().filter(|(name, _)| !is_known(name));
         strangers
@@ -128,10 +134,16 @@ impl Scenario {
             .collect()
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `check_failpoints`")]
+    pub fn check_points(&self, known: &[&str]) -> Vec<Problem> {
+        self.check_failpoints(known)
+    }
+
     /// Returns an error for each step that is due only after `quiesce` and therefore never fires.
     ///
     /// This check is separate from `parse` because a saved run may contain such steps after it has been shrunk.
-    pub fn check_moments(&self) -> Vec<Problem> {
+    pub fn check_unreachable_steps(&self) -> Vec<Problem> {
         let is_calm = |step: &&StepSpec| matches!(step.action, ActionSpec::Quiesce(_)) && step.only.is_none();
         let calms: Vec<&StepSpec> = self.steps.iter().filter(is_calm).collect();
         let ends = |step: &&StepSpec| match &step.trigger {
@@ -151,6 +163,12 @@ impl Scenario {
             self.source.problem(place, "this step never fires: no step starts after `quiesce`")
         };
         self.steps.iter().filter(never).map(problem).collect()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `check_unreachable_steps`")]
+    pub fn check_moments(&self) -> Vec<Problem> {
+        self.check_unreachable_steps()
     }
 
     /// Resolves the cluster's settings for one cell and seed.
@@ -305,7 +323,7 @@ fn check_planted_selectors(cx: &mut Cx<'_>, cluster: &Node) {
     let before = cx.problems.len();
     let Tree::Table(entries) = &cluster.tree else { return };
     for entry in entries.iter().filter(|entry| entry.key == "mutants" || entry.key == "switches") {
-        <cluster::Planted as Field>::read(cx, &entry.value);
+        <cluster::MutantList as Field>::read(cx, &entry.value);
     }
     let (earlier, again) = cx.problems.split_at(before);
     let fresh: Vec<Problem> = again.iter().filter(|problem| !earlier.contains(problem)).cloned().collect();

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 /// Aggregates the values with `function`. A missing value, such as the time to an event that never occurred, counts as
 /// the worst value: it sorts last for percentiles and `max`, and it makes a mean or sum missing.
-pub fn gather(function: Function, items: &[Value]) -> Value {
+pub fn aggregate(function: Function, items: &[Value]) -> Value {
     let mut sorted: Vec<&Value> = items.iter().collect();
     sorted.sort_by(|a, b| match (a, b) {
         (Value::Missing, Value::Missing) => Ordering::Equal,
@@ -29,6 +29,12 @@ pub fn gather(function: Function, items: &[Value]) -> Value {
         },
         Function::All | Function::Any | Function::Monotone | Function::Count | Function::TimeTo => Value::Missing,
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `aggregate`")]
+pub fn gather(function: Function, items: &[Value]) -> Value {
+    aggregate(function, items)
 }
 
 /// Returns the nearest-rank percentile: the smallest value that at least the fraction `share` of the values does not
@@ -124,10 +130,10 @@ mod tests {
     #[test]
     fn a_missing_value_is_the_worst_value() {
         let items = [Value::Number(3.0), Value::Missing, Value::Number(1.0)];
-        assert_eq!(gather(Function::P50, &items), Value::Number(3.0));
-        assert_eq!(gather(Function::Min, &items), Value::Number(1.0));
-        assert_eq!(gather(Function::Max, &items), Value::Missing);
-        assert_eq!(gather(Function::Mean, &items), Value::Missing);
-        assert_eq!(gather(Function::Mean, &[]), Value::Missing);
+        assert_eq!(aggregate(Function::P50, &items), Value::Number(3.0));
+        assert_eq!(aggregate(Function::Min, &items), Value::Number(1.0));
+        assert_eq!(aggregate(Function::Max, &items), Value::Missing);
+        assert_eq!(aggregate(Function::Mean, &items), Value::Missing);
+        assert_eq!(aggregate(Function::Mean, &[]), Value::Missing);
     }
 }

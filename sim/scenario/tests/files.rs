@@ -159,7 +159,7 @@ fn a_run_lasts_until_its_last_step_had_its_effect() {
 fn planted_bugs_are_checked_against_the_known_ones() {
     let text = "scn = 1\nname = \"x\"\n[cluster]\nmutants = [\"ack-before-fsync\", { name = \"vote-not-durabel\", on = \"n2\" }]\nswitches = [\"check-quorum\"]\n";
     let scenario = load(text, "x.toml");
-    let problems = scenario.check_planted(&["ack-before-fsync", "vote-not-durable"], &["pre-vote"]);
+    let problems = scenario.check_mutants(&["ack-before-fsync", "vote-not-durable"], &["pre-vote"]);
     expect![[r#"
         x.toml:4:41: unknown mutant "vote-not-durabel", did you mean "vote-not-durable"?
          4 | mutants = ["ack-before-fsync", { name = "vote-not-durabel", on = "n2" }]
@@ -213,7 +213,7 @@ fn the_reference_is_up_to_date() {
 #[test]
 fn steps_after_the_calm_has_begun_are_told() {
     let text = "scn = 1\nname = \"x\"\n[[step]]\nat = \"5s..9s\"\ndo = \"quiesce\"\n[[step]]\nat = \"8s..12s\"\ndo = \"compact\"\n[[step]]\nat = \"9100ms\"\ndo = \"disarm\"\n[[step]]\nafter = \"quiesce\"\ndo = \"defrag\"\n";
-    let problems = load(text, "x.toml").check_moments();
+    let problems = load(text, "x.toml").check_unreachable_steps();
     expect![[r#"
         x.toml:11:6: this step never fires: no step starts after `quiesce`
          11 | do = "disarm"

@@ -4,7 +4,9 @@ mod common;
 
 use common::{Run, expectation, time};
 use evenkeel_scenario::expr::{Event, ExprNode};
-use evenkeel_scenario::{Cell, Decisions, Monitor, Outcome, RunSummary, Scenario, Value, Violation, Watch, judge};
+use evenkeel_scenario::{
+    Cell, Decisions, Monitor, Outcome, RunSummary, Scenario, Value, Violation, WhenTrigger, judge,
+};
 use expect_test::{Expect, expect};
 use std::collections::BTreeMap;
 
@@ -240,7 +242,7 @@ fn a_watch_fires_once_at_the_nth_time() {
     for (condition, nth, expected) in
         [("elected", 2, "3s"), ("log_match", 2, "4s"), ("elected in 2s..", 1, "3s"), ("panic", 1, "")]
     {
-        let mut watch = Watch::new(&common::at_end(condition), nth);
+        let mut watch = WhenTrigger::new(&common::at_end(condition), nth);
         let mut run = Run::at("0s");
         let mut fired = Vec::new();
         for line in ["1s elected log_match=true", "2s log_match=false", "3s elected", "4s log_match=true", "5s elected"]

@@ -3,7 +3,7 @@
 use evenkeel_client::{ConnectOptions, Mutant as InClient};
 use evenkeel_raft::{Mutant, Mutants};
 use evenkeel_scenario::Selector;
-use evenkeel_scenario::cluster::{Cluster as Settings, Planted};
+use evenkeel_scenario::cluster::{Cluster as Settings, MutantList};
 
 use super::mutants;
 
@@ -13,8 +13,8 @@ pub fn of(settings: &Settings, number: u64) -> Mutants {
         Selector::Node(node) => *node == number,
         _ => true,
     };
-    let Planted(mutants) = &settings.mutants;
-    let Planted(switches) = &settings.switches;
+    let MutantList(mutants) = &settings.mutants;
+    let MutantList(switches) = &settings.switches;
     let planted = mutants.iter().chain(switches).filter(|plant| carries(&plant.on));
     planted.fold(Mutants::NONE, |all, plant| mutants::find(&plant.name).map_or(all, |known| all.with(known.mutant)))
 }

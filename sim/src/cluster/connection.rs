@@ -75,8 +75,10 @@ fn unexpected_error(
     by: &Credentials,
 ) -> Option<(tonic::Code, String)> {
     let odd = match convert::failed(status) {
-        Outcome::DefinitelyNot(Refusal::Denied | Refusal::NotLoggedIn) => *by == Credentials::Root,
-        outcome => matches!(outcome, Outcome::Unknown(Doubt::Other) | Outcome::DefinitelyNot(Refusal::Invalid)),
+        Outcome::DefinitelyNot(Rejection::Denied | Rejection::NotLoggedIn) => *by == Credentials::Root,
+        outcome => {
+            matches!(outcome, Outcome::Unknown(UnknownReason::Other) | Outcome::DefinitelyNot(Rejection::Invalid))
+        }
     };
     let (code, text) = (status.code(), status.message());
     odd.then(|| (code, format!("to {request:?} no member may answer {code:?}: {text}")))
@@ -189,7 +191,7 @@ impl Connection {
         match convert::failed(error.status()) {
             // Trust the library's claim that the write had no effect, so that the checkers verify it.
             Outcome::Unknown(_) if self.is_balanced && request.may_write() && !error.may_have_happened() => {
-                Outcome::DefinitelyNot(Refusal::NotTaken)
+                Outcome::DefinitelyNot(Rejection::NotTaken)
             }
             outcome => outcome,
         }

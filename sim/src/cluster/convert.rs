@@ -181,30 +181,30 @@ pub fn failed(status: &tonic::Status) -> Outcome {
     use tonic::Code;
     let text = status.message();
     match status.code() {
-        Code::OutOfRange if text.contains("compacted") => Outcome::DefinitelyNot(Refusal::Compacted),
-        Code::OutOfRange if text.contains("future revision") => Outcome::DefinitelyNot(Refusal::FutureRevision),
-        Code::NotFound if text.contains("lease not found") => Outcome::DefinitelyNot(Refusal::LeaseNotFound),
+        Code::OutOfRange if text.contains("compacted") => Outcome::DefinitelyNot(Rejection::Compacted),
+        Code::OutOfRange if text.contains("future revision") => Outcome::DefinitelyNot(Rejection::FutureRevision),
+        Code::NotFound if text.contains("lease not found") => Outcome::DefinitelyNot(Rejection::LeaseNotFound),
         Code::FailedPrecondition if text.contains("lease already exists") => {
-            Outcome::DefinitelyNot(Refusal::LeaseExists)
+            Outcome::DefinitelyNot(Rejection::LeaseExists)
         }
         Code::FailedPrecondition if text.contains("not supported for learner") => {
-            Outcome::DefinitelyNot(Refusal::NotAllowed)
+            Outcome::DefinitelyNot(Rejection::NotAllowed)
         }
-        Code::PermissionDenied => Outcome::DefinitelyNot(Refusal::Denied),
+        Code::PermissionDenied => Outcome::DefinitelyNot(Rejection::Denied),
         _ if RequestError::from_text(text).is_some_and(RequestError::is_about_the_caller) => {
-            Outcome::DefinitelyNot(Refusal::NotLoggedIn)
+            Outcome::DefinitelyNot(Rejection::NotLoggedIn)
         }
-        Code::InvalidArgument => Outcome::DefinitelyNot(Refusal::Invalid),
-        Code::ResourceExhausted if text.contains("space exceeded") => Outcome::DefinitelyNot(Refusal::NoSpace),
-        Code::ResourceExhausted => Outcome::DefinitelyNot(Refusal::Overloaded),
-        Code::Unavailable if text.contains("leader changed") => Outcome::Unknown(Doubt::LeaderChanged),
-        Code::Unavailable if text.contains("timed out") => Outcome::Unknown(Doubt::Timeout),
-        Code::Unavailable if text.contains("stopped") => Outcome::Unknown(Doubt::Stopped),
-        Code::Unavailable if text.contains("connect") => Outcome::Unknown(Doubt::ConnectionReset),
-        Code::Unavailable => Outcome::Unknown(Doubt::Unavailable),
-        Code::DeadlineExceeded => Outcome::Unknown(Doubt::Timeout),
-        Code::Cancelled => Outcome::Unknown(Doubt::Cancelled),
-        _ => Outcome::Unknown(Doubt::Other),
+        Code::InvalidArgument => Outcome::DefinitelyNot(Rejection::Invalid),
+        Code::ResourceExhausted if text.contains("space exceeded") => Outcome::DefinitelyNot(Rejection::NoSpace),
+        Code::ResourceExhausted => Outcome::DefinitelyNot(Rejection::Overloaded),
+        Code::Unavailable if text.contains("leader changed") => Outcome::Unknown(UnknownReason::LeaderChanged),
+        Code::Unavailable if text.contains("timed out") => Outcome::Unknown(UnknownReason::Timeout),
+        Code::Unavailable if text.contains("stopped") => Outcome::Unknown(UnknownReason::Stopped),
+        Code::Unavailable if text.contains("connect") => Outcome::Unknown(UnknownReason::ConnectionReset),
+        Code::Unavailable => Outcome::Unknown(UnknownReason::Unavailable),
+        Code::DeadlineExceeded => Outcome::Unknown(UnknownReason::Timeout),
+        Code::Cancelled => Outcome::Unknown(UnknownReason::Cancelled),
+        _ => Outcome::Unknown(UnknownReason::Other),
     }
 }
 

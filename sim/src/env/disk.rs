@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_disk_model::{
-    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Pace, Store, SyncState, Ticket,
+    Choice, Choices, Counters, Crash, CrashReport, Faults, Handle, Latencies, Store, SyncState, Ticket,
 };
 use evenkeel_scenario::Label;
-use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
 use tokio::sync::Notify;
 
 use super::rng::Draws;
@@ -57,7 +57,7 @@ pub struct SimDisk(Arc<Shared>);
 impl SimDisk {
     /// Creates an empty disk. Its random draws have the labels `disk/{name}/…`, and `usual` gives its latencies when it
     /// is healthy.
-    pub fn new(name: &str, draws: &Draws, usual: Pace) -> SimDisk {
+    pub fn new(name: &str, draws: &Draws, usual: Latencies) -> SimDisk {
         let store = Mutex::new(Store::new(Arc::new(Labelled::new(name, draws)), usual));
         SimDisk(Arc::new(Shared { store, draws: draws.clone(), time: SimTime::current(), unstuck: Notify::new() }))
     }
@@ -213,7 +213,7 @@ impl File for OpenFile {
     }
 
     /// Reads the data at completion time, which exposes code that overwrites data during a read.
-    fn read(&self, ranges: Vec<Range<u64>>, _: ReadFor) -> Reading {
+    fn read(&self, ranges: Vec<Range<u64>>, _: ReadPriority) -> Reading {
         let (handle, due) =
             self.disk.with(|store, now| (store.share(&self.handle), now + store.read_time(ranges.len())));
         let file = OpenFile { disk: self.disk.clone(), handle };

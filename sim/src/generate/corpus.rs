@@ -219,10 +219,10 @@ mod tests {
     use super::*;
     use crate::generate::{Profile, draft};
     use evenkeel_scenario::Selector;
-    use evenkeel_scenario::cluster::{Plant, Planted};
+    use evenkeel_scenario::cluster::{MutantList, MutantSelection};
 
     fn fresh(seed: u64) -> Draft {
-        draft(&Profile::default(), seed, &Planted::default())
+        draft(&Profile::default(), seed, &MutantList::default())
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod tests {
     #[test]
     fn children_carry_the_bugs_of_their_own_search() {
         fn with(seed: u64) -> Draft {
-            draft(&Profile::default(), seed, &Planted(vec![Plant::new("canary", Selector::All)]))
+            draft(&Profile::default(), seed, &MutantList(vec![MutantSelection::new("canary", Selector::All)]))
         }
         for (parents, child_of) in [(with as fn(u64) -> Draft, fresh as fn(u64) -> Draft), (fresh, with)] {
             let mut corpus = Corpus::default();

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 
 use super::{Corpus, Draft, Profile, draft};
 
@@ -28,7 +28,7 @@ pub struct Guided {
 #[derive(Debug)]
 pub struct Guide<'a> {
     profile: &'a Profile,
-    planted: &'a Planted,
+    planted: &'a MutantList,
     corpus: Corpus,
     /// The number of the next run.
     next: u64,
@@ -40,7 +40,7 @@ pub struct Guide<'a> {
 
 impl<'a> Guide<'a> {
     /// Starts a search from an existing corpus.
-    pub fn new(profile: &'a Profile, planted: &'a Planted, corpus: Corpus) -> Guide<'a> {
+    pub fn new(profile: &'a Profile, planted: &'a MutantList, corpus: Corpus) -> Guide<'a> {
         Guide { profile, planted, corpus, next: 0, ended: BTreeMap::new(), taken: 0 }
     }
 
@@ -97,7 +97,7 @@ mod tests {
 
     /// Runs a search with `parallel` runs in flight. `choose` selects the run that finishes next.
     fn search(seeds: impl Iterator<Item = u64>, parallel: usize, choose: fn(usize) -> usize) -> Vec<Guided> {
-        let planted = Planted::default();
+        let planted = MutantList::default();
         let mut guide = Guide::new(Profile::find("default").unwrap(), &planted, Corpus::default());
         let (mut seeds, mut under_way, mut all) = (seeds.peekable(), Vec::new(), Vec::new());
         loop {

@@ -1,7 +1,7 @@
 //! Generates a complete scenario from a seed.
 
 use evenkeel_scenario::Scenario;
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 
 use super::choice::{Choices, ms};
 use super::draft::{Draft, Table};
@@ -35,7 +35,7 @@ const ROLES: [&str; 3] = ["leader", "follower", "minority"];
 ///
 /// # Panics
 /// If the result is not a valid scenario, which is a bug in the generator.
-pub fn generate(profile: &Profile, seed: u64, planted: &Planted) -> Scenario {
+pub fn generate(profile: &Profile, seed: u64, planted: &MutantList) -> Scenario {
     parse(&draft(profile, seed, planted))
 }
 
@@ -52,7 +52,7 @@ pub fn parse(draft: &Draft) -> Scenario {
 }
 
 /// Works like [`generate`], and returns the scenario as a draft.
-pub fn draft(profile: &Profile, seed: u64, planted: &Planted) -> Draft {
+pub fn draft(profile: &Profile, seed: u64, planted: &MutantList) -> Draft {
     let choices = &mut Choices::new(seed, profile.name);
     let name = format!("{}-{seed}", profile.name);
     let profile = if choices.chance("plain", profile.plain) {
@@ -182,8 +182,8 @@ mod tests {
     /// Enough for every combination of two families to occur.
     const SEEDS: u64 = 300;
 
-    fn nothing() -> Planted {
-        Planted::default()
+    fn nothing() -> MutantList {
+        MutantList::default()
     }
 
     #[test]
@@ -208,8 +208,10 @@ mod tests {
 
     #[test]
     fn planting_a_bug_changes_nothing_else() {
-        let planted =
-            Planted(vec![evenkeel_scenario::cluster::Plant::new("ack-before-fsync", evenkeel_scenario::Selector::All)]);
+        let planted = MutantList(vec![evenkeel_scenario::cluster::MutantSelection::new(
+            "ack-before-fsync",
+            evenkeel_scenario::Selector::All,
+        )]);
         for seed in 0..20 {
             let plain = draft(&Profile::default(), seed, &nothing()).text();
             let with = draft(&Profile::default(), seed, &planted).text();

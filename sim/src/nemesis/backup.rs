@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel::config::Config;
 use evenkeel::config::auth::AuthConfig;
-use evenkeel::env::{Env, Nobody};
+use evenkeel::env::{Env, NoopObserver};
 use evenkeel::restore::{Options, restore};
-use evenkeel_check::backup::Shown;
+use evenkeel_check::backup::RestoredData;
 use evenkeel_check::history::{Body, KeyRange, Outcome, Range, Request};
 use evenkeel_check::{MemberId, Observation, Revision};
 use evenkeel_client::ConnectOptions;
-use evenkeel_disk_model::{Crash, Keep, Pace};
+use evenkeel_disk_model::{Crash, Keep, Latencies};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::NodeId;
 use evenkeel_scenario::verb;
@@ -24,9 +24,9 @@ use madsim::runtime::{Handle, NodeHandle};
 
 use super::steps::{Nemesis, REQUEST_TIMEOUT};
 use crate::cluster::connection::Connection;
+use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
 use crate::env::net::{Quality, SimNet};
-use crate::env::clock::SimClock;
 use crate::env::runtime::{create_node, node_ip};
 use crate::env::secrets::SimSecrets;
 
@@ -104,11 +104,11 @@ impl Nemesis {
         file: Bytes,
         revision: i64,
         id: &str,
-    ) -> Result<Vec<Shown>, String> {
+    ) -> Result<Vec<RestoredData>, String> {
         let quality = Quality { latency: QUICK, loss: 0.0, duplicate: 0.0, reorder: 0.0, bandwidth: None };
         let (net, mut members) = (SimNet::start(&self.draws, quality, Box::new(|_| {})), Vec::new());
         for machine in MACHINES {
-            let disk = SimDisk::new(&name(machine), &self.draws, Pace { sync: QUICK, read: QUICK, name: QUICK });
+            let disk = SimDisk::new(&name(machine), &self.draws, Latencies { sync: QUICK, read: QUICK, name: QUICK });
             let made = restore(&config(machine), &disk.mount(), &file, Options::default())
                 .await
                 .map_err(|error| error.to_string())?;
@@ -127,7 +127,7 @@ impl Nemesis {
                 clock: Arc::new(SimClock::new(0)),
                 seed: self.draws.draw(self.draws.label(&format!("step/{id}/seed"))) ^ u64::from(machine),
                 secrets: Arc::new(SimSecrets(self.draws.clone())),
-                observer: Arc::new(Nobody),
+                observer: Arc::new(NoopObserver),
             };
             let started = node.spawn(async move { evenkeel::serve(config(machine), env).await.map(drop) });
             started.await.expect("the machine is not killed during startup").map_err(|error| error.to_string())?;
@@ -141,7 +141,7 @@ impl Nemesis {
 
     /// Reads all keys from a restored member at the oldest revision, the backup's revision, and a random one in
     /// between.
-    async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<Shown>, String> {
+    async fn shown_by(&self, net: &SimNet, machine: u8, newest: i64, id: &str) -> Result<Vec<RestoredData>, String> {
         let options = |name: Option<&str>| ConnectOptions::new().with_connector(net.streams().connector(None, name));
         let connection = Connection::pinned(&url(machine, 2379)[0], options, self.run_log.time().clone());
         let give_up = self.run_log.now() + TIMEOUT;

@@ -111,7 +111,7 @@ impl Nemesis {
         if let Some(hold) = action.hold() {
             self.run_log.time().sleep(hold.to_std()).await;
         }
-        if action.goes_on() || self.is_quiesced() {
+        if action.lasts_until_quiesce() || self.is_quiesced() {
             return;
         }
         for number in &members {

@@ -205,7 +205,7 @@ impl Probes for RunProbes {
             "watch_ok" => self.no_violation_of(evenkeel_check::watch::NAME),
             "lease_ok" => self.no_violation_of(evenkeel_check::lease::NAME),
             "hash_agree" => self.no_violation_of(evenkeel_check::state_hash::NAME),
-            "ledger" => self.no_violation_of(evenkeel_check::ledger::NAME),
+            "ledger" => self.no_violation_of(evenkeel_check::durability::NAME),
             "converged" => Value::Bool(self.cluster.converged()),
             other => return Err(EvalError::Unsupported(other.to_owned())),
         })

@@ -11,7 +11,7 @@ use evenkeel_disk_model::{Crash, Keep};
 use evenkeel_scenario::expr::{ExprNode, STEP_EVENT};
 use evenkeel_scenario::step::{Step, Trigger};
 use evenkeel_scenario::verb::{Action, Boot, RestartKind};
-use evenkeel_scenario::{Event, Nanos, Selector, Spread, Watch, Word};
+use evenkeel_scenario::{Event, Nanos, Selector, Spread, WhenTrigger, Word};
 use serde_json::json;
 use tokio::sync::oneshot;
 
@@ -441,7 +441,7 @@ impl Nemesis {
     /// Sends one compaction request to the leader, if there is one, to keep the last `keep` revisions. Returns whether
     /// the history is now compacted that far.
     pub(super) async fn compact(&self, keep: u64) -> bool {
-        use evenkeel_check::history::{Outcome, Refusal, Request};
+        use evenkeel_check::history::{Outcome, Rejection, Request};
         let newest = self.cluster.members().map(|m| m.look.with(|seen| seen.revision)).max().unwrap_or(0);
         let revision = newest - keep as i64;
         if revision <= 1 {
@@ -454,7 +454,7 @@ impl Nemesis {
         let outcome = self.connections[leader as usize - 1]
             .call(&request, REQUEST_TIMEOUT, &move |header| names.responder(header))
             .await;
-        let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Refusal::Compacted));
+        let is_done = matches!(outcome, Outcome::Ok(..) | Outcome::DefinitelyNot(Rejection::Compacted));
         self.run_log.returned(op, outcome);
         is_done
     }
@@ -501,7 +501,7 @@ impl Nemesis {
             self.run_log.log("acts", &fields);
             self.run_log.coverage().begins(verb);
             let places = || first.into_iter().chain([second]);
-            if step.action.goes_on() {
+            if step.action.lasts_until_quiesce() {
                 let for_good = evenkeel_scenario::Value::Bool(matches!(step.action, Action::Quiesce(_)));
                 places().for_each(|place| self.run_log.mark(place, GOES_ON, for_good.clone()));
             }
@@ -579,7 +579,7 @@ impl Nemesis {
                 time.sleep(delay.to_std()).await;
             }
             Trigger::When { condition: wanted, nth, delay } => {
-                let mut watch = Watch::new(wanted, *nth);
+                let mut watch = WhenTrigger::new(wanted, *nth);
                 while !matches!(watch.observe(&self.view), Ok(true)) {
                     time.sleep(LOOK_INTERVAL).await;
                 }

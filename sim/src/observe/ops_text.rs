@@ -5,7 +5,9 @@ use std::fmt::Write as _;
 
 use evenkeel_check::LeaseId;
 use evenkeel_check::history::{self, Body, DeleteReply, KeyRange, KeyValue, Outcome, RangeReply, Request};
-use evenkeel_scenario::ops::{Ask, Guard, Keys, Of, Read, Relation, Txn, WATCH_FOR, WatchFor, When};
+use evenkeel_scenario::ops::{
+    CompareTarget, Guard, Keys, Read, Relation, RevisionSpec, ScriptedRequest, ScriptedWatch, Txn, WATCH_FOR,
+};
 
 use super::run_log::doubt_name;
 
@@ -21,7 +23,7 @@ pub fn asked(request: &Request) -> String {
 
 /// Formats a watch request.
 pub fn watched(request: &history::WatchRequest) -> String {
-    let watch = WatchFor {
+    let watch = ScriptedWatch {
         keys: keys(&request.keys),
         when: when(request.start.0),
         hold: WATCH_FOR,
@@ -31,21 +33,21 @@ pub fn watched(request: &history::WatchRequest) -> String {
         no_put: request.filters.no_put,
         no_delete: request.filters.no_delete,
     };
-    Ask::Watch(watch).to_string()
+    ScriptedRequest::Watch(watch).to_string()
 }
 
-fn ask(request: &Request) -> Ask {
+fn ask(request: &Request) -> ScriptedRequest {
     match request {
         Request::Put(wanted) => put(wanted),
-        Request::Range(wanted) => Ask::Read(read(wanted)),
-        Request::DeleteRange(wanted) => Ask::Delete { keys: keys(&wanted.keys), prev_kv: wanted.prev_kv },
-        Request::Txn(wanted) => Ask::Txn(txn(wanted)),
-        Request::Compact { revision } => Ask::Compact(When::Revision(revision.0)),
-        Request::LeaseGrant { lease, ttl } => Ask::Grant { name: "new".to_owned(), ttl: *ttl, id: lease.0 },
-        Request::LeaseRevoke { lease } => Ask::Revoke(lease_name(*lease)),
-        Request::LeaseKeepAlive { lease } => Ask::KeepAlive(lease_name(*lease)),
-        Request::LeaseTimeToLive { lease, .. } => Ask::TimeToLive(lease_name(*lease)),
-        Request::LeaseLeases => Ask::Leases,
+        Request::Range(wanted) => ScriptedRequest::Read(read(wanted)),
+        Request::DeleteRange(wanted) => ScriptedRequest::Delete { keys: keys(&wanted.keys), prev_kv: wanted.prev_kv },
+        Request::Txn(wanted) => ScriptedRequest::Txn(txn(wanted)),
+        Request::Compact { revision } => ScriptedRequest::Compact(RevisionSpec::Revision(revision.0)),
+        Request::LeaseGrant { lease, ttl } => ScriptedRequest::Grant { name: "new".to_owned(), ttl: *ttl, id: lease.0 },
+        Request::LeaseRevoke { lease } => ScriptedRequest::Revoke(lease_name(*lease)),
+        Request::LeaseKeepAlive { lease } => ScriptedRequest::KeepAlive(lease_name(*lease)),
+        Request::LeaseTimeToLive { lease, .. } => ScriptedRequest::TimeToLive(lease_name(*lease)),
+        Request::LeaseLeases => ScriptedRequest::Leases,
     }
 }
 
@@ -57,13 +59,13 @@ fn keys(keys: &KeyRange) -> Keys {
     Keys { from: keys.key.to_vec(), to: keys.end.to_vec() }
 }
 
-fn when(revision: i64) -> When {
-    if revision == 0 { When::Now } else { When::Revision(revision) }
+fn when(revision: i64) -> RevisionSpec {
+    if revision == 0 { RevisionSpec::Now } else { RevisionSpec::Revision(revision) }
 }
 
-fn put(put: &history::Put) -> Ask {
+fn put(put: &history::Put) -> ScriptedRequest {
     let lease = (put.lease != LeaseId::NONE).then(|| lease_name(put.lease));
-    Ask::Put { key: put.key.to_vec(), lease, size: put.value.len() as u64, prev_kv: put.prev_kv }
+    ScriptedRequest::Put { key: put.key.to_vec(), lease, size: put.value.len() as u64, prev_kv: put.prev_kv }
 }
 
 fn read(range: &history::Range) -> Read {
@@ -81,9 +83,11 @@ fn read(range: &history::Range) -> Read {
 fn txn(txn: &history::Txn) -> Txn {
     let ask = |op: &history::TxnOp| match op {
         history::TxnOp::Put(wanted) => put(wanted),
-        history::TxnOp::Range(wanted) => Ask::Read(read(wanted)),
-        history::TxnOp::DeleteRange(wanted) => Ask::Delete { keys: keys(&wanted.keys), prev_kv: wanted.prev_kv },
-        history::TxnOp::Txn(inner) => Ask::Txn(self::txn(inner)),
+        history::TxnOp::Range(wanted) => ScriptedRequest::Read(read(wanted)),
+        history::TxnOp::DeleteRange(wanted) => {
+            ScriptedRequest::Delete { keys: keys(&wanted.keys), prev_kv: wanted.prev_kv }
+        }
+        history::TxnOp::Txn(inner) => ScriptedRequest::Txn(self::txn(inner)),
     };
     Txn {
         guards: txn.compares.iter().filter_map(guard).collect(),
@@ -95,9 +99,9 @@ fn txn(txn: &history::Txn) -> Txn {
 /// Converts a comparison. Returns `None` for comparisons of values and leases, which `ops` cannot express.
 fn guard(compare: &history::Compare) -> Option<Guard> {
     let (of, number) = match &compare.target {
-        history::Target::Version(number) => (Of::Version, *number),
-        history::Target::Created(revision) => (Of::Created, revision.0),
-        history::Target::Modified(revision) => (Of::Modified, revision.0),
+        history::Target::Version(number) => (CompareTarget::Version, *number),
+        history::Target::Created(revision) => (CompareTarget::Created, revision.0),
+        history::Target::Modified(revision) => (CompareTarget::Modified, revision.0),
         _ => return None,
     };
     let relation = match compare.relation {

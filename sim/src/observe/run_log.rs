@@ -8,9 +8,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use evenkeel_check::history::{Asked, Body, Outcome, Request};
+use evenkeel_check::history::{Body, Outcome, QuorumRequest, Request};
 use evenkeel_check::observation::Observation;
-use evenkeel_check::{ClientId, MemberId, Moment, OpId, Oracles, Violation};
+use evenkeel_check::{Checkers, ClientId, MemberId, Moment, OpId, Violation};
 use evenkeel_scenario::Nanos;
 use evenkeel_scenario::expr::Event;
 use serde_json::{Value as Json, json};
@@ -47,7 +47,7 @@ pub struct RunLog {
 /// The state behind a [`RunLog`].
 pub struct Inner {
     /// The checkers.
-    pub oracles: Oracles,
+    pub oracles: Checkers,
     /// The events so far, for expressions.
     pub happenings: EventIndex,
     /// The statistics of the client groups.
@@ -87,7 +87,7 @@ impl Agreed {
 
 impl RunLog {
     /// Creates an empty record for a run with `groups` client groups.
-    pub fn new(recorder: SharedRecorder, oracles: Oracles, groups: usize, time: Time) -> RunLog {
+    pub fn new(recorder: SharedRecorder, oracles: Checkers, groups: usize, time: Time) -> RunLog {
         let inner = Inner {
             oracles,
             happenings: EventIndex::default(),
@@ -284,7 +284,7 @@ impl RunLog {
 
     /// Once all faults have ended, returns a kind of request that must still succeed before the group counts as
     /// recovered.
-    pub fn unserved(&self, group: usize) -> Option<Asked> {
+    pub fn unserved(&self, group: usize) -> Option<QuorumRequest> {
         let now = self.now();
         let inner = self.lock();
         inner.stats.group(group).unserved(inner.healed?, now)
@@ -389,16 +389,16 @@ pub fn kind_of(request: &Request) -> &'static str {
 }
 
 /// Returns the name of an unknown outcome in the event log.
-pub fn doubt_name(doubt: evenkeel_check::history::Doubt) -> &'static str {
-    use evenkeel_check::history::Doubt;
+pub fn doubt_name(doubt: evenkeel_check::history::UnknownReason) -> &'static str {
+    use evenkeel_check::history::UnknownReason;
     match doubt {
-        Doubt::Timeout => "timeout",
-        Doubt::Unavailable => "unavailable",
-        Doubt::ConnectionReset => "connection_reset",
-        Doubt::LeaderChanged => "leader_changed",
-        Doubt::Stopped => "stopped",
-        Doubt::Cancelled => "cancelled",
-        Doubt::Other => "other",
+        UnknownReason::Timeout => "timeout",
+        UnknownReason::Unavailable => "unavailable",
+        UnknownReason::ConnectionReset => "connection_reset",
+        UnknownReason::LeaderChanged => "leader_changed",
+        UnknownReason::Stopped => "stopped",
+        UnknownReason::Cancelled => "cancelled",
+        UnknownReason::Other => "other",
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use evenkeel_check::history::{Asked, Body, Doubt, Outcome, Refusal, Request, TxnOpReply, TxnReply};
+use evenkeel_check::history::{Body, Outcome, QuorumRequest, Rejection, Request, TxnOpReply, TxnReply, UnknownReason};
 use evenkeel_check::{OpId, WatchKey};
 
 /// The number of recent responses kept individually per group: about two minutes at 1,000 responses per second.
@@ -29,37 +29,37 @@ pub struct Ack {
 
 impl Ack {
     /// Returns whether this is a response of the kind `asked`, which requires a quorum.
-    fn is(&self, asked: Asked) -> bool {
+    fn is(&self, asked: QuorumRequest) -> bool {
         match asked {
-            Asked::Put => self.wrote,
-            Asked::Read => self.read && !self.local,
+            QuorumRequest::Put => self.wrote,
+            QuorumRequest::Read => self.read && !self.local,
         }
     }
 }
 
 /// Returns the kind of error that `errors(c)` reports. It distinguishes only what a client can tell from the status, so
 /// a stopping server and a broken connection are both `unavailable`.
-fn doubt_as_told(doubt: Doubt) -> &'static str {
+fn doubt_as_told(doubt: UnknownReason) -> &'static str {
     match doubt {
-        Doubt::Timeout => "timeout",
-        Doubt::Unavailable | Doubt::ConnectionReset | Doubt::Stopped => "unavailable",
-        Doubt::LeaderChanged => "leader_changed",
-        Doubt::Cancelled => "cancelled",
-        Doubt::Other => "other",
+        UnknownReason::Timeout => "timeout",
+        UnknownReason::Unavailable | UnknownReason::ConnectionReset | UnknownReason::Stopped => "unavailable",
+        UnknownReason::LeaderChanged => "leader_changed",
+        UnknownReason::Cancelled => "cancelled",
+        UnknownReason::Other => "other",
     }
 }
 
 /// Returns the kind of error that `errors(c)` reports for a rejection. A rejection that follows from the stored state,
 /// such as a compacted revision or a missing lease, is not an error.
-fn refusal_as_told(refusal: &Refusal) -> Option<&'static str> {
+fn refusal_as_told(refusal: &Rejection) -> Option<&'static str> {
     match refusal {
-        Refusal::Compacted | Refusal::FutureRevision | Refusal::LeaseNotFound | Refusal::LeaseExists => None,
-        Refusal::Denied | Refusal::NotLoggedIn => None,
-        Refusal::NotTaken => Some("unavailable"),
-        Refusal::Overloaded => Some("overloaded"),
-        Refusal::NoSpace => Some("no_space"),
-        Refusal::Invalid => Some("invalid"),
-        Refusal::NotAllowed => Some("not_allowed"),
+        Rejection::Compacted | Rejection::FutureRevision | Rejection::LeaseNotFound | Rejection::LeaseExists => None,
+        Rejection::Denied | Rejection::NotLoggedIn => None,
+        Rejection::NotTaken => Some("unavailable"),
+        Rejection::Overloaded => Some("overloaded"),
+        Rejection::NoSpace => Some("no_space"),
+        Rejection::Invalid => Some("invalid"),
+        Rejection::NotAllowed => Some("not_allowed"),
     }
 }
 
@@ -86,7 +86,7 @@ pub struct Group {
     /// The time of the last error dropped from `errors`.
     older_errors_until: Option<Duration>,
     /// The kinds of request that the group is certain to send.
-    asks: Vec<Asked>,
+    asks: Vec<QuorumRequest>,
     /// The last write and the last linearizable read that were denied permission. A denial counts as being served,
     /// because a user without permissions can get no other response.
     denied: [Option<Ack>; 2],
@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// Returns a kind of request that the group is certain to send but that got no response between `from` and `to`.
-    pub fn unserved(&self, from: Duration, to: Duration) -> Option<Asked> {
+    pub fn unserved(&self, from: Duration, to: Duration) -> Option<QuorumRequest> {
         self.asks.iter().copied().find(|asked| !self.answers(from, to).any(|ack| ack.is(*asked)))
     }
 
@@ -203,7 +203,7 @@ impl Stats {
     }
 
     /// Declares the kinds of request that a group is certain to send.
-    pub fn will_ask(&mut self, group: usize, asks: Vec<Asked>) {
+    pub fn will_ask(&mut self, group: usize, asks: Vec<QuorumRequest>) {
         self.groups[group].asks = asks;
     }
 
@@ -272,7 +272,9 @@ impl Stats {
                 }
             }
             Outcome::Unknown(doubt) => figures.failed(now, doubt_as_told(*doubt)),
-            Outcome::DefinitelyNot(Refusal::Denied) if called.is(Asked::Put) || called.is(Asked::Read) => {
+            Outcome::DefinitelyNot(Rejection::Denied)
+                if called.is(QuorumRequest::Put) || called.is(QuorumRequest::Read) =>
+            {
                 figures.denied[usize::from(called.read)] = Some(Ack { at: now, ..called });
             }
             Outcome::DefinitelyNot(refusal) => {
@@ -326,13 +328,16 @@ mod tests {
     #[test]
     fn a_denial_serves_only_what_was_asked_and_only_if_it_took_a_majority() {
         let (second, mut stats) = (Duration::from_secs, Stats::new(1));
-        stats.groups[0].asks = vec![Asked::Read, Asked::Put];
+        stats.groups[0].asks = vec![QuorumRequest::Read, QuorumRequest::Put];
         let read = |serializable| Request::Range(Range { serializable, ..Range::default() });
-        let steps =
-            [(read(true), Some(Asked::Read)), (read(false), Some(Asked::Put)), (Request::Put(Put::default()), None)];
+        let steps = [
+            (read(true), Some(QuorumRequest::Read)),
+            (read(false), Some(QuorumRequest::Put)),
+            (Request::Put(Put::default()), None),
+        ];
         for (op, (request, owed)) in (1..).zip(steps) {
             stats.called(0, OpId(op), second(op), &request);
-            stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Refusal::Denied));
+            stats.returned(OpId(op), second(op), &Outcome::DefinitelyNot(Rejection::Denied));
             let (group, from, to) = (stats.group(0), second(0), second(9));
             assert_eq!((group.unserved(from, to), group.is_served(from, to)), (owed, owed.is_none()));
         }
@@ -388,7 +393,7 @@ mod tests {
     fn what_one_member_answers_alone_heals_nobody() {
         let read = |serializable| Request::Range(Range { serializable, ..Range::of(KeyRange::one("k")) });
         let (put, alone, together) = (Request::Put(Put::default()), read(true), read(false));
-        let served = |requests: &[&Request], asks: Vec<Asked>| {
+        let served = |requests: &[&Request], asks: Vec<QuorumRequest>| {
             let mut stats = Stats::new(1);
             stats.will_ask(0, asks);
             for (second, request) in (1..).zip(requests) {
@@ -402,11 +407,11 @@ mod tests {
             }
             stats.group(0).is_served(Duration::ZERO, Duration::from_secs(60))
         };
-        let both = || Asked::ALL.to_vec();
+        let both = || QuorumRequest::ALL.to_vec();
         assert!(!served(&[&alone, &alone, &put], both()));
         assert!(!served(&[&alone, &together], both()));
         assert!(served(&[&put, &together], both()));
-        assert!(served(&[&put], vec![Asked::Put]));
+        assert!(served(&[&put], vec![QuorumRequest::Put]));
         assert!(served(&[&alone], Vec::new()) && !served(&[], Vec::new()));
     }
 }

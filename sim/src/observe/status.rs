@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
 use evenkeel_check::{MemberId, Term};
-use evenkeel_raft::Standing;
+use evenkeel_raft::SoftState;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::{Event as Happening, Value as Told};
 
@@ -19,7 +19,7 @@ use crate::record::trace::Value;
 #[derive(Clone, Debug, Default)]
 pub struct Status {
     /// Term, role, leader.
-    pub standing: Standing,
+    pub standing: SoftState,
     /// Commit index.
     pub committed: u64,
     /// Applied index.
@@ -88,7 +88,7 @@ impl StatusReporter {
     }
 
     /// Term, role and leader.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> SoftState {
         self.with(|seen| seen.standing)
     }
 
@@ -98,7 +98,7 @@ impl StatusReporter {
             let mut seen = self.seen.lock().expect("one thread");
             let led = seen.standing.role == Role::Leader;
             seen.migration.take().into_iter().for_each(|place| self.run_log.ended(place));
-            seen.standing = Standing { term: seen.standing.term, ..Standing::default() };
+            seen.standing = SoftState { term: seen.standing.term, ..SoftState::default() };
             seen.ready = false;
             led
         };
@@ -145,7 +145,7 @@ impl StatusReporter {
     }
 
     /// Records a new term, role or leader, and derives elections and step-downs from the change.
-    pub(crate) fn stands(&self, standing: Standing) {
+    pub(crate) fn stands(&self, standing: SoftState) {
         let before = self.standing();
         self.change(|seen| seen.standing = standing);
         self.run_log.coverage().stands(self.number.0, standing.role);

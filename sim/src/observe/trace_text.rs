@@ -266,7 +266,7 @@ mod tests {
             outcome(&Outcome::Ok(header, Body::Range(reply))),
             format!("{row}, {row}, {row}, {row}, and 2 more; r9, t2")
         );
-        assert_eq!(outcome(&Outcome::Unknown(Doubt::Timeout)), "nothing is known (timeout)");
+        assert_eq!(outcome(&Outcome::Unknown(UnknownReason::Timeout)), "nothing is known (timeout)");
     }
 
     #[test]

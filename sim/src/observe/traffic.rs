@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use evenkeel::env::MessageKind;
-use evenkeel_check::observation::{Observation, Promise};
+use evenkeel_check::observation::{DurableMessage, Observation};
 use evenkeel_check::{Index, MemberId, Term};
 use prost::Message;
 use serde_json::json;
@@ -75,7 +75,7 @@ fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind
         // This acknowledges no entry. It informs an outdated leader of a newer term.
         RaftPeek { append_accepted: Some(Accepted { matched: 0 }), .. } => return,
         RaftPeek { append_accepted: Some(Accepted { matched }), .. } => {
-            Promise::AppendAccepted { matched: Index(matched), term }
+            DurableMessage::AppendAccepted { matched: Index(matched), term }
         }
         // A member that forgets its newest term cannot contradict these messages: neither a rejection nor a response to
         // a heartbeat is a vote.
@@ -83,10 +83,10 @@ fn promised(run_log: &RunLog, names: &Names, member: MemberId, kind: MessageKind
         | RaftPeek { heartbeat_response: Some(_), .. }
         | RaftPeek { read_request: Some(_), .. } => return,
         RaftPeek { vote_response: Some(said), .. } if said.pre_vote || !said.granted => return,
-        RaftPeek { vote_response: Some(_), .. } => Promise::VoteGranted { term, to: names.member(to) },
+        RaftPeek { vote_response: Some(_), .. } => DurableMessage::VoteGranted { term, to: names.member(to) },
         RaftPeek { vote_request: Some(said), .. } if said.pre_vote => return,
-        RaftPeek { vote_request: Some(_), .. } => Promise::VoteGranted { term, to: member },
-        _ => Promise::Message { term },
+        RaftPeek { vote_request: Some(_), .. } => DurableMessage::VoteGranted { term, to: member },
+        _ => DurableMessage::Message { term },
     };
     run_log.observe(Observation::Promised { member, promise });
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use evenkeel_check::observation::Observation;
 use evenkeel_check::suite::Config as OracleConfig;
-use evenkeel_check::{MemberId, Oracles, Violation};
+use evenkeel_check::{Checkers, MemberId, Violation};
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::expr::{Expr, STEP_EVENT, eval};
 use evenkeel_scenario::step::Step;
@@ -139,7 +139,7 @@ struct Run {
 impl Run {
     fn begin(resolved: Resolved, draws: Draws, recorder: SharedRecorder, cluster_env: &ClusterEnv) -> Run {
         let time = Time::current();
-        let oracles = Oracles::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
+        let oracles = Checkers::new(&oracle_config(&resolved)).expect("the checker configuration is valid");
         let run_log = RunLog::new(recorder, oracles, resolved.clients.len().max(1), time.clone());
         run_log.points().learn(&resolved);
         for (index, group) in resolved.clients.iter().enumerate() {
@@ -502,13 +502,13 @@ fn not_simulated(resolved: &Resolved) -> Option<String> {
 
 /// Returns the checker that implements a default expectation.
 fn oracle_of(expect: &str) -> Option<&'static str> {
-    use evenkeel_check::{availability, lease, ledger, linearizable, raft, state_hash, watch};
+    use evenkeel_check::{availability, durability, lease, linearizable, raft, state_hash, watch};
     Some(match expect {
         "linearizable" => linearizable::NAME,
         "watch_ok" => watch::NAME,
         "lease_ok" => lease::NAME,
         "hash_agree" => state_hash::NAME,
-        "ledger" => ledger::NAME,
+        "ledger" => durability::NAME,
         "heals" => availability::NAME,
         "leaders_per_term" | "log_match" | "committed_never_lost" => raft::NAME,
         _ => return None,

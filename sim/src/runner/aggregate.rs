@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_scenario::expect::{ExpectKind, ExpectKindSpec};
-use evenkeel_scenario::{Cell, Judgement, Outcome, RunSummary, Value, judge};
+use evenkeel_scenario::{Cell, ExpectationVerdict, Outcome, RunSummary, Value, judge};
 
 use super::plan::PlannedFile;
 use crate::record::RunReport;
@@ -21,7 +21,7 @@ pub struct Scope {
 /// The result of one expectation, with what is needed to decide whether to print it.
 pub struct Evaluation {
     /// The result of the expectation.
-    pub judgement: Judgement,
+    pub judgement: ExpectationVerdict,
     /// Whether the expectation spans several runs.
     about_many: bool,
     /// Whether the scenario defines the expectation itself, as opposed to a default expectation.
@@ -42,7 +42,7 @@ impl Evaluation {
 
 /// Evaluates the expectations of one file, as far as `scope` allows.
 pub fn judge_file(file: &PlannedFile, runs: &[RunSummary], scope: Scope) -> Vec<Evaluation> {
-    let tell = |judgement: Judgement| {
+    let tell = |judgement: ExpectationVerdict| {
         let spec = file.scenario.expects.iter().find(|spec| spec.id == judgement.expect);
         let kind = spec.map(|spec| &spec.kind);
         let across = matches!(kind, Some(ExpectKindSpec::Across(_)));

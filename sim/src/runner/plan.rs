@@ -139,7 +139,7 @@ pub fn load(path: &str, world: &World) -> Result<Checked, Error> {
 fn load_recorded(path: &str, world: &World) -> Result<(Checked, Option<Decisions>), Error> {
     let (text, recorded) = read(path)?;
     let checked = check(&text, path, world).and_then(|scenario| {
-        let late = if recorded.is_none() { scenario.check_moments() } else { Vec::new() };
+        let late = if recorded.is_none() { scenario.check_unreachable_steps() } else { Vec::new() };
         if late.is_empty() { Ok(scenario) } else { Err(late) }
     });
     Ok((checked, recorded))
@@ -169,12 +169,12 @@ pub fn read(path: &str) -> Result<(String, Option<Decisions>), Error> {
 /// Parses and validates the text of a scenario.
 pub fn check(text: &str, path: &str, world: &World) -> Checked {
     let scenario = Scenario::parse(text, path)?;
-    let mut problems = scenario.check_planted(&(world.mutants)(), &(world.switches)());
+    let mut problems = scenario.check_mutants(&(world.mutants)(), &(world.switches)());
     let limits = (world.limits)();
     let limits: Vec<(&str, u64)> = limits.iter().map(|limit| (limit.name, limit.least)).collect();
     problems.extend(scenario.check_limits(&limits));
     let points: Vec<&str> = world.points.iter().map(|(name, _)| *name).collect();
-    problems.extend(scenario.check_points(&points));
+    problems.extend(scenario.check_failpoints(&points));
     if problems.is_empty() { Ok(scenario) } else { Err(problems) }
 }
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::OnceLock;
 
-use evenkeel_scenario::decision::parse_point;
+use evenkeel_scenario::decision::parse_draw_id;
 use evenkeel_scenario::{Cell, Decisions, Scenario};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -314,7 +314,7 @@ impl Repro {
         let mut decisions = Decisions::new(self.run.seed);
         for (point, value) in &self.run.overrides {
             let (label, occurrence) =
-                parse_point(point).ok_or_else(|| format!("\"{point}\" is not LABEL#OCCURRENCE"))?;
+                parse_draw_id(point).ok_or_else(|| format!("\"{point}\" is not LABEL#OCCURRENCE"))?;
             let number = value.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
             let number = number.ok_or_else(|| format!("\"{value}\" is not a number such as 0x1f"))?;
             decisions.set_override(label, occurrence, number);

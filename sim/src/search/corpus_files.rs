@@ -57,14 +57,14 @@ pub fn load(dirs: &[PathBuf]) -> Result<Corpus, Error> {
 mod tests {
     use super::*;
     use crate::generate::{Profile, draft};
-    use evenkeel_scenario::cluster::Planted;
+    use evenkeel_scenario::cluster::MutantList;
 
     #[test]
     fn what_is_saved_reads_back() {
         let dir = tempfile::tempdir().unwrap();
         let mut corpus = Corpus::default();
         for seed in 0..5 {
-            corpus.add(&draft(&Profile::default(), seed, &Planted::default()), &[7, seed as u32]);
+            corpus.add(&draft(&Profile::default(), seed, &MutantList::default()), &[7, seed as u32]);
         }
         let path = dir.path().join("corpus");
         save(&corpus, &path).unwrap();

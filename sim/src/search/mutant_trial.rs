@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_scenario::cluster::{Plant as Planting, Planted};
+use evenkeel_scenario::cluster::{MutantList, MutantSelection as Planting};
 use evenkeel_scenario::{Resolved, Scenario, Selector, WHITE_BOX};
 
 use super::mutant_rate::DetectionRate;
@@ -338,7 +338,7 @@ pub fn run_trials(
     source: Source<'_>,
     world: &World,
 ) -> Result<Score, Error> {
-    let unplanted = Planted::default();
+    let unplanted = MutantList::default();
     let mut score = Score::default();
     for number in 0..effort.trials {
         let first = effort.first + number * TRIAL_SEEDS;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_scenario::client::ClientKnobs;
-use evenkeel_scenario::ops::{Ask, Guard, Of, Op, Ops, Relation, Txn, When};
+use evenkeel_scenario::ops::{CompareTarget, Guard, Op, Ops, Relation, RevisionSpec, ScriptedRequest, Txn};
 use evenkeel_scenario::step::{Step, Trigger};
 use evenkeel_scenario::{Action, Client, Link, Nanos, Resolved, Selector, Spread};
 
@@ -68,12 +68,12 @@ struct Lister {
     /// Maps the lease IDs of the recorded run to the lease names of the new scenario.
     leases: BTreeMap<String, String>,
     /// The last request of each client, with its index in `ops`.
-    last: BTreeMap<u64, (usize, Ask)>,
+    last: BTreeMap<u64, (usize, ScriptedRequest)>,
 }
 
 impl Lister {
     fn add(&mut self, event: &Event) {
-        if let Some(ask) = Ask::parse(event.text("what")).ok().and_then(|ask| self.renamed(ask)) {
+        if let Some(ask) = ScriptedRequest::parse(event.text("what")).ok().and_then(|ask| self.renamed(ask)) {
             let (at, on) = (Nanos(event.at_ns as i64), asked(event));
             self.ops.push(Some(Op { at, on, ask }));
         }
@@ -81,26 +81,26 @@ impl Lister {
 
     fn call(&mut self, event: &Event, answer: &str) {
         let client = event.number("client");
-        let Ok(ask) = Ask::parse(event.text("what")) else { return };
+        let Ok(ask) = ScriptedRequest::parse(event.text("what")) else { return };
         let before = self.last.remove(&client);
         // A read and the transaction that depends on it form one compare-and-swap operation.
         if let Some((key, delete)) = swap(&ask)
-            && let Some((place, Ask::Read(read))) = before
+            && let Some((place, ScriptedRequest::Read(read))) = before
             && read.keys.is_one()
             && read.keys.from == key
             && let Some(op) = &mut self.ops[place]
         {
-            op.ask = Ask::Cas { key, delete };
+            op.ask = ScriptedRequest::Cas { key, delete };
             return;
         }
-        if let Ask::Grant { ttl, id: wished, .. } = &ask {
+        if let ScriptedRequest::Grant { ttl, id: wished, .. } = &ask {
             let told = answer.strip_prefix("lease ").and_then(|answer| answer.split(' ').next()).map(str::to_owned);
             let number = if *wished == 0 { told } else { Some(format!("L{wished}")) };
             let Some(number) = number else { return };
             let next = format!("lease{}", self.leases.len() + 1);
             let name = self.leases.entry(number).or_insert(next).clone();
             let (at, on) = (Nanos(event.at_ns as i64), asked(event));
-            self.ops.push(Some(Op { at, on, ask: Ask::Grant { name, ttl: *ttl, id: *wished } }));
+            self.ops.push(Some(Op { at, on, ask: ScriptedRequest::Grant { name, ttl: *ttl, id: *wished } }));
             return;
         }
         let place = self.ops.len();
@@ -111,51 +111,53 @@ impl Lister {
     }
 
     /// Replaces lease IDs with their new names, and makes revisions relative to the latest revision.
-    fn renamed(&self, ask: Ask) -> Option<Ask> {
+    fn renamed(&self, ask: ScriptedRequest) -> Option<ScriptedRequest> {
         let lease = |name: &str| self.leases.get(name).cloned();
         Some(match ask {
-            Ask::Put { key, lease: name, size, prev_kv } => {
-                Ask::Put { key, lease: name.as_deref().and_then(lease), size, prev_kv }
+            ScriptedRequest::Put { key, lease: name, size, prev_kv } => {
+                ScriptedRequest::Put { key, lease: name.as_deref().and_then(lease), size, prev_kv }
             }
-            Ask::Read(mut read) => {
+            ScriptedRequest::Read(mut read) => {
                 read.when = self.relative(read.when);
-                Ask::Read(read)
+                ScriptedRequest::Read(read)
             }
-            Ask::Watch(mut watch) => {
+            ScriptedRequest::Watch(mut watch) => {
                 watch.when = self.relative(watch.when);
-                Ask::Watch(watch)
+                ScriptedRequest::Watch(watch)
             }
-            Ask::Compact(when) => Ask::Compact(self.relative(when)),
-            Ask::Grant { .. } => return None,
-            Ask::KeepAlive(name) => Ask::KeepAlive(lease(&name)?),
-            Ask::Revoke(name) => Ask::Revoke(lease(&name)?),
-            Ask::TimeToLive(name) => Ask::TimeToLive(lease(&name)?),
-            Ask::Txn(txn) => Ask::Txn(self.renamed_txn(txn)),
-            other @ (Ask::Delete { .. } | Ask::Cas { .. } | Ask::Leases) => other,
+            ScriptedRequest::Compact(when) => ScriptedRequest::Compact(self.relative(when)),
+            ScriptedRequest::Grant { .. } => return None,
+            ScriptedRequest::KeepAlive(name) => ScriptedRequest::KeepAlive(lease(&name)?),
+            ScriptedRequest::Revoke(name) => ScriptedRequest::Revoke(lease(&name)?),
+            ScriptedRequest::TimeToLive(name) => ScriptedRequest::TimeToLive(lease(&name)?),
+            ScriptedRequest::Txn(txn) => ScriptedRequest::Txn(self.renamed_txn(txn)),
+            other @ (ScriptedRequest::Delete { .. } | ScriptedRequest::Cas { .. } | ScriptedRequest::Leases) => other,
         })
     }
 
     fn renamed_txn(&self, txn: Txn) -> Txn {
-        let each = |asks: Vec<Ask>| asks.into_iter().filter_map(|ask| self.renamed(ask)).collect();
+        let each = |asks: Vec<ScriptedRequest>| asks.into_iter().filter_map(|ask| self.renamed(ask)).collect();
         Txn { guards: txn.guards, then: each(txn.then), otherwise: each(txn.otherwise) }
     }
 
-    fn relative(&self, when: When) -> When {
+    fn relative(&self, when: RevisionSpec) -> RevisionSpec {
         match when {
-            When::Revision(revision) if revision <= self.newest => When::Back(self.newest - revision),
-            When::Revision(revision) => When::Ahead(revision - self.newest),
+            RevisionSpec::Revision(revision) if revision <= self.newest => RevisionSpec::Back(self.newest - revision),
+            RevisionSpec::Revision(revision) => RevisionSpec::Ahead(revision - self.newest),
             when => when,
         }
     }
 }
 
 /// If the request is a compare-and-swap transaction, returns its key and whether it deletes the key.
-fn swap(ask: &Ask) -> Option<(Vec<u8>, bool)> {
-    let Ask::Txn(Txn { guards, then, .. }) = ask else { return None };
-    let [Guard { key, of: Of::Modified, relation: Relation::Equal, .. }] = guards.as_slice() else { return None };
+fn swap(ask: &ScriptedRequest) -> Option<(Vec<u8>, bool)> {
+    let ScriptedRequest::Txn(Txn { guards, then, .. }) = ask else { return None };
+    let [Guard { key, of: CompareTarget::Modified, relation: Relation::Equal, .. }] = guards.as_slice() else {
+        return None;
+    };
     match then.as_slice() {
-        [Ask::Put { .. }] => Some((key.clone(), false)),
-        [Ask::Delete { .. }] => Some((key.clone(), true)),
+        [ScriptedRequest::Put { .. }] => Some((key.clone(), false)),
+        [ScriptedRequest::Delete { .. }] => Some((key.clone(), true)),
         _ => None,
     }
 }

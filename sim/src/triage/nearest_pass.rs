@@ -10,7 +10,7 @@
 
 use std::time::Instant;
 
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 use evenkeel_scenario::{Nanos, Resolved};
 use serde_json::{Value, json};
 
@@ -79,7 +79,7 @@ pub fn find_nearest_pass(
 /// Returns the changes to try, grouped into stages. Within a stage, the first change that passes is the nearest.
 fn stages(failing: &FailingRun<'_>, resolved: &Resolved, drawn: &[draws::Drawn]) -> Vec<Vec<Change>> {
     let mut stages = Vec::new();
-    if resolved.cluster.mutants != Planted::default() {
+    if resolved.cluster.mutants != MutantList::default() {
         stages.push(vec![Change::WithoutMutants]);
     }
     stages.push(draws(drawn, failing.at.as_nanos() as u64));

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 use evenkeel_scenario::ops::Op;
 use evenkeel_scenario::step::Trigger;
 use evenkeel_scenario::verb::{Action, Mark, Name};
@@ -58,7 +58,7 @@ impl Change {
     pub fn words(&self, resolved: &Resolved) -> String {
         match self {
             Change::WithoutMutants => {
-                let names = |planted: &Planted| planted.0.iter().map(|plant| plant.name.clone()).collect::<Vec<_>>();
+                let names = |planted: &MutantList| planted.0.iter().map(|plant| plant.name.clone()).collect::<Vec<_>>();
                 format!("The mutant ({}) is disabled", names(&resolved.cluster.mutants).join(", "))
             }
             Change::Without(item) => format!("{} is omitted", item.words(resolved)),
@@ -177,10 +177,10 @@ impl FailingRun<'_> {
                         *at = Nanos(at.0.saturating_add(by.0).max(0));
                     }
                 }
-                Change::WithoutMutants => resolved.cluster.mutants = Planted::default(),
+                Change::WithoutMutants => resolved.cluster.mutants = MutantList::default(),
                 Change::Seed(_) => {}
                 Change::Draw(label, occurrence, value) => decisions.set_override(label, *occurrence, *value),
-                Change::Resample(count, seed) => decisions.anew_after(*count, *seed),
+                Change::Resample(count, seed) => decisions.reseed_after(*count, *seed),
             }
         }
         let end = Nanos((self.at + GRACE).as_nanos() as i64);

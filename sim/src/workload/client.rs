@@ -85,15 +85,15 @@ pub type Bound = Arc<Mutex<BTreeMap<String, Vec<u64>>>>;
 
 /// Returns the kinds of request that a group is certain to send eventually. Once all faults have ended, its clients
 /// send these first.
-pub fn asks(group: &Group) -> Vec<Asked> {
+pub fn asks(group: &Group) -> Vec<QuorumRequest> {
     let wants = |operations: &[Operation]| {
         group.knobs.mix.0.iter().any(|(operation, weight)| 0.0 < *weight && operations.contains(operation))
     };
     let mut asks = Vec::new();
     if group.knobs.ops.0.is_empty() && group.knobs.user.is_none() {
-        asks.extend(wants(&[Operation::Put]).then_some(Asked::Put));
+        asks.extend(wants(&[Operation::Put]).then_some(QuorumRequest::Put));
         let reads = group.knobs.serializable.0 < 1.0 && wants(&[Operation::Get, Operation::Range]);
-        asks.extend(reads.then_some(Asked::Read));
+        asks.extend(reads.then_some(QuorumRequest::Read));
     }
     asks
 }
@@ -330,8 +330,8 @@ impl Client {
         let prev_kv = self.chance("prev_kv", 0.2);
         // Once all faults have ended, first send the requests that must now succeed.
         match self.shared.run_log.unserved(self.group_index) {
-            Some(Asked::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
-            Some(Asked::Read) => {
+            Some(QuorumRequest::Put) => return self.call(member, Request::Put(self.put(prev_kv))).await.1,
+            Some(QuorumRequest::Read) => {
                 let read = Request::Range(Range::of(KeyRange::one(self.key())));
                 return self.call_again(member, read).await;
             }
@@ -383,7 +383,7 @@ impl Client {
             return outcome;
         }
         for _ in 0..RETRIES_MAX {
-            let gone = matches!(&outcome, Outcome::Unknown(doubt) if !matches!(doubt, Doubt::Timeout | Doubt::Other));
+            let gone = matches!(&outcome, Outcome::Unknown(doubt) if !matches!(doubt, UnknownReason::Timeout | UnknownReason::Other));
             if !gone || self.stopped() {
                 break;
             }

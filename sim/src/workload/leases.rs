@@ -88,7 +88,7 @@ async fn renew(client: &Client, lease: LeaseId) -> Outcome {
     let ask = || {
         let client = client.clone();
         let asked = async move { client.call(client.member(), Request::LeaseKeepAlive { lease }).await.1 };
-        Box::pin(async { tokio::spawn(asked).await.unwrap_or(Outcome::Unknown(Doubt::Cancelled)) })
+        Box::pin(async { tokio::spawn(asked).await.unwrap_or(Outcome::Unknown(UnknownReason::Cancelled)) })
     };
     let hedge = client.group.knobs.lease_hedge.to_std();
     let first = ask();
@@ -122,7 +122,7 @@ async fn live(client: &Client) {
     let (lease, ttl) = match outcome {
         Outcome::Ok(_, Body::LeaseGrant { lease, ttl }) => (lease, ttl),
         // Another client already holds this ID, so both clients use the lease.
-        Outcome::DefinitelyNot(Refusal::LeaseExists) => (wished, ttl),
+        Outcome::DefinitelyNot(Rejection::LeaseExists) => (wished, ttl),
         _ => return,
     };
     for _ in 0..1 + client.below("lease", 2) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use evenkeel_check::history::*;
 use evenkeel_check::{LeaseId, MemberId, Revision};
 use evenkeel_scenario::Selector;
-use evenkeel_scenario::ops::{self, Ask, Of, Op, When};
+use evenkeel_scenario::ops::{self, CompareTarget, Op, RevisionSpec, ScriptedRequest};
 
 use super::client::Client;
 use super::watcher;
@@ -52,8 +52,8 @@ impl Scripted {
     /// change its meaning.
     fn has_leases_of(&self, txn: &ops::Txn) -> bool {
         txn.then.iter().chain(&txn.otherwise).all(|ask| match ask {
-            Ask::Put { lease: Some(name), .. } => self.lease(name).is_some(),
-            Ask::Txn(inner) => self.has_leases_of(inner),
+            ScriptedRequest::Put { lease: Some(name), .. } => self.lease(name).is_some(),
+            ScriptedRequest::Txn(inner) => self.has_leases_of(inner),
             _ => true,
         })
     }
@@ -62,22 +62,25 @@ impl Scripted {
         self.client.call(self.member, request).await.1
     }
 
-    async fn ask(self, ask: Ask) {
+    async fn ask(self, ask: ScriptedRequest) {
         // Skip an operation that refers to a lease that was never granted.
         let request = match ask {
-            Ask::Put { lease: Some(name), .. } | Ask::KeepAlive(name) | Ask::Revoke(name) | Ask::TimeToLive(name)
+            ScriptedRequest::Put { lease: Some(name), .. }
+            | ScriptedRequest::KeepAlive(name)
+            | ScriptedRequest::Revoke(name)
+            | ScriptedRequest::TimeToLive(name)
                 if self.lease(&name).is_none() =>
             {
                 self.client.shared.run_log.happened("lease_unknown", None);
                 return;
             }
-            Ask::Txn(txn) if !self.has_leases_of(&txn) => {
+            ScriptedRequest::Txn(txn) if !self.has_leases_of(&txn) => {
                 self.client.shared.run_log.happened("lease_unknown", None);
                 return;
             }
-            Ask::Watch(watch) => return self.watch(watch).await,
-            Ask::Cas { key, delete } => return self.compare_and_swap(key.into(), delete).await,
-            Ask::Grant { name, ttl, id } => {
+            ScriptedRequest::Watch(watch) => return self.watch(watch).await,
+            ScriptedRequest::Cas { key, delete } => return self.compare_and_swap(key.into(), delete).await,
+            ScriptedRequest::Grant { name, ttl, id } => {
                 if id != 0 {
                     self.leases.lock().expect("one thread").insert(name.clone(), LeaseId(id));
                 }
@@ -86,25 +89,31 @@ impl Scripted {
                         self.leases.lock().expect("one thread").insert(name, lease);
                     }
                     // The lease already exists or may have been granted, so keep its name.
-                    Outcome::DefinitelyNot(Refusal::LeaseExists) | Outcome::Unknown(_) => {}
+                    Outcome::DefinitelyNot(Rejection::LeaseExists) | Outcome::Unknown(_) => {}
                     _ => _ = self.leases.lock().expect("one thread").remove(&name),
                 }
                 return;
             }
-            Ask::KeepAlive(name) => Request::LeaseKeepAlive { lease: self.lease(&name).expect("looked up above") },
-            Ask::Revoke(name) => Request::LeaseRevoke { lease: self.lease(&name).expect("looked up above") },
-            Ask::TimeToLive(name) => {
+            ScriptedRequest::KeepAlive(name) => {
+                Request::LeaseKeepAlive { lease: self.lease(&name).expect("looked up above") }
+            }
+            ScriptedRequest::Revoke(name) => {
+                Request::LeaseRevoke { lease: self.lease(&name).expect("looked up above") }
+            }
+            ScriptedRequest::TimeToLive(name) => {
                 Request::LeaseTimeToLive { lease: self.lease(&name).expect("looked up above"), keys: true }
             }
-            Ask::Leases => Request::LeaseLeases,
-            Ask::Compact(when) => match Revision(when.revision(self.newest())) {
+            ScriptedRequest::Leases => Request::LeaseLeases,
+            ScriptedRequest::Compact(when) => match Revision(when.revision(self.newest())) {
                 revision if revision.0 <= 1 => return,
                 revision => Request::Compact { revision },
             },
-            Ask::Read(read) => Request::Range(self.read(&read)),
-            Ask::Delete { keys, prev_kv } => Request::DeleteRange(DeleteRange { keys: range_of(&keys), prev_kv }),
-            Ask::Txn(txn) => Request::Txn(self.txn(&txn)),
-            Ask::Put { key, lease, size, prev_kv } => {
+            ScriptedRequest::Read(read) => Request::Range(self.read(&read)),
+            ScriptedRequest::Delete { keys, prev_kv } => {
+                Request::DeleteRange(DeleteRange { keys: range_of(&keys), prev_kv })
+            }
+            ScriptedRequest::Txn(txn) => Request::Txn(self.txn(&txn)),
+            ScriptedRequest::Put { key, lease, size, prev_kv } => {
                 let lease = lease.and_then(|name| self.lease(&name)).unwrap_or(LeaseId::NONE);
                 Request::Put(Put { key: key.into(), value: self.value(size), lease, prev_kv })
             }
@@ -131,18 +140,18 @@ impl Scripted {
     }
 
     fn txn(&self, txn: &ops::Txn) -> Txn {
-        let op = |ask: &Ask| match ask {
-            Ask::Put { key, lease, size, prev_kv } => Some(TxnOp::Put(Put {
+        let op = |ask: &ScriptedRequest| match ask {
+            ScriptedRequest::Put { key, lease, size, prev_kv } => Some(TxnOp::Put(Put {
                 key: key.clone().into(),
                 value: self.value(*size),
                 lease: lease.as_ref().and_then(|name| self.lease(name)).unwrap_or(LeaseId::NONE),
                 prev_kv: *prev_kv,
             })),
-            Ask::Read(read) => Some(TxnOp::Range(self.read(read))),
-            Ask::Delete { keys, prev_kv } => {
+            ScriptedRequest::Read(read) => Some(TxnOp::Range(self.read(read))),
+            ScriptedRequest::Delete { keys, prev_kv } => {
                 Some(TxnOp::DeleteRange(DeleteRange { keys: range_of(keys), prev_kv: *prev_kv }))
             }
-            Ask::Txn(inner) => Some(TxnOp::Txn(Box::new(self.txn(inner)))),
+            ScriptedRequest::Txn(inner) => Some(TxnOp::Txn(Box::new(self.txn(inner)))),
             _ => None,
         };
         Txn {
@@ -169,9 +178,9 @@ impl Scripted {
         self.call(Request::Txn(Txn { compares, success: vec![change], failure })).await;
     }
 
-    async fn watch(self, watch: ops::WatchFor) {
+    async fn watch(self, watch: ops::ScriptedWatch) {
         let start = match watch.when {
-            When::Ahead(ahead) => self.newest() + ahead.max(1),
+            RevisionSpec::Ahead(ahead) => self.newest() + ahead.max(1),
             when => when.revision(self.newest()),
         };
         let request = WatchRequest {
@@ -199,9 +208,9 @@ fn compare(guard: &ops::Guard) -> Compare {
         ops::Relation::NotEqual => Relation::NotEqual,
     };
     let target = match guard.of {
-        Of::Version => Target::Version(guard.number),
-        Of::Created => Target::Created(Revision(guard.number)),
-        Of::Modified => Target::Modified(Revision(guard.number)),
+        CompareTarget::Version => Target::Version(guard.number),
+        CompareTarget::Created => Target::Created(Revision(guard.number)),
+        CompareTarget::Modified => Target::Modified(Revision(guard.number)),
     };
     Compare { keys: KeyRange::one(guard.key.clone()), relation, target }
 }

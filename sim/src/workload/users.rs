@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use evenkeel::error::RequestError;
-use evenkeel_check::access::{Login, Told};
-use evenkeel_check::history::{Outcome, Refusal, Request};
+use evenkeel_check::access::{AuthEvent, Login};
+use evenkeel_check::history::{Outcome, Rejection, Request};
 use evenkeel_check::{MemberId, Observation, OpId, Revision};
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_scenario::Resolved;
@@ -75,15 +75,15 @@ impl Client {
             return self.shared.connections[member.0 as usize - 1].clone();
         }
         let (connection, login) = self.as_user(member);
-        self.tell(Told::Calls(op, member, request.clone(), login));
+        self.tell(AuthEvent::Calls(op, member, request.clone(), login));
         connection
     }
 
     /// Logs in if the outcome says that a login is required, and records denied requests.
     pub(super) async fn log_in_if_required(&self, outcome: &Outcome) {
         match (outcome, &self.group.knobs.user) {
-            (Outcome::DefinitelyNot(Refusal::NotLoggedIn), Some(user)) => Box::pin(self.log_in(&user.0)).await,
-            (Outcome::DefinitelyNot(Refusal::Denied), _) => _ = self.shared.run_log.happened("denied", None),
+            (Outcome::DefinitelyNot(Rejection::NotLoggedIn), Some(user)) => Box::pin(self.log_in(&user.0)).await,
+            (Outcome::DefinitelyNot(Rejection::Denied), _) => _ = self.shared.run_log.happened("denied", None),
             _ => {}
         }
     }
@@ -102,10 +102,10 @@ impl Client {
             Some(Ok(answer)) => {
                 *self.session.lock().expect("one thread") = Some((answer.token, login.clone()));
                 run_log.happened("login", Some(member.0));
-                self.tell(Told::LoggedIn(login, true));
+                self.tell(AuthEvent::LoggedIn(login, true));
             }
             Some(Err(status)) if status.message() == RequestError::AuthFailed.text() => {
-                self.tell(Told::LoggedIn(login, false))
+                self.tell(AuthEvent::LoggedIn(login, false))
             }
             _ => {}
         }
@@ -125,7 +125,7 @@ impl Client {
                 answers.message::<pb::WatchResponse>().await.ok()?.filter(|answer| !answer.canceled)
             {
                 for kv in answer.events.into_iter().filter_map(|event| event.kv) {
-                    self.tell(Told::Saw(login.clone().map(|login| login.user), kv.key, Revision(kv.mod_revision)));
+                    self.tell(AuthEvent::Saw(login.clone().map(|login| login.user), kv.key, Revision(kv.mod_revision)));
                 }
             }
             Some(())
@@ -134,7 +134,7 @@ impl Client {
         self.kept[0].fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn tell(&self, told: Told) {
+    fn tell(&self, told: AuthEvent) {
         self.shared.run_log.observe(Observation::Users(Box::new(told)));
     }
 }

@@ -176,7 +176,7 @@ impl Connection {
     }
 
     fn holds_much(&self) -> bool {
-        self.limits.stall_bytes < self.queued_in_all()
+        self.limits.stall_bytes < self.total_queued()
     }
 
     fn greeting_due(&self) -> Option<Duration> {

@@ -211,7 +211,7 @@ impl Connection {
 
     /// Drops the queued data of a stream whose response has started, and ends the stream with these trailers. Only a
     /// server may call this.
-    pub fn cut(&mut self, stream: StreamId, trailers: &[(&[u8], &[u8])]) {
+    pub fn end_with_trailers(&mut self, stream: StreamId, trailers: &[(&[u8], &[u8])]) {
         assert!(self.is_server, "a client sends no trailers");
         let Some(has_ended) = self.streams.get(stream).map(|stream| stream.expect == Expect::Nothing) else { return };
         self.output.headers(stream, trailers, true);
@@ -222,7 +222,7 @@ impl Connection {
     }
 
     /// Returns whether the send window of this stream is exhausted.
-    pub fn is_window_shut(&self, stream: StreamId) -> bool {
+    pub fn is_window_exhausted(&self, stream: StreamId) -> bool {
         self.streams.get(stream).is_some_and(|stream| self.peer.stream_window.saturating_add_signed(stream.credit) == 0)
     }
 
@@ -251,8 +251,14 @@ impl Connection {
     }
 
     /// Returns the number of data bytes queued for all streams.
-    pub fn queued_in_all(&self) -> usize {
+    pub fn total_queued(&self) -> usize {
         self.flow.queued
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `total_queued`")]
+    pub fn queued_in_all(&self) -> usize {
+        self.total_queued()
     }
 
     /// Returns the next stream whose queue [`Connection::output`] has emptied, even if the stream ended as a result.

@@ -137,7 +137,7 @@ fn much_may_be_queued_only_while_some_data_leave() {
     pair.wait(59).unwrap();
     feed(&mut pair.server, &frame("PING 0 8*"), pair.now).unwrap();
     assert_eq!(pair.wait(2), Err(Error::Stalled));
-    assert_eq!(pair.server.queued_in_all(), 0);
+    assert_eq!(pair.server.total_queued(), 0);
 }
 
 #[test]

@@ -181,7 +181,7 @@ async fn our_end(case: &Case, is_server: bool, pipe: DuplexStream) {
             ours.end.go_away(now);
         }
     }
-    assert_eq!((ours.finished, ours.end.streams(), ours.end.queued_in_all()), (case.calls.len(), 0, 0));
+    assert_eq!((ours.finished, ours.end.streams(), ours.end.total_queued()), (case.calls.len(), 0, 0));
 }
 
 async fn their_client(case: &Case, pipe: DuplexStream) {

@@ -62,7 +62,7 @@ impl Player {
             "grant" => self.end.grant(stream(), number(2)),
             "cancel" => self.end.reset(stream(), ErrorCode::Cancel),
             "leave" => self.end.go_away(self.now),
-            "state" => self.seen.push(format!("{} open, {} queued", self.end.streams(), self.end.queued_in_all())),
+            "state" => self.seen.push(format!("{} open, {} queued", self.end.streams(), self.end.total_queued())),
             "field" => self.seen.push(self.end.headers().get(words[1]).unwrap().escape_ascii().to_string()),
             "at" => {
                 self.now = Duration::from_secs(number(1) as u64);

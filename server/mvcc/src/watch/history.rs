@@ -47,7 +47,7 @@ impl Slice {
     }
 
     /// Scans up to `keys_max` more keys. Returns true when the scan is complete.
-    pub fn look(&mut self, keys_max: usize) -> bool {
+    pub fn scan(&mut self, keys_max: usize) -> bool {
         let Some(Scan { store, from }) = &mut self.scan else { return true };
         let (mut looked_at, mut last) = (0, None);
         let cursor = self.cursor;
@@ -75,6 +75,12 @@ impl Slice {
             _ => self.scan = None,
         }
         self.scan.is_none()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `scan`")]
+    pub fn look(&mut self, keys_max: usize) -> bool {
+        self.scan(keys_max)
     }
 
     /// Removes and returns the oldest revisions up to `limit`, but at least one if any is left, with the next cursor.

@@ -70,7 +70,7 @@ proptest! {
         expected.sort_by_key(|row| (row.main, row.sub));
         let (mut order, mut found) = (ByRevision::new(pair.store.revision(), slice), Vec::new());
         while !order.is_done() {
-            order.look(&pair.store, keys);
+            order.scan(&pair.store, keys);
             found.extend(order.take());
             more.pop().into_iter().for_each(|command| _ = pair.apply(command));
         }

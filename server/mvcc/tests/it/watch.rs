@@ -258,7 +258,7 @@ proptest! {
         let (mut cursor, mut told) = (Revision(from), Vec::new());
         while cursor.0 <= to {
             let mut slice = Slice::new(store.clone(), spec.clone(), cursor, Revision(to), size);
-            while !slice.look(keys) {}
+            while !slice.scan(keys) {}
             loop {
                 let (revisions, next) = slice.take(taken, store.compacted());
                 prop_assert!(cursor < next);

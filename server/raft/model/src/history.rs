@@ -183,7 +183,7 @@ fn is_trusted_rightly(leader: &Member, members: &[Arc<Member>]) -> Claim {
 }
 
 fn counts_its_bytes(id: NodeId, raft: &Raft) -> Claim {
-    let leads = raft.standing().role == Role::Leader;
+    let leads = raft.soft_state().role == Role::Leader;
     let entries = (raft.committed().0 + 1..=raft.last_index().0).filter_map(|index| raft.entry(Index(index)));
     let expected = if leads { entries.map(|entry| entry.payload.size_bytes()).sum() } else { 0 };
     let counted = raft.uncommitted_bytes();

@@ -137,7 +137,7 @@ impl Member {
 
     /// Returns the member's role.
     pub fn role(&self) -> Role {
-        self.raft.standing().role
+        self.raft.soft_state().role
     }
 
     /// Returns the member's term in memory.

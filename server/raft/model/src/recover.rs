@@ -60,7 +60,7 @@ pub fn try_from(world: &World, scope: &Scope, outcome: &mut Outcome) -> Result<(
 /// Returns the leader that a quorum of its configuration follows, if any.
 fn leader(world: &World) -> Option<NodeId> {
     let follows = |id: NodeId, leader: NodeId| {
-        let standing = world.member(id).raft.standing();
+        let standing = world.member(id).raft.soft_state();
         standing.leader == Some(leader) && standing.term == world.member(leader).term()
     };
     let leads = |&id: &NodeId| {

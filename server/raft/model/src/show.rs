@@ -34,8 +34,8 @@ pub fn configuration(configuration: &Configuration) -> String {
 }
 
 /// Formats a member's role and term.
-pub fn standing(standing: &Standing) -> String {
-    let Standing { term, role, leader } = standing;
+pub fn standing(standing: &SoftState) -> String {
+    let SoftState { term, role, leader } = standing;
     match (role, leader) {
         (Role::Follower, Some(leader)) => format!("follows n{leader} in term {term}"),
         (role, _) => format!("is {} in term {term}", format!("{role:?}").to_lowercase()),

@@ -324,7 +324,7 @@ impl World {
                     }
                     Action::Transfer(_, to) => step.input(id, member, Input::Transfer { to }),
                     Action::Suspect(_) => {
-                        let peer = member.raft.standing().leader.unwrap_or_default();
+                        let peer = member.raft.soft_state().leader.unwrap_or_default();
                         step.input(id, member, Input::Suspect { peer });
                     }
                     Action::Deliver(..) => unreachable!("deliveries are handled above"),

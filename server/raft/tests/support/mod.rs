@@ -197,7 +197,7 @@ impl Cluster {
             for entry in &ready.committed {
                 self.event(id, format_args!("applies {}", show_entry(entry)));
             }
-            let term = self.raft(id).expect("alive").standing().term;
+            let term = self.raft(id).expect("alive").soft_state().term;
             self.oracle.delivers(id, term, &ready.committed);
             self.member(id).raft.as_mut().expect("alive").step(Input::Applied { index: last });
         }
@@ -218,7 +218,7 @@ impl Cluster {
                 _ => disk.snapshot.clone(),
             };
             self.event(id, format_args!("sends snapshot {} to n{peer}", meta.index));
-            let term = self.raft(id).expect("alive").standing().term;
+            let term = self.raft(id).expect("alive").soft_state().term;
             let message = Message { term, body: Body::Snapshot { meta } };
             self.packets.push_back(Packet { from: id, to: peer, message });
         }
@@ -301,8 +301,8 @@ impl Cluster {
     }
 }
 
-pub fn describe(standing: &Standing) -> String {
-    let Standing { term, role, leader } = standing;
+pub fn describe(standing: &SoftState) -> String {
+    let SoftState { term, role, leader } = standing;
     match (role, leader) {
         (Role::Follower, Some(leader)) => format!("term {term}: follows n{leader}"),
         (role, _) => format!("term {term}: {}", format!("{role:?}").to_lowercase()),

@@ -48,8 +48,8 @@ impl Oracle {
         self.leaders.len()
     }
 
-    pub fn stands(&mut self, id: NodeId, standing: Standing, raft: &Raft) {
-        let Standing { term, leader, .. } = standing;
+    pub fn stands(&mut self, id: NodeId, standing: SoftState, raft: &Raft) {
+        let SoftState { term, leader, .. } = standing;
         if leader != Some(id) {
             return;
         }

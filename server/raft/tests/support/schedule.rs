@@ -202,7 +202,7 @@ impl Run {
             187..193 => self.cluster.restart(id),
             193..195 => {
                 let leads =
-                    |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.standing().role == Role::Leader);
+                    |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.soft_state().role == Role::Leader);
                 let leader = self.cluster.ids().into_iter().find(leads).filter(|_| self.chance.one_in(2));
                 let others = (0..self.members / 2).map(|_| NodeId(1 + self.chance.below(self.members)));
                 self.cut_off = leader.map_or_else(|| others.collect(), |leader| BTreeSet::from([leader]));
@@ -226,7 +226,7 @@ impl Run {
 
     /// Who takes part, and who leads.
     fn reorganise(&mut self, id: NodeId) {
-        let leads = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.standing().role == Role::Leader);
+        let leads = |id: &NodeId| self.cluster.raft(*id).is_some_and(|raft| raft.soft_state().role == Role::Leader);
         let leader = self.cluster.ids().into_iter().find(leads);
         let peer = NodeId(1 + self.chance.below(self.members));
         match self.chance.below(8) {
@@ -248,7 +248,7 @@ impl Run {
             4 => self.cluster.step(leader.unwrap_or(id), Input::Transfer { to: peer }),
             5 => self.cluster.step(leader.unwrap_or(id), Input::Resign { to: peer }),
             _ => {
-                let leader = self.cluster.raft(id).and_then(|raft| raft.standing().leader);
+                let leader = self.cluster.raft(id).and_then(|raft| raft.soft_state().leader);
                 self.cluster.step(id, Input::Suspect { peer: leader.unwrap_or(peer) });
             }
         }
@@ -328,15 +328,15 @@ impl Run {
     /// The newest leader, once its configuration is decided.
     fn leader(&self) -> Option<&Raft> {
         let rafts = self.cluster.members.values().filter_map(|member| member.raft.as_ref());
-        let leaders = rafts.filter(|raft| raft.standing().role == Role::Leader);
-        let newest = leaders.max_by_key(|raft| raft.standing().term)?;
+        let leaders = rafts.filter(|raft| raft.soft_state().role == Role::Leader);
+        let newest = leaders.max_by_key(|raft| raft.soft_state().term)?;
         (newest.configuration_index() <= newest.committed()).then_some(newest)
     }
 
     fn fail(&mut self, what: String) {
         let show = |(id, raft): (NodeId, &Raft)| {
             let (config, last_term) = (show_configuration(raft.configuration()), raft.term_at(raft.last_index()));
-            let standing = describe(&raft.standing());
+            let standing = describe(&raft.soft_state());
             format!(
                 "n{id} {standing}, {config}@{}, last {}@{}, committed {}",
                 raft.configuration_index(),

@@ -15,7 +15,7 @@ use super::*;
 use crate::cluster::first_start::{is_recorded, is_superseded};
 use crate::env::queue::Sender;
 use crate::env::real::secrets::RealSecrets;
-use crate::env::{Clock, Inbound, MessageKind, Network, Nobody, Peer};
+use crate::env::{Clock, Inbound, MessageKind, Network, NoopObserver, Peer};
 use crate::release::Release;
 
 fn url(number: u64) -> Vec<String> {
@@ -162,7 +162,7 @@ fn world(says: &[Says]) -> (tempfile::TempDir, Config, Env) {
         clock: Arc::new(Hurry),
         seed: 1,
         secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
-        observer: Arc::new(Nobody),
+        observer: Arc::new(NoopObserver),
     };
     let cluster = (1..=size).map(|n| (format!("n{n}"), url(n))).collect();
     (dir, Config { name: "n3".into(), initial_cluster: cluster, ..Config::default() }, env)

@@ -129,7 +129,7 @@ impl Backup {
                 self.next = Next::Versions(ByRevision::new(self.revision, slice));
             }
             Next::Versions(versions) if !versions.is_done() => {
-                versions.look(&self.pinned.0, KEYS_PER_TURN);
+                versions.scan(&self.pinned.0, KEYS_PER_TURN);
                 let (mut rows, mut bytes) = (Vec::new(), 0);
                 while bytes < self.context.config.snapshot_piece_bytes
                     && let Some(row) = versions.take()

@@ -13,7 +13,7 @@ use super::*;
 use crate::config::Config;
 use crate::env::real::clock::RealClock;
 use crate::env::real::secrets::RealSecrets;
-use crate::env::{Env, Nobody};
+use crate::env::{Env, NoopObserver};
 use crate::member::Context;
 use crate::ports::peers::RealNetwork;
 use crate::state::shared::{Shared, Writer};
@@ -38,7 +38,7 @@ async fn joined(dir: &TempDir) -> (Arc<Checkpoints>, Writer) {
         clock: Arc::new(RealClock::new()),
         seed: 1,
         secrets: Arc::new(RealSecrets::open(&Default::default()).unwrap()),
-        observer: Arc::new(Nobody),
+        observer: Arc::new(NoopObserver),
     };
     let context = Context::new(IDS, config, env);
     let (shared, writer) = Shared::open(&context, state, wal.values()).unwrap();

@@ -9,7 +9,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::config::Keep;
+use crate::config::CompactionRetention;
 
 /// The maximum interval between compactions in periodic mode.
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
@@ -23,7 +23,7 @@ const NOTED_MAX: u32 = 10_000;
 /// The sampled revisions and the time of the next compaction.
 #[derive(Debug)]
 pub struct Plan {
-    keep: Keep,
+    keep: CompactionRetention,
     /// Samples, oldest first: each is the time at which this member first saw a revision as current, and that revision.
     noted: VecDeque<(Duration, i64)>,
     /// The time of the last compaction, or of startup.
@@ -34,15 +34,15 @@ pub struct Plan {
 
 impl Plan {
     /// Starts a schedule at `now`, when the current revision is `newest`.
-    pub fn new(keep: Keep, now: Duration, newest: i64) -> Plan {
+    pub fn new(keep: CompactionRetention, now: Duration, newest: i64) -> Plan {
         Plan { keep, noted: [(now, newest)].into(), since: now, done: 0 }
     }
 
     /// The time between two checks.
     pub fn pause(&self) -> Duration {
         let pause = match self.keep {
-            Keep::Time(time) => (time.min(INTERVAL_MAX) / LOOKS).max(time / NOTED_MAX),
-            Keep::Revisions { every, .. } => every,
+            CompactionRetention::Time(time) => (time.min(INTERVAL_MAX) / LOOKS).max(time / NOTED_MAX),
+            CompactionRetention::Revisions { every, .. } => every,
         };
         pause.max(PAUSE_MIN)
     }
@@ -54,8 +54,8 @@ impl Plan {
             self.noted.push_back((now, newest));
         }
         let old = |at: Duration| match self.keep {
-            Keep::Time(time) => at.saturating_add(time) <= now,
-            Keep::Revisions { .. } => true,
+            CompactionRetention::Time(time) => at.saturating_add(time) <= now,
+            CompactionRetention::Revisions { .. } => true,
         };
         while self.noted.get(1).is_some_and(|(at, _)| old(*at)) {
             self.noted.pop_front();
@@ -66,9 +66,9 @@ impl Plan {
     pub fn due(&mut self, now: Duration, compacted: i64) -> Option<i64> {
         let (at, noted) = *self.noted.front()?;
         let (interval, revision) = match self.keep {
-            Keep::Time(time) if at.saturating_add(time) <= now => (time.min(INTERVAL_MAX), noted),
-            Keep::Time(_) => return None,
-            Keep::Revisions { count, .. } => (Duration::ZERO, noted.saturating_sub(count)),
+            CompactionRetention::Time(time) if at.saturating_add(time) <= now => (time.min(INTERVAL_MAX), noted),
+            CompactionRetention::Time(_) => return None,
+            CompactionRetention::Revisions { count, .. } => (Duration::ZERO, noted.saturating_sub(count)),
         };
         if revision <= 0 || revision == self.done || now < self.since.saturating_add(interval) {
             return None;
@@ -98,8 +98,8 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn revisions(count: i64) -> Keep {
-        Keep::Revisions { count, every: REVISIONS_INTERVAL }
+    fn revisions(count: i64) -> CompactionRetention {
+        CompactionRetention::Revisions { count, every: REVISIONS_INTERVAL }
     }
 
     /// Models a member that commits one revision per second.
@@ -110,7 +110,7 @@ mod tests {
     }
 
     impl Run {
-        fn new(keep: Keep) -> Run {
+        fn new(keep: CompactionRetention) -> Run {
             Run { plan: Plan::new(keep, at(0), 1), now: at(0), compacted: -1 }
         }
 
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_short_retention_is_also_the_interval() {
-        let mut run = Run::new(Keep::Time(at(100)));
+        let mut run = Run::new(CompactionRetention::Time(at(100)));
         assert_eq!(run.plan.pause(), at(10));
         assert_eq!(run.until(450), [(100, 1), (200, 101), (300, 201), (400, 301)]);
     }
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn a_long_retention_is_kept_to_the_hour() {
         let day = 24 * HOUR;
-        let mut run = Run::new(Keep::Time(at(day)));
+        let mut run = Run::new(CompactionRetention::Time(at(day)));
         assert_eq!(run.plan.pause(), at(6 * MINUTE));
         let hours = (0..4).map(|hours| (day + hours * HOUR, 1 + (hours * HOUR) as i64));
         assert_eq!(run.until(day + 3 * HOUR), hours.collect::<Vec<_>>());
@@ -158,7 +158,8 @@ mod tests {
 
     #[test]
     fn who_leads_next_knows_as_much() {
-        let (mut old, mut new) = (Run::new(Keep::Time(at(100))), Run::new(Keep::Time(at(100))));
+        let (mut old, mut new) =
+            (Run::new(CompactionRetention::Time(at(100))), Run::new(CompactionRetention::Time(at(100))));
         assert_eq!(old.until(250).last(), Some(&(200, 101)));
         // The new leader has been sampling as a follower for the same time.
         while new.now < at(250) {
@@ -171,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_failure_is_tried_again_at_the_next_look() {
-        let mut run = Run::new(Keep::Time(at(100)));
+        let mut run = Run::new(CompactionRetention::Time(at(100)));
         assert_eq!(run.until(90), []);
         assert_eq!((run.look(), run.look()), (Some(1), Some(11)));
         assert_eq!(run.until(230), [(120, 21), (220, 121)]);
@@ -179,7 +180,7 @@ mod tests {
 
     #[test]
     fn where_a_client_has_gone_further_nothing_is_asked() {
-        for (keep, first) in [(Keep::Time(at(100)), (500, 401)), (revisions(50), (600, 551))] {
+        for (keep, first) in [(CompactionRetention::Time(at(100)), (500, 401)), (revisions(50), (600, 551))] {
             let mut run = Run::new(keep);
             run.compacted = 400;
             assert_eq!(run.until(600).first(), Some(&first), "{keep:?}");
@@ -188,7 +189,7 @@ mod tests {
 
     #[test]
     fn what_does_not_change_is_compacted_once_and_noted_once() {
-        let mut plan = Plan::new(Keep::Time(at(100)), at(0), 7);
+        let mut plan = Plan::new(CompactionRetention::Time(at(100)), at(0), 7);
         for second in (10..5_000).step_by(10) {
             plan.note(at(second), 7);
             let due = plan.due(at(second), -1);
@@ -200,7 +201,11 @@ mod tests {
 
     #[test]
     fn any_retention_has_bounded_notes_and_pauses() {
-        for keep in [Keep::Time(Duration::from_nanos(1)), Keep::Time(Duration::MAX), revisions(i64::MAX)] {
+        for keep in [
+            CompactionRetention::Time(Duration::from_nanos(1)),
+            CompactionRetention::Time(Duration::MAX),
+            revisions(i64::MAX),
+        ] {
             let (mut plan, mut now) = (Plan::new(keep, at(0), 1), at(0));
             assert!(PAUSE_MIN <= plan.pause());
             for revision in 2..20_000 {

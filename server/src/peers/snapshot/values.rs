@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use evenkeel_mvcc::Revision;
 use evenkeel_raft::Mutant;
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 
 use crate::disk::log::Log;
 use crate::disk::records::Arrived;
@@ -32,7 +32,7 @@ pub struct ArrivedValues {
 #[derive(Default)]
 struct Known {
     /// The location and checksum of each value, by main revision and sub-revision.
-    places: BTreeMap<(Revision, u32), (Place, u32)>,
+    places: BTreeMap<(Revision, u32), (ValueLocation, u32)>,
     pins: Vec<Pin>,
 }
 
@@ -48,7 +48,7 @@ impl ArrivedValues {
 
     /// Durably stores the values that are not stored yet, and returns the locations of all of them, in order. The
     /// locations stay valid while the pins exist.
-    pub async fn store(&self, arrived: &[Arrived]) -> Result<(Vec<Place>, Vec<Pin>), String> {
+    pub async fn store(&self, arrived: &[Arrived]) -> Result<(Vec<ValueLocation>, Vec<Pin>), String> {
         let (found, mut pins) = self.find(arrived);
         let missing: Vec<&Arrived> =
             arrived.iter().zip(&found).filter(|(_, place)| place.is_none()).map(|(one, _)| one).collect();
@@ -61,27 +61,27 @@ impl ArrivedValues {
             self.remember(&missing, &places);
             stored = places.into_iter();
         }
-        let place = |found: Option<Place>| found.or_else(|| stored.next()).expect("a place for each value");
+        let place = |found: Option<ValueLocation>| found.or_else(|| stored.next()).expect("a place for each value");
         Ok((found.into_iter().map(place).collect(), pins))
     }
 
-    fn find(&self, arrived: &[Arrived]) -> (Vec<Option<Place>>, Vec<Pin>) {
+    fn find(&self, arrived: &[Arrived]) -> (Vec<Option<ValueLocation>>, Vec<Pin>) {
         let known = self.known();
         let find = |one: &Arrived| {
             let (place, crc) = known.places.get(&one.change)?;
             ((place.len, *crc) == (one.value.len, one.value.crc)).then_some(*place)
         };
-        let found: Vec<Option<Place>> = arrived.iter().map(find).collect();
+        let found: Vec<Option<ValueLocation>> = arrived.iter().map(find).collect();
         // Pin the values before releasing the lock, because `known` keeps them pinned only until then.
         let pin = self.shared.values().pin(found.iter().flatten());
         (found, vec![pin])
     }
 
-    fn remember(&self, arrived: &[&Arrived], places: &[Place]) {
+    fn remember(&self, arrived: &[&Arrived], places: &[ValueLocation]) {
         if self.context.config.mutants.on(Mutant::SnapshotStoredAnew) {
             return;
         }
-        let placed: Vec<(&Arrived, Place)> = (arrived.iter().copied().zip(places.iter().copied()))
+        let placed: Vec<(&Arrived, ValueLocation)> = (arrived.iter().copied().zip(places.iter().copied()))
             .filter(|(one, _)| REMEMBERED_BYTES <= one.value.len)
             .collect();
         let pin = self.shared.values().pin(placed.iter().map(|(_, place)| place));

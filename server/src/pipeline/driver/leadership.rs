@@ -24,7 +24,7 @@ impl Driver {
         let hangs = self.silent_since.is_some_and(|since| since + timeout <= now);
         // A full disk is handled in `space.rs`.
         let full = self.context.space.room() == FreeSpace::None;
-        if !hangs || full || self.raft.standing().role != Role::Leader || self.raft.transferring().is_some() {
+        if !hangs || full || self.raft.soft_state().role != Role::Leader || self.raft.transferring().is_some() {
             return;
         }
         if let Some(to) = transfer::successor(&self.raft, self.roster.contacts(), now, |_| false) {
@@ -60,7 +60,7 @@ impl Driver {
 
     /// Whether a proposal that was forwarded to the leader of `term` must be parked until a leadership transfer ends.
     pub(super) fn must_wait(&self, term: Term) -> bool {
-        self.raft.transferring().is_some() && self.raft.standing().term == term
+        self.raft.transferring().is_some() && self.raft.soft_state().term == term
     }
 
     /// Proposes the parked requests. Those that still cannot be proposed are parked again.
@@ -72,7 +72,7 @@ impl Driver {
                     self.propose(data, only_in_term.filter(|_| !forgets), id);
                 }
                 Parked::Own { .. } => {}
-                Parked::Forwarded(term) if self.raft.standing().term == term => {
+                Parked::Forwarded(term) if self.raft.soft_state().term == term => {
                     // Treat it as if it had just arrived.
                     let _ = self.raft.propose(data, false);
                 }

@@ -120,11 +120,11 @@ impl Driver {
     }
 
     fn inquire(&mut self, missing: MissingEntries, now: Duration) {
-        if self.raft.standing().leader.is_some() {
+        if self.raft.soft_state().leader.is_some() {
             self.loss.inquiries = 0;
         }
         let Some(inquiry) = &mut self.loss.inquiry else {
-            if self.raft.standing().leader.is_none() && self.loss.next_inquiry <= now {
+            if self.raft.soft_state().leader.is_none() && self.loss.next_inquiry <= now {
                 let (reply, inquiry) = oneshot::channel();
                 let (context, voters) = (self.context.clone(), self.awaited_voters());
                 self.loss.inquiry = Some(inquiry);
@@ -144,7 +144,7 @@ impl Driver {
                 );
                 self.raft.set_missing_entries(MissingEntries { last: reached, ..missing });
             }
-            Err(silent) if self.loss.next_warning <= now && self.raft.standing().leader.is_none() => {
+            Err(silent) if self.loss.next_warning <= now && self.raft.soft_state().leader.is_none() => {
                 self.loss.next_warning = now + WARNING_INTERVAL;
                 tracing::warn!(
                     missing_index = missing.last.index.0,

@@ -55,7 +55,7 @@ impl Driver {
         Ok(())
     }
 
-    fn standing_changed(&mut self, standing: evenkeel_raft::Standing) {
+    fn standing_changed(&mut self, standing: evenkeel_raft::SoftState) {
         tracing::info!(
             term = standing.term.0,
             role = ?standing.role,

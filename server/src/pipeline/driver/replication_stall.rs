@@ -35,7 +35,7 @@ pub(super) struct ReplicationStall {
 impl Driver {
     /// Runs with every tick.
     pub(super) fn watch_followers(&mut self) {
-        let leads = self.raft.standing().role == Role::Leader && self.raft.transferring().is_none();
+        let leads = self.raft.soft_state().role == Role::Leader && self.raft.transferring().is_none();
         let come = self.come();
         if !leads || self.raft.persisted() <= come.0 || come != self.following.come {
             self.following = ReplicationStall { come, ticks: 0 };
@@ -46,7 +46,7 @@ impl Driver {
         let waited = self.context.config.heartbeat_interval * self.following.ticks.saturating_sub(1);
         if self.timeout() <= waited {
             self.following.ticks = 0;
-            let (term, wanted) = (self.raft.standing().term.0, self.wanted());
+            let (term, wanted) = (self.raft.soft_state().term.0, self.wanted());
             let (context, consensus, peer_rpcs) =
                 (self.context.clone(), self.consensus.clone(), self.peer_rpcs.clone());
             let configuration = self.raft.configuration().clone();
@@ -86,7 +86,7 @@ impl Driver {
 
     /// Steps down, unless replication has advanced since the stall was detected.
     pub(super) fn resign(&mut self, Resignation { to, term, come }: Resignation) {
-        let standing = self.raft.standing();
+        let standing = self.raft.soft_state();
         if standing.role == Role::Leader && standing.term.0 == term && self.come() == come {
             tracing::error!(
                 %to,

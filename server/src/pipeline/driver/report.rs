@@ -2,7 +2,7 @@
 //! loss.
 
 use evenkeel_raft::{Entry, Index, Payload, Position};
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 
 use super::Driver;
 use crate::cluster::apply::logged;
@@ -14,7 +14,7 @@ const LEADERLESS_ELECTIONS: u32 = 2;
 impl Driver {
     /// Runs with every tick.
     pub(super) fn report_log(&mut self) {
-        let (metrics, last, standing) = (&self.context.metrics, self.raft.last_position(), self.raft.standing());
+        let (metrics, last, standing) = (&self.context.metrics, self.raft.last_position(), self.raft.soft_state());
         let gauge = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         metrics.raft_term.set(gauge(standing.term.0));
         metrics.log_last_term.set(gauge(last.term.0));
@@ -36,13 +36,13 @@ impl Driver {
         let entry = |index| {
             let entry = self.raft.entry(Index(index))?;
             let has_data = matches!(entry.payload, Payload::Data(_));
-            let place = if has_data { self.places.get(entry.index)? } else { Place::default() };
+            let place = if has_data { self.places.get(entry.index)? } else { ValueLocation::default() };
             Some((entry.clone(), place))
         };
         let is_durable = last.index <= self.raft.persisted();
-        let entries: Vec<(Entry, Place)> =
+        let entries: Vec<(Entry, ValueLocation)> =
             (state.store.applied().0 + 1..=last.index.0).map(entry).collect::<Option<_>>().filter(|_| is_durable)?;
-        let (context, shared, term) = (self.context.clone(), self.shared.clone(), self.raft.standing().term);
+        let (context, shared, term) = (self.context.clone(), self.shared.clone(), self.raft.soft_state().term);
         tokio::spawn(async move {
             let cluster = logged(state.members(), entries.iter().map(|(entry, _)| entry)).last().unwrap_or_default();
             let members: Vec<String> = cluster.members.keys().map(|id| format!("{id:x}")).collect();

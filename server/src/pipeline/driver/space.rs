@@ -82,7 +82,7 @@ impl Driver {
             _ if withholds && !alone => Candidacy::Reluctant,
             _ => Candidacy::Willing,
         });
-        let leads = self.raft.standing().role == Role::Leader;
+        let leads = self.raft.soft_state().role == Role::Leader;
         if (room != FreeSpace::Enough || withholds)
             && leads
             && self.raft.transferring().is_none()
@@ -157,7 +157,7 @@ impl Driver {
 
     /// Whether there is a leader and, if it is this member, whether it is in contact with a quorum.
     fn majority_lives(&self, now: Duration) -> bool {
-        let standing = self.raft.standing();
+        let standing = self.raft.soft_state();
         let lives =
             |peer: NodeId| peer.0 == self.context.ids.member || self.roster.contacts().since(peer, now).is_some();
         match standing.role {

@@ -88,7 +88,7 @@ impl LogTask {
             return Turn::Work(work);
         }
         let end_file_is_due = OptionFuture::from(self.end_file_timer.as_mut());
-        if !self.held.stuck && !self.wal.is_short() {
+        if !self.held.stuck && !self.wal.lacks_next_segment() {
             return tokio::select! {
                 biased;
                 Some(()) = end_file_is_due => Turn::UpdateEndFile,
@@ -154,18 +154,18 @@ impl LogTask {
 
     /// Tries to allocate space for the next segment. If that succeeds, the held work is retried.
     pub(super) async fn look_for_room(&mut self) -> Result<(), Halt> {
-        let found = self.wal.seek_room().await?;
+        let found = self.wal.retry_preallocation().await?;
         self.held.look_at = self.context.now() + if found { NEXT_LOOK } else { LOOK_INTERVAL };
-        if !self.wal.is_short() {
+        if !self.wal.lacks_next_segment() {
             self.held.stuck = false;
         }
         Ok(())
     }
 
     pub(super) fn tell_of_room(&mut self) {
-        let room = match (self.held.stuck, self.wal.is_short()) {
+        let room = match (self.held.stuck, self.wal.lacks_next_segment()) {
             (true, _) => FreeSpace::None,
-            (false, true) if self.wal.is_low() => FreeSpace::Low,
+            (false, true) if self.wal.is_nearly_full() => FreeSpace::Low,
             (false, true) => FreeSpace::Short,
             // The held work may still not fit, so do not report recovery yet.
             (false, false) if !self.held.works.is_empty() => return,

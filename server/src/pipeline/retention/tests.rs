@@ -29,12 +29,12 @@ impl Leader {
         let mut leader = Leader { raft, retention: Retention::default(), sent: Vec::new(), wanted: 0 };
         leader.raft.step(Input::Campaign);
         leader.settle();
-        assert_eq!(leader.raft.standing().leader, Some(NodeId(1)));
+        assert_eq!(leader.raft.soft_state().leader, Some(NodeId(1)));
         leader
     }
 
     fn hears(&mut self, from: NodeId, body: Body) {
-        let term = self.raft.standing().term;
+        let term = self.raft.soft_state().term;
         self.raft.step(Input::Message { from, message: Message { term, body } });
     }
 

@@ -29,7 +29,7 @@ const GZIP: Field = (b"grpc-encoding", b"gzip");
 /// Ends a call whose response has begun, without the bytes that are still queued.
 pub(super) fn cut(http2: &mut Connection, stream: StreamId, status: &Status) {
     let (code, text) = ((status.code() as i32).to_string(), grpc::encode_text(status.message()));
-    http2.cut(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
+    http2.end_with_trailers(stream, &[(b"grpc-status", code.as_bytes()), (b"grpc-message", text.as_bytes())]);
 }
 
 /// The server's half of a call.

@@ -287,7 +287,7 @@ impl Calls {
         let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, .. } = &mut **call;
         let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.site.clock);
         *is_listed = false;
-        let Some(work) = work.as_mut().filter(|_| http2.queued_in_all() == 0 || http2.queued(stream) == 0) else {
+        let Some(work) = work.as_mut().filter(|_| http2.total_queued() == 0 || http2.queued(stream) == 0) else {
             return;
         };
         let (mut given, mut is_stream) = (0, asking.is_stream());
@@ -360,7 +360,7 @@ impl Calls {
     /// apart, so that watches and other calls do not wait for each other.
     fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
         let reservations = self.given.drain(..);
-        if 0 < self.http2.queued_in_all() {
+        if 0 < self.http2.total_queued() {
             let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
             unsent.set(stream, self.http2.queued(stream), reservations);
         }

@@ -15,7 +15,7 @@ impl Calls {
         else {
             return;
         };
-        let is_free = |calls: &Calls, call| calls.http2.queued_in_all() == 0 || calls.http2.queued(StreamId(call)) == 0;
+        let is_free = |calls: &Calls, call| calls.http2.total_queued() == 0 || calls.http2.queued(StreamId(call)) == 0;
         let mut last = None;
         feed.take(room, self, is_free, |calls, call, head, events| {
             if let Some(before) = last.replace(call).filter(|before| *before != call) {
@@ -32,7 +32,7 @@ impl Calls {
         self.http2.send_slice(stream, &self.gathered);
         self.pulled_bytes += self.gathered.len();
         self.gathered.clear();
-        if 0 < self.http2.queued_in_all() {
+        if 0 < self.http2.total_queued() {
             self.in_flight.responses.set(stream, self.http2.queued(stream), std::iter::empty());
         }
     }

@@ -84,7 +84,7 @@ impl ListenerConfig {
                 ..Limits::default()
             },
             message_bytes_max: 0,
-            capacity: Capacity::USUAL,
+            capacity: Capacity::DEFAULT,
             budget: Budget::unlimited(),
             clock,
             context: None,

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_http2::grpc::{self, Deframer, Refusal};
+use evenkeel_http2::grpc::{self, Deframer, MessageError};
 use evenkeel_http2::{Connection, Error, Event, Headers, StreamId};
 use futures_util::{FutureExt, stream};
 use tonic::Status;
@@ -389,6 +389,6 @@ fn requests(inbox: Arc<Mutex<Inbox>>) -> Requests {
     }))
 }
 
-fn refused(refusal: Refusal) -> Status {
+fn refused(refusal: MessageError) -> Status {
     Status::new(refusal.code.into(), refusal.message)
 }

@@ -92,7 +92,7 @@ impl Calls {
         let http2 = &self.http2;
         let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
             let stalled_for = progress.stalled_for(http2.queued(stream), now);
-            (timeout <= stalled_for && (is_slow || http2.is_window_shut(stream))).then_some(stream)
+            (timeout <= stalled_for && (is_slow || http2.is_window_exhausted(stream))).then_some(stream)
         };
         let answers = Vec::from_iter(self.in_flight.answers.progress().filter_map(has_stalled));
         let responses = Vec::from_iter(self.in_flight.responses.progress().filter_map(has_stalled));

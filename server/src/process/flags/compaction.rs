@@ -8,13 +8,13 @@
 
 use std::time::Duration;
 
-use evenkeel::config::{Keep, REVISIONS_INTERVAL};
+use evenkeel::config::{CompactionRetention, REVISIONS_INTERVAL};
 
 use super::values::Values;
 use super::{ConfigError, go};
 
 /// The retention that the two flags specify, or `None` if auto-compaction is off.
-pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<Keep>, ConfigError> {
+pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option<CompactionRetention>, ConfigError> {
     let (mode, text) = (values.text("auto-compaction-mode"), values.text("auto-compaction-retention"));
     if values.iter().any(|(flag, value, _)| flag.name == "auto-compaction-mode" && value.is_empty()) {
         return Err(ConfigError::config(
@@ -49,7 +49,7 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
         },
     };
     if by_time {
-        return Ok(Some(Keep::Time(time)).filter(|_| !time.is_zero()));
+        return Ok(Some(CompactionRetention::Time(time)).filter(|_| !time.is_zero()));
     }
     let count = i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);
     if 0 < count {
@@ -61,6 +61,6 @@ pub(super) fn keep(values: &Values, warnings: &mut Vec<String>) -> Result<Option
     Ok(revisions(count))
 }
 
-fn revisions(count: i64) -> Option<Keep> {
-    (0 < count).then_some(Keep::Revisions { count, every: REVISIONS_INTERVAL })
+fn revisions(count: i64) -> Option<CompactionRetention> {
+    (0 < count).then_some(CompactionRetention::Revisions { count, every: REVISIONS_INTERVAL })
 }

@@ -164,7 +164,7 @@ fn limits_follow_the_memory_limit_unless_a_flag_sets_them() {
         (settings.config.capacity.bytes_in_flight, settings.config.capacity.watchers)
     };
     assert_eq!(fitted("", 512 << 20), (128 << 20, 65_536));
-    assert_eq!(fitted("", 12 << 30), (3 << 30, Capacity::USUAL.watchers));
+    assert_eq!(fitted("", 12 << 30), (3 << 30, Capacity::DEFAULT.watchers));
     assert_eq!(fitted("--max-bytes-in-flight=1073741824", 512 << 20), (1 << 30, 65_536));
     assert_eq!(fitted("--max-watchers=900000", 512 << 20), (128 << 20, 900_000));
 }

@@ -47,8 +47,8 @@ impl Settings {
 
 fn fit_queues(limits: &mut Limits, capacity: &Capacity) {
     let most = QUEUE_BYTES_MIN.max(capacity.bytes_in_flight / 2);
-    limits.input_bytes = most.min(Limits::USUAL.input_bytes);
-    limits.uncommitted_bytes = most.min(Limits::USUAL.uncommitted_bytes);
+    limits.input_bytes = most.min(Limits::DEFAULT.input_bytes);
+    limits.uncommitted_bytes = most.min(Limits::DEFAULT.uncommitted_bytes);
 }
 
 pub(super) fn checks(values: &Values, gates: &Gates) -> Result<Checks, ConfigError> {
@@ -80,7 +80,7 @@ pub(super) fn capacity(values: &Values) -> Result<Capacity, ConfigError> {
 }
 
 pub(super) fn limits(values: &Values) -> Result<Limits, ConfigError> {
-    let (mut limits, all) = (Limits::USUAL, Limits::all());
+    let (mut limits, all) = (Limits::DEFAULT, Limits::all());
     for (flag, name) in [("max-apply-backlog", "apply_backlog"), ("max-waiting-reads", "waiting_reads")] {
         let least = all.iter().find(|limit| limit.name == name).expect("a limit").least;
         limits.set(name, limit(values, flag, least)?);

@@ -96,11 +96,11 @@ fn an_address_is_read_in_any_spelling_and_taken_once() {
 
 #[test]
 fn history_is_kept_as_long_as_in_etcd() {
-    use evenkeel::config::Keep::{self, Revisions, Time};
+    use evenkeel::config::CompactionRetention::{self, Revisions, Time};
     const HOUR: u64 = 3600;
     let time = |seconds| Some(Time(Duration::from_secs(seconds)));
     let revisions = |count| Some(Revisions { count, every: Duration::from_secs(300) });
-    let rows: [(&str, Option<Keep>, Option<Keep>); 13] = [
+    let rows: [(&str, Option<CompactionRetention>, Option<CompactionRetention>); 13] = [
         ("0", None, None),
         ("0h", None, None),
         ("0s", None, None),

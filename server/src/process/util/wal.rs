@@ -7,7 +7,7 @@ use evenkeel::metrics::RequestKind;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::{Configuration, NodeId, Payload};
 use evenkeel_storage::wal::{Dump, Dumped};
-use evenkeel_storage::{Place, without_advice};
+use evenkeel_storage::{ValueLocation, without_advice};
 use prost::Message;
 use serde_json::json;
 
@@ -83,7 +83,7 @@ impl DumpArgs {
     }
 }
 
-fn print(out: &mut impl Write, format: Format, is_first: bool, at: Place, line: &Line) -> io::Result<()> {
+fn print(out: &mut impl Write, format: Format, is_first: bool, at: ValueLocation, line: &Line) -> io::Result<()> {
     let Line { kind, term, index, details } = line;
     let object = || json!({"segment": at.segment, "offset": at.offset, "bytes": at.len, "term": term, "index": index, "type": kind, "details": details});
     match format {

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_mvcc::{Key, RangeQuery, Row, Store};
-use evenkeel_storage::Place;
+use evenkeel_storage::ValueLocation;
 use futures_util::{StreamExt, stream};
 use prost::encoding::WireType;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -71,7 +71,7 @@ impl KvService {
             (rows, len, list.count(rows))
         });
         let (rows, len, (count, more)) = measured.await;
-        let places = Vec::from_iter(segments.into_iter().map(|segment| Place { segment, offset: 0, len: 1 }));
+        let places = Vec::from_iter(segments.into_iter().map(|segment| ValueLocation { segment, offset: 0, len: 1 }));
         let pin = self.shared.values().pin(&places);
         let frame = Frame { header: self.consensus.header(store.revision().0), count, more };
         let Layout { spans, len, .. } = Layout::of_list(&frame, len);

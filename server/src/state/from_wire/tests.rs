@@ -19,10 +19,10 @@ fn pb_op(request: PbOp) -> pb::RequestOp {
 }
 
 /// Encodes a request as a log entry and decodes it again, as apply does.
-fn logged(request: &pb::InternalRaftRequest) -> (Bytes, pb::InternalRaftRequest, Place) {
+fn logged(request: &pb::InternalRaftRequest) -> (Bytes, pb::InternalRaftRequest, ValueLocation) {
     let payload = Bytes::from_owner(request.encode_to_vec());
     let decoded = pb::InternalRaftRequest::decode(payload.clone()).expect("just encoded");
-    let place = Place { segment: SEGMENT, offset: PAYLOAD_AT, len: payload.len() as u32 };
+    let place = ValueLocation { segment: SEGMENT, offset: PAYLOAD_AT, len: payload.len() as u32 };
     (payload, decoded, place)
 }
 
@@ -90,7 +90,7 @@ fn values_in_nested_transactions_are_found() {
 #[should_panic(expected = "a value is a slice of its payload")]
 fn a_copied_value_has_no_place() {
     let payload = bytes("payload");
-    value_ref(Place { segment: SEGMENT, offset: PAYLOAD_AT, len: 7 }, &payload, &bytes("load"));
+    value_ref(ValueLocation { segment: SEGMENT, offset: PAYLOAD_AT, len: 7 }, &payload, &bytes("load"));
 }
 
 #[track_caller]

@@ -73,7 +73,7 @@ async fn of_compaction(before: &Store, revision: Revision) -> HashKv {
     let mut hasher = Hasher::new();
     let mut versions = ByRevision::new(revision, SLICE_VERSIONS_MIN.max(before.version_count() as usize / SLICES_MAX));
     while !versions.is_done() {
-        versions.look(before, VERSIONS_PER_TURN);
+        versions.scan(before, VERSIONS_PER_TURN);
         let some = std::iter::from_fn(|| versions.take()).take(VERSIONS_PER_TURN);
         // In etcd's compaction the set of live versions is never empty: it has at least the tombstones of that
         // revision.

@@ -38,7 +38,7 @@ async fn on_disk(dir: &TempDir) -> (Wal, Vec<ValueRef>) {
     let mut wal = Wal::create(disk, options).await.unwrap();
     let carries = VALUES.map(|value| Bytes::from_static(value.as_bytes()));
     let places = wal.commit(Batch { carries: &carries, ..Batch::default() }).await.unwrap().carry_places;
-    let refer = |(place, value): (&evenkeel_storage::Place, &Bytes)| match value.is_empty() {
+    let refer = |(place, value): (&evenkeel_storage::ValueLocation, &Bytes)| match value.is_empty() {
         true => ValueRef::EMPTY,
         false => ValueRef { segment: place.segment, offset: place.offset, len: place.len, crc: value_crc(value) },
     };

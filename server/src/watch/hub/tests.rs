@@ -25,8 +25,12 @@ struct Rig {
 impl Rig {
     fn new() -> Rig {
         let store = Store::new();
-        let hub =
-            Hub::new(&store, WatchLimits::USUAL, Capacity::USUAL, Arc::new(crate::env::real::clock::RealClock::new()));
+        let hub = Hub::new(
+            &store,
+            WatchLimits::DEFAULT,
+            Capacity::DEFAULT,
+            Arc::new(crate::env::real::clock::RealClock::new()),
+        );
         Rig { store, hub, pulled: Default::default() }
     }
 
@@ -55,8 +59,8 @@ impl Rig {
     fn restart_ring(&mut self) {
         self.hub = Hub::new(
             &self.store,
-            WatchLimits::USUAL,
-            Capacity::USUAL,
+            WatchLimits::DEFAULT,
+            Capacity::DEFAULT,
             Arc::new(crate::env::real::clock::RealClock::new()),
         );
     }
@@ -192,8 +196,8 @@ fn a_snapshot_is_caught_up_with_from_history() {
         pulled: Default::default(),
         hub: Hub::new(
             &rig.store,
-            WatchLimits::USUAL,
-            Capacity::USUAL,
+            WatchLimits::DEFAULT,
+            Capacity::DEFAULT,
             Arc::new(crate::env::real::clock::RealClock::new()),
         ),
     };
@@ -225,14 +229,14 @@ fn slow_watchers_of_a_stream_catch_up_by_turns() {
         let next = seen.get_mut(&watcher).expect("one of the two");
         let revisions: Vec<i64> = batch.revisions.iter().map(|revision| revision.revision().0).collect();
         assert_eq!(revisions, (*next..batch.next.0).collect::<Vec<_>>(), "whole and in order");
-        assert!(revisions.len() <= WatchLimits::USUAL.batch.events);
+        assert!(revisions.len() <= WatchLimits::DEFAULT.batch.events);
         (*next, batches) = (batch.next.0, batches + 1);
     }
     assert_eq!(seen.into_values().collect::<Vec<_>>(), [2_502, 2_502]);
     assert_eq!(batches, 3 + 2);
     assert_eq!(
         rig.hub.large_slices().available_permits(),
-        WatchLimits::USUAL.large_slices,
+        WatchLimits::DEFAULT.large_slices,
         "nothing is kept that was taken"
     );
 }
@@ -244,7 +248,7 @@ fn only_some_streams_keep_a_large_part_of_history() {
     rig.restart_ring();
     let spec = WatchSpec { start_revision: 1, ..WatchSpec::from_now(Interval::from_wire(b"0", &[0])) };
     let mut catching_up = Vec::new();
-    for number in 0..WatchLimits::USUAL.large_slices + 2 {
+    for number in 0..WatchLimits::DEFAULT.large_slices + 2 {
         let (stream, _) = rig.hub.open();
         rig.hub.create(stream, 0, spec.clone()).expect("there is room");
         let mut catch_up = CatchUp::new(rig.hub.large_slices(), Budget::unlimited().account());
@@ -256,15 +260,15 @@ fn only_some_streams_keep_a_large_part_of_history() {
         let Turn::Found(batch, _) = catch_up.turn(&rig.hub, watcher, (spec, missed), || rig.store.clone()) else {
             panic!("few keys are looked at in one turn")
         };
-        assert_eq!(batch.revisions.len(), WatchLimits::USUAL.batch.events, "stream {number} is served all the same");
-        let left = WatchLimits::USUAL.large_slices.saturating_sub(number + 1);
+        assert_eq!(batch.revisions.len(), WatchLimits::DEFAULT.batch.events, "stream {number} is served all the same");
+        let left = WatchLimits::DEFAULT.large_slices.saturating_sub(number + 1);
         assert_eq!(rig.hub.large_slices().available_permits(), left);
         catching_up.push((watcher, catch_up));
     }
     for (watcher, catch_up) in &mut catching_up {
         catch_up.forget(*watcher);
     }
-    assert_eq!(rig.hub.large_slices().available_permits(), WatchLimits::USUAL.large_slices);
+    assert_eq!(rig.hub.large_slices().available_permits(), WatchLimits::DEFAULT.large_slices);
 }
 
 #[test]

@@ -35,5 +35,7 @@ pub use choices::{Choice, Choices, Seeded};
 pub use crash::{Crash, CrashReport, Keep};
 pub use fault::Faults;
 pub use image::Image;
-pub use store::{Counters, Pace, Store};
+#[doc(hidden)]
+pub use store::Pace;
+pub use store::{Counters, Latencies, Store};
 pub use syncs::{SyncState, Ticket};

@@ -37,7 +37,7 @@ pub struct Counters {
 
 /// The normal latencies of a disk. The duration of each operation is drawn from its range.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Pace {
+pub struct Latencies {
     /// The latency of a sync.
     pub sync: Range<Duration>,
     /// The latency of a read.
@@ -46,10 +46,13 @@ pub struct Pace {
     pub name: Range<Duration>,
 }
 
-impl Pace {
+#[doc(hidden)]
+pub use self::Latencies as Pace;
+
+impl Latencies {
     /// Returns latencies in which only syncs take time.
-    pub fn of_syncs(sync: Range<Duration>) -> Pace {
-        Pace { sync, read: Duration::ZERO..Duration::ZERO, name: Duration::ZERO..Duration::ZERO }
+    pub fn of_syncs(sync: Range<Duration>) -> Latencies {
+        Latencies { sync, read: Duration::ZERO..Duration::ZERO, name: Duration::ZERO..Duration::ZERO }
     }
 }
 
@@ -60,7 +63,7 @@ pub struct Store {
     pub(super) inodes: BTreeMap<Ino, Inode>,
     pub(super) choices: Arc<dyn Choices>,
     pub(super) in_flight: Vec<InFlight>,
-    pub(super) usual: Pace,
+    pub(super) usual: Latencies,
     /// The maximum number of open files.
     pub(super) files_max: usize,
     pub(super) faults: Faults,
@@ -81,7 +84,7 @@ struct Copied {
 
 impl Store {
     /// Creates an empty disk. `usual` gives its latencies while it is healthy.
-    pub fn new(choices: Arc<dyn Choices>, usual: Pace) -> Store {
+    pub fn new(choices: Arc<dyn Choices>, usual: Latencies) -> Store {
         Store {
             names: Names::default(),
             inodes: BTreeMap::new(),

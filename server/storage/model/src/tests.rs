@@ -19,7 +19,7 @@ struct Bench {
 
 impl Bench {
     fn new(seed: u64) -> Bench {
-        let mut store = Store::new(Seeded::new(seed), Pace::of_syncs(SYNC..SYNC));
+        let mut store = Store::new(Seeded::new(seed), Latencies::of_syncs(SYNC..SYNC));
         store.create_dir_all(0, "wal").unwrap();
         let file = store.open(0, "wal/1", OpenMode::Create).unwrap();
         let mut bench = Bench { store, now: Duration::ZERO, file };

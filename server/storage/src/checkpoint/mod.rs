@@ -119,8 +119,14 @@ pub async fn prune(disk: &dyn Disk, keep: &[Index]) -> Result<(), CheckpointErro
 }
 
 /// Removes the temporary files of unfinished writers. Do not call it while a checkpoint is being written.
-pub async fn tidy(disk: &dyn Disk) -> Result<(), CheckpointError> {
+pub async fn remove_temporary_files(disk: &dyn Disk) -> Result<(), CheckpointError> {
     remove(disk, list(disk).await?.temporary).await
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `remove_temporary_files`")]
+pub async fn tidy(disk: &dyn Disk) -> Result<(), CheckpointError> {
+    remove_temporary_files(disk).await
 }
 
 async fn remove(disk: &dyn Disk, files: Vec<String>) -> Result<(), CheckpointError> {

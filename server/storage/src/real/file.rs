@@ -21,7 +21,7 @@ use futures_channel::oneshot;
 
 use super::Shared;
 use super::pool::{Job, Pieces, QueueEnd};
-use crate::disk::{File, Pending, ReadFor, Reading};
+use crate::disk::{File, Pending, ReadPriority, Reading};
 
 /// The maximum number and total size of ranges that are tried on the caller's thread. For larger reads, the cost of
 /// using the pool is small in comparison.
@@ -151,7 +151,7 @@ impl File for RealFile {
         })
     }
 
-    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadFor) -> Reading {
+    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading {
         if let Some(found) = self.try_read(&ranges) {
             return Box::pin(std::future::ready(found));
         }
@@ -166,8 +166,8 @@ impl File for RealFile {
             progress: Mutex::new(Progress { left: count, outcomes: Vec::new(), reply: Some(reply) }),
         };
         let place = match reader {
-            ReadFor::All => QueueEnd::Front,
-            ReadFor::One => QueueEnd::Back,
+            ReadPriority::All => QueueEnd::Front,
+            ReadPriority::One => QueueEnd::Back,
         };
         self.shared.pool.submit(place, Job::Pieces(Arc::new(reads)));
         Box::pin(async move {

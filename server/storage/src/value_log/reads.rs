@@ -16,8 +16,8 @@ use bytes::Bytes;
 
 use super::{ValueError, ValueLog, lock, value_crc};
 use crate::cache::Cache;
-use crate::disk::{File, OpenMode, ReadFor, Reading};
-use crate::wal::{Place, segment};
+use crate::disk::{File, OpenMode, ReadPriority, Reading};
+use crate::wal::{ValueLocation, segment};
 
 /// The largest gap between two values that is read with them instead of being skipped by a second read.
 const GAP_BYTES_MAX: u64 = 4 << 10;
@@ -31,12 +31,15 @@ const FILES_MAX: usize = 8;
 
 /// A value to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct ValueRequest {
     /// The value's location in the WAL.
-    pub place: Place,
+    pub place: ValueLocation,
     /// The expected result of [`value_crc`].
     pub crc: u32,
 }
+
+#[doc(hidden)]
+pub use self::ValueRequest as Wanted;
 
 /// Why values are read, which determines the read's priority and its use of the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,13 +65,13 @@ struct Run {
     values: Range<usize>,
 }
 
-fn range_of(place: Place) -> Range<u64> {
+fn range_of(place: ValueLocation) -> Range<u64> {
     let start = u64::from(place.offset);
     start..start + u64::from(place.len)
 }
 
 /// Merges sorted locations into runs.
-fn runs(places: impl Iterator<Item = Place>) -> Vec<Run> {
+fn runs(places: impl Iterator<Item = ValueLocation>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (number, place) in places.enumerate() {
         let range = range_of(place);
@@ -91,7 +94,7 @@ pub struct InMemory<'a>(MutexGuard<'a, Cache>);
 impl InMemory<'_> {
     /// Returns a value if it is cached. An empty value is always available.
     #[inline]
-    pub fn get(&self, place: Place) -> Option<&Bytes> {
+    pub fn get(&self, place: ValueLocation) -> Option<&Bytes> {
         static EMPTY: Bytes = Bytes::new();
         match place.len {
             0 => Some(&EMPTY),
@@ -101,14 +104,17 @@ impl InMemory<'_> {
 }
 
 /// Values that were read together. They stay in the read buffers, which avoids a reference count update for each value.
-pub struct Gathered {
+pub struct ValueBatch {
     /// The buffers of runs and of cached values. The flag is true if requested values fill at least half of the buffer.
     buffers: Vec<(Bytes, bool)>,
     /// For each value, the index of its buffer and its start and end in that buffer.
     found: Vec<Result<[u32; 3], Box<ValueError>>>,
 }
 
-impl Gathered {
+#[doc(hidden)]
+pub use self::ValueBatch as Gathered;
+
+impl ValueBatch {
     /// Returns the value at this position of the request.
     #[inline]
     pub fn get(&self, number: usize) -> Result<&[u8], &ValueError> {
@@ -135,7 +141,7 @@ impl Gathered {
 }
 
 /// A value that must be read from the disk, and its position in the request.
-type Missing = (Wanted, usize);
+type Missing = (ValueRequest, usize);
 
 /// Sorts values by location. Neighboring keys were often written consecutively, so such stretches are moved as units.
 fn sort(missing: &mut Vec<Missing>) {
@@ -166,12 +172,12 @@ impl ValueLog {
     }
 
     /// Reads values and verifies their checksums. The results are in the order of `wanted`.
-    pub async fn read(&self, wanted: &[Wanted], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
+    pub async fn read(&self, wanted: &[ValueRequest], purpose: Purpose) -> Vec<Result<Bytes, ValueError>> {
         self.gather(wanted, purpose).await.into_values()
     }
 
     /// Like [`Self::read`], but cheaper for callers that only copy the values.
-    pub async fn gather(&self, wanted: &[Wanted], purpose: Purpose) -> Gathered {
+    pub async fn gather(&self, wanted: &[ValueRequest], purpose: Purpose) -> ValueBatch {
         let (mut gathered, mut missing) = self.recall(wanted, purpose);
         self.locate(&mut missing, &mut gathered);
         let mut open = runs(missing.iter().map(|(value, _)| value.place));
@@ -201,9 +207,9 @@ impl ValueLog {
 
     /// Looks the values up in the cache, and also returns the misses. A miss is represented by an empty value until its
     /// result is known.
-    fn recall(&self, wanted: &[Wanted], purpose: Purpose) -> (Gathered, Vec<Missing>) {
+    fn recall(&self, wanted: &[ValueRequest], purpose: Purpose) -> (ValueBatch, Vec<Missing>) {
         let count = wanted.len();
-        let mut gathered = Gathered { buffers: vec![(Bytes::new(), true)], found: Vec::with_capacity(count) };
+        let mut gathered = ValueBatch { buffers: vec![(Bytes::new(), true)], found: Vec::with_capacity(count) };
         let (memory, mut missing) = ((purpose != Purpose::Verify).then(|| self.in_memory()), Vec::new());
         for (number, &value) in wanted.iter().enumerate() {
             let mut found = [0; 3];
@@ -222,12 +228,12 @@ impl ValueLog {
     }
 
     /// Verifies the `values` of a run that was read.
-    fn take_apart(&self, run: &Run, bytes: Bytes, values: &[Missing], purpose: Purpose, gathered: &mut Gathered) {
+    fn take_apart(&self, run: &Run, bytes: Bytes, values: &[Missing], purpose: Purpose, gathered: &mut ValueBatch) {
         let is_dense = is_dense(std::slice::from_ref(run), values);
         let buffer = gathered.add(bytes.clone(), is_dense);
-        let start = |place: Place| place.offset - run.range.start as u32;
-        let of = |place: Place| &bytes[start(place) as usize..][..place.len as usize];
-        for &(Wanted { place, crc }, number) in values {
+        let start = |place: ValueLocation| place.offset - run.range.start as u32;
+        let of = |place: ValueLocation| &bytes[start(place) as usize..][..place.len as usize];
+        for &(ValueRequest { place, crc }, number) in values {
             gathered.found[number] = match value_crc(of(place)) == crc {
                 true => Ok([buffer, start(place), start(place) + place.len]),
                 false => Err(damaged(place).into()),
@@ -240,7 +246,7 @@ impl ValueLog {
         };
         if is_kept {
             let mut cache = lock(&self.cache);
-            for (Wanted { place, .. }, _) in values.iter().filter(|(_, number)| gathered.found[*number].is_ok()) {
+            for (ValueRequest { place, .. }, _) in values.iter().filter(|(_, number)| gathered.found[*number].is_ok()) {
                 cache.read((place.segment, place.offset), of(*place));
             }
         }
@@ -248,14 +254,14 @@ impl ValueLog {
 
     /// Sorts the missing values by location. A value with an invalid location gets an error and is removed from
     /// `missing`.
-    fn locate(&self, missing: &mut Vec<Missing>, gathered: &mut Gathered) {
+    fn locate(&self, missing: &mut Vec<Missing>, gathered: &mut ValueBatch) {
         if missing.is_empty() {
             return;
         }
         sort(missing);
         let segments = lock(&self.segments);
         let mut last = None;
-        missing.retain(|&(Wanted { place, .. }, number)| {
+        missing.retain(|&(ValueRequest { place, .. }, number)| {
             last.take_if(|(segment, _)| *segment != place.segment);
             let error = match last.get_or_insert_with(|| (place.segment, segments.get(&place.segment))).1 {
                 None => ValueError::Gone { segment: place.segment },
@@ -288,7 +294,7 @@ impl ValueLog {
 
     /// Reads runs, from up to `FILES_MAX` files concurrently.
     async fn read_runs(&self, runs: Vec<Run>, purpose: Purpose) -> Vec<(Run, Result<Bytes, ValueError>)> {
-        let reader = if purpose == Purpose::Apply { ReadFor::All } else { ReadFor::One };
+        let reader = if purpose == Purpose::Apply { ReadPriority::All } else { ReadPriority::One };
         let of_one_file: Vec<_> = runs.chunk_by(|one, other| one.segment == other.segment).collect();
         let mut outcomes = Vec::with_capacity(runs.len());
         for files in of_one_file.chunks(FILES_MAX) {
@@ -328,7 +334,7 @@ fn again(error: &io::Error) -> io::Error {
     error.raw_os_error().map_or_else(|| error.kind().into(), io::Error::from_raw_os_error)
 }
 
-fn damaged(place: Place) -> ValueError {
+fn damaged(place: ValueLocation) -> ValueError {
     ValueError::Damaged { file: segment::path(place.segment), offset: place.offset, len: place.len }
 }
 
@@ -339,7 +345,7 @@ mod tests {
     #[test]
     fn neighbours_are_read_together_up_to_a_length() {
         let check = |places: &[(u32, u32, u32)], expected: &[(u32, Range<u64>, Range<usize>)]| {
-            let places = places.iter().map(|&(segment, offset, len)| Place { segment, offset, len });
+            let places = places.iter().map(|&(segment, offset, len)| ValueLocation { segment, offset, len });
             let found: Vec<_> = runs(places).into_iter().map(|run| (run.segment, run.range, run.values)).collect();
             assert_eq!(found, expected);
         };

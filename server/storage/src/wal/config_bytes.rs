@@ -26,7 +26,7 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Option<ConfigEntry> {
         (0..count).map(|_| take_u64(&mut bytes).map(NodeId)).collect()
     };
     let configuration = Configuration { voters: members()?, outgoing: members()?, learners: members()? };
-    configuration.is_possible().then(|| ConfigEntry { configuration, data: bytes.into() })
+    configuration.is_valid().then(|| ConfigEntry { configuration, data: bytes.into() })
 }
 
 #[cfg(test)]

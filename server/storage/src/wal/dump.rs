@@ -12,7 +12,7 @@ use evenkeel_raft::{Entry, HardState, Index, Payload, Term};
 use super::format::{Record, SECTOR};
 use super::scan::{BatchReader, RawBatch};
 use super::segment::Opened;
-use super::{Place, WalError, config_bytes, segment};
+use super::{ValueLocation, WalError, config_bytes, segment};
 use crate::disk::{Disk, OpenMode};
 
 /// One item of a dump.
@@ -45,9 +45,9 @@ pub struct Dump {
     /// The current segment, and its end if its successor states one.
     current: Option<(BatchReader, Option<u32>)>,
     /// The items of the last batch that have not been returned yet.
-    ready: VecDeque<(Place, Dumped)>,
+    ready: VecDeque<(ValueLocation, Dumped)>,
     /// The current segment has the wrong length, which is reported after its last batch.
-    wrong_length: Option<(Place, WalError)>,
+    wrong_length: Option<(ValueLocation, WalError)>,
 }
 
 impl Dump {
@@ -64,7 +64,7 @@ impl Dump {
 
     /// Returns the next item with the location of its payload, or `None` at the end. Corruption does not end a dump,
     /// but an I/O error or an unknown format does.
-    pub async fn next_item(&mut self) -> Result<Option<(Place, Dumped)>, WalError> {
+    pub async fn next_item(&mut self) -> Result<Option<(ValueLocation, Dumped)>, WalError> {
         while self.ready.is_empty() {
             if let Some((reader, end)) = self.current.take() {
                 self.read_batch(reader, end).await?;
@@ -80,7 +80,7 @@ impl Dump {
     }
 
     async fn read_batch(&mut self, mut reader: BatchReader, end: Option<u32>) -> Result<(), WalError> {
-        let at = Place { segment: reader.header().segment, offset: reader.offset(), len: 0 };
+        let at = ValueLocation { segment: reader.header().segment, offset: reader.offset(), len: 0 };
         let batch = match end {
             Some(end) => reader.step_until(end).await,
             None => reader.step_open_ended().await,
@@ -103,7 +103,7 @@ impl Dump {
     }
 
     async fn begin(&mut self, segment: u32) -> Result<(), WalError> {
-        let (name, at) = (segment::path(segment), Place { segment, offset: 0, len: 0 });
+        let (name, at) = (segment::path(segment), ValueLocation { segment, offset: 0, len: 0 });
         let file = self.disk.open(&name, OpenMode::Read).await.map_err(WalError::io(&name, "opening"))?;
         let (mut header, chain, len) = match segment::read_header(&*file, &name, segment).await {
             Ok(found) => found,
@@ -121,14 +121,14 @@ impl Dump {
         Ok(())
     }
 
-    fn report(&mut self, at: Place, error: WalError) -> Result<(), WalError> {
+    fn report(&mut self, at: ValueLocation, error: WalError) -> Result<(), WalError> {
         let WalError::Damaged { .. } = error else { return Err(error) };
         self.ready.push_back((at, Dumped::Corruption(error)));
         Ok(())
     }
 }
 
-fn records(batch: &RawBatch) -> Result<Vec<(Place, Dumped)>, &'static str> {
+fn records(batch: &RawBatch) -> Result<Vec<(ValueLocation, Dumped)>, &'static str> {
     let dumped = |record: Record<'_>| -> Result<Dumped, &'static str> {
         Ok(match record {
             Record::HardState(state) => Dumped::HardState(state),

@@ -20,7 +20,7 @@ pub enum WalError {
         source: io::Error,
     },
     /// The disk has no space for a new segment. The WAL is unchanged, or holds an unacknowledged prefix of the write.
-    /// The whole write can be retried after [`Wal::seek_room`](super::Wal::seek_room) has found space.
+    /// The whole write can be retried after [`Wal::retry_preallocation`](super::Wal::retry_preallocation) has found space.
     NoRoom {
         /// The file that did not fit.
         file: String,

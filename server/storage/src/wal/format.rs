@@ -45,7 +45,7 @@
 use bytes::{BufMut, Bytes};
 use evenkeel_raft::{HardState, Index, NodeId, Term};
 
-use super::{Identity, LogStart, Options, Place};
+use super::{Identity, LogStart, Options, ValueLocation};
 use crate::advice::BadHeader;
 use crate::bytes_in::{take_u8, take_u32, take_u64};
 
@@ -325,7 +325,7 @@ impl BatchBuilder {
     }
 
     /// Adds a record and returns the location of its payload. The length is 0 if the record has no payload.
-    pub fn push(&mut self, record: &Record<'_>) -> Place {
+    pub fn push(&mut self, record: &Record<'_>) -> ValueLocation {
         let mut numbers = |kind: u8, body: u64, pair: Option<(u64, u64)>| {
             self.out.put_u8(kind);
             self.out.put_bytes(0, 3);
@@ -362,8 +362,11 @@ impl BatchBuilder {
                 bytes
             }
         };
-        let place =
-            Place { segment: self.segment, offset: self.offset + self.out.len() as u32, len: payload.len() as u32 };
+        let place = ValueLocation {
+            segment: self.segment,
+            offset: self.offset + self.out.len() as u32,
+            len: payload.len() as u32,
+        };
         self.out.put_slice(payload);
         self.records += 1;
         place
@@ -475,7 +478,7 @@ mod tests {
             Record::Value(b"carried"),
         ];
         let mut builder = BatchBuilder::new(1, 2, 1024, 3, 0);
-        let places: Vec<Place> = records.iter().map(|record| builder.push(record)).collect();
+        let places: Vec<ValueLocation> = records.iter().map(|record| builder.push(record)).collect();
         let total: u64 = records.iter().map(Record::encoded_bytes).sum();
         assert_eq!(builder.bytes(), u64::from(BATCH_HEADER) + total);
         let (bytes, chain) = builder.finish();

@@ -116,7 +116,7 @@ const FIRST_SEGMENT: u32 = 1;
 /// The location of bytes in the WAL. The offset of a value inside a payload is the payload's offset plus the value's
 /// offset within the payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ValueLocation {
     /// The segment.
     pub segment: u32,
     /// Offset in the segment's file.
@@ -124,6 +124,9 @@ pub struct Place {
     /// Length in bytes.
     pub len: u32,
 }
+
+#[doc(hidden)]
+pub use self::ValueLocation as Place;
 
 /// The records that one [`Wal::commit`] makes durable, in the order of the fields. Several pending writes from Raft can
 /// be combined, but one that contains a snapshot must start a new batch.
@@ -143,12 +146,12 @@ pub struct Batch<'a> {
 #[derive(Debug, Default)]
 pub struct Committed {
     /// The location of each entry's payload. The length is 0 for an empty entry.
-    pub places: Vec<Place>,
+    pub places: Vec<ValueLocation>,
     /// The location of each value record.
-    pub carry_places: Vec<Place>,
+    pub carry_places: Vec<ValueLocation>,
     /// The location of each batch, including its header and padding. A commit writes one batch, unless it is too large
     /// for one.
-    pub batches: Vec<Place>,
+    pub batches: Vec<ValueLocation>,
     /// Bytes written, headers and padding included.
     pub bytes_written: u64,
 }
@@ -162,7 +165,7 @@ pub struct Recovered {
     /// already covers the entries up to that index; they are returned so that they can be sent to lagging followers.
     pub base: (Index, Term),
     /// The consecutive entries after `base`, each with the location of its payload.
-    pub entries: Vec<(Entry, Place)>,
+    pub entries: Vec<(Entry, ValueLocation)>,
     /// The repair that recovery made, if any.
     pub repaired: Option<Repair>,
 }

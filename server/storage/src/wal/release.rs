@@ -45,7 +45,7 @@ impl Wal {
     pub async fn release(&mut self, keep: Release<'_>) -> Result<Released, WalError> {
         self.begin()?;
         let released = self.release_segments(keep);
-        let freed = if self.is_short() { self.await_freed().await } else { self.take_freed() };
+        let freed = if self.lacks_next_segment() { self.await_freed().await } else { self.take_freed() };
         self.end(freed.map(|()| released))
     }
 

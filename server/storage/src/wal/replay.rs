@@ -4,7 +4,7 @@ use evenkeel_raft::{Entry, HardState, Index, Payload, Term};
 
 use super::format::{Record, SegmentHeader};
 use super::scan::{BatchReader, RawBatch};
-use super::{LogStart, Place, WalError, config_bytes};
+use super::{LogStart, ValueLocation, WalError, config_bytes};
 
 /// The Raft log, as far as it has been replayed.
 pub(super) struct Log {
@@ -12,7 +12,7 @@ pub(super) struct Log {
     /// The entry that precedes `entries`. Its term is unknown if a later leader overwrote entries from before the first
     /// segment that was read.
     pub base: (Index, Option<Term>),
-    pub entries: Vec<(Entry, Place)>,
+    pub entries: Vec<(Entry, ValueLocation)>,
 }
 
 impl Log {

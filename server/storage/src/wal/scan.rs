@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::format::{BATCH_HEADER, BatchHeader, Record, Records, SECTOR, SegmentHeader};
 use super::segment::Opened;
-use super::{Place, WalError};
+use super::{ValueLocation, WalError};
 use crate::disk::{File, read_at};
 
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -22,7 +22,7 @@ pub(crate) struct RawBatch {
 
 impl RawBatch {
     /// Iterates over the records, each with the location of its payload.
-    pub fn records(&self) -> impl Iterator<Item = Result<(Place, Record<'_>), &'static str>> {
+    pub fn records(&self) -> impl Iterator<Item = Result<(ValueLocation, Record<'_>), &'static str>> {
         Records::new(&self.payload).map(|record| {
             let (at, record) = record?;
             let len = match record {
@@ -31,7 +31,7 @@ impl RawBatch {
                 | Record::Value(payload) => payload.len() as u32,
                 _ => 0,
             };
-            Ok((Place { segment: self.segment, offset: self.payload_at + at, len }, record))
+            Ok((ValueLocation { segment: self.segment, offset: self.payload_at + at, len }, record))
         })
     }
 

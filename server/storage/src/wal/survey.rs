@@ -15,7 +15,7 @@ use super::loss::Loss;
 use super::replay::Log;
 use super::scan::{BatchReader, RawBatch};
 use super::segment::{self, Listing};
-use super::{LogStart, Options, Place, Wal, WalError};
+use super::{LogStart, Options, ValueLocation, Wal, WalError};
 use crate::disk::{Disk, OpenMode};
 use crate::value_log::{SegmentEntry, ValueLog};
 
@@ -94,7 +94,7 @@ impl Survey {
     }
 
     /// Returns the readable entries, each with the location of its payload. The checkpoint may cover the first ones.
-    pub fn entries(&self) -> &[(Entry, Place)] {
+    pub fn entries(&self) -> &[(Entry, ValueLocation)] {
         &self.log.entries
     }
 
@@ -130,7 +130,7 @@ impl Survey {
     }
 
     /// Returns whether this location is entirely before the readable end.
-    pub fn reaches(&self, place: Place) -> bool {
+    pub fn reaches(&self, place: ValueLocation) -> bool {
         (place.segment, place.offset.saturating_add(place.len)) <= self.end()
     }
 

@@ -1,7 +1,7 @@
 //! The WAL's write path. It encodes batches, writes each with one sync, and switches to the next segment.
 //!
 //! Segments are preallocated, so a full disk cannot fail a write to the current segment. It can only prevent the
-//! creation of the next one, which is detected early ([`Wal::is_short`]). While no next segment is ready, the last
+//! creation of the next one, which is detected early ([`Wal::lacks_next_segment`]). While no next segment is ready, the last
 //! bytes of the current one are reserved for what a member needs to vote and to become leader: terms, votes and entries
 //! without data.
 //!
@@ -15,7 +15,7 @@ use evenkeel_raft::{Entry, Index, Mutant, Payload, Term};
 use super::end::{EndRecord, trailer_bytes};
 use super::format::{BATCH_HEADER, BatchBuilder, Record, SECTOR, SegmentHeader, sector_up};
 use super::spares::Spare;
-use super::{Batch, Committed, Current, Identity, Place, WAL_DIR, Wal, WalError, config_bytes, segment};
+use super::{Batch, Committed, Current, Identity, ValueLocation, WAL_DIR, Wal, WalError, config_bytes, segment};
 use crate::RECORD_BYTES_MAX;
 use crate::disk::{Disk, Pending};
 use crate::value_log::{SegmentEntry, ValueLog};
@@ -69,7 +69,7 @@ impl Wal {
 
     /// Switches to a new segment, unless the current one is empty. Recovery from a checkpoint at [`Wal::last`] or later
     /// then reads nothing that was written before.
-    pub async fn leave_segment(&mut self) -> Result<(), WalError> {
+    pub async fn rotate_segment(&mut self) -> Result<(), WalError> {
         if self.current.end == SECTOR {
             return Ok(());
         }
@@ -78,30 +78,60 @@ impl Wal {
         self.end(left)
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `rotate_segment`")]
+    pub async fn leave_segment(&mut self) -> Result<(), WalError> {
+        self.rotate_segment().await
+    }
+
     /// Returns whether the disk has no space for the next segment. Commits continue as long as the current segment has
     /// space.
-    pub fn is_short(&self) -> bool {
+    pub fn lacks_next_segment(&self) -> bool {
         self.spares.is_short()
     }
 
-    /// Returns whether [`Wal::is_short`] is true and less than a quarter of the current segment is free.
-    pub fn is_low(&self) -> bool {
-        self.is_short() && self.current.file_bytes - self.current.end < self.current.file_bytes / 4
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `lacks_next_segment`")]
+    pub fn is_short(&self) -> bool {
+        self.lacks_next_segment()
     }
 
-    /// Tries to allocate one more chunk of the next segment while [`Wal::is_short`] is true. Returns true if that
+    /// Returns whether [`Wal::lacks_next_segment`] is true and less than a quarter of the current segment is free.
+    pub fn is_nearly_full(&self) -> bool {
+        self.lacks_next_segment() && self.current.file_bytes - self.current.end < self.current.file_bytes / 4
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_nearly_full`")]
+    pub fn is_low(&self) -> bool {
+        self.is_nearly_full()
+    }
+
+    /// Tries to allocate one more chunk of the next segment while [`Wal::lacks_next_segment`] is true. Returns true if that
     /// succeeded, in which case it is worth calling again.
-    pub async fn seek_room(&mut self) -> Result<bool, WalError> {
+    pub async fn retry_preallocation(&mut self) -> Result<bool, WalError> {
         self.begin()?;
         let found = self.spares.seek(&*self.disk).await;
         self.end(found)
     }
 
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `retry_preallocation`")]
+    pub async fn seek_room(&mut self) -> Result<bool, WalError> {
+        self.retry_preallocation().await
+    }
+
     /// Frees some of the disk space that spare segments occupy, for a more urgent use.
-    pub async fn give_room(&mut self) -> Result<(), WalError> {
+    pub async fn free_spare(&mut self) -> Result<(), WalError> {
         self.begin()?;
         let given = self.spares.give(&*self.disk).await;
         self.end(given)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `free_spare`")]
+    pub async fn give_room(&mut self) -> Result<(), WalError> {
+        self.free_spare().await
     }
 
     /// Part of the mutant [`Mutant::SingleNodeAck`]. Like [`Wal::commit`], but the batch is durable only after
@@ -171,14 +201,14 @@ impl Wal {
         Ok(BatchBuilder::new(seed, segment, end, chain, whole as usize))
     }
 
-    async fn write(&mut self, builder: BatchBuilder, changes_membership: bool) -> Result<Place, WalError> {
+    async fn write(&mut self, builder: BatchBuilder, changes_membership: bool) -> Result<ValueLocation, WalError> {
         let (bytes, chain) = builder.finish();
         let len = bytes.len() as u32;
         // Missing entries that this batch restores still count as missing until the batch is durable.
         let record = EndRecord { changes_membership, missing: self.missing, ..self.end_record() };
         let current = &mut self.current;
         let (offset, end) = (u64::from(current.end), u64::from(current.end) + u64::from(len));
-        let place = Place { segment: current.segment, offset: current.end, len };
+        let place = ValueLocation { segment: current.segment, offset: current.end, len };
         assert!(u64::from(len) <= current.free_bytes(), "a batch ending at {end} does not fit into its segment");
         let mut written = if self.unsynced {
             current.file.write_at(offset, bytes).await
@@ -308,7 +338,7 @@ fn file_bytes_for(batch_bytes: u64, usual: u64) -> u64 {
 }
 
 impl Committed {
-    fn add_batch(&mut self, place: Place) {
+    fn add_batch(&mut self, place: ValueLocation) {
         self.bytes_written += u64::from(place.len);
         self.batches.push(place);
     }

@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_disk_model::{self as model, Crash, Handle, Pace, Seeded, Store, SyncState, Ticket};
-use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+use evenkeel_disk_model::{self as model, Crash, Handle, Latencies, Seeded, Store, SyncState, Ticket};
+use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
 
 use super::Chance;
 
@@ -42,7 +42,7 @@ pub struct TestDisk(Arc<Mutex<State>>);
 
 impl TestDisk {
     pub fn new() -> TestDisk {
-        let store = Store::new(Seeded::new(0), Pace::of_syncs(NOW..NOW));
+        let store = Store::new(Seeded::new(0), Latencies::of_syncs(NOW..NOW));
         TestDisk(Arc::new(Mutex::new(State { store, fuse: None, full: None, changes: 0, bad_byte: None })))
     }
     pub fn shared(&self) -> Arc<dyn Disk> {
@@ -179,7 +179,7 @@ impl File for TestFile {
     fn len(&self) -> Pending<u64> {
         done(self.disk.look(|store| store.len(&self.handle)))
     }
-    fn read(&self, ranges: Vec<Range<u64>>, _: ReadFor) -> Reading {
+    fn read(&self, ranges: Vec<Range<u64>>, _: ReadPriority) -> Reading {
         let mut state = self.disk.lock();
         let outcomes = ranges.into_iter().map(|range| {
             let mut bytes = vec![0; (range.end - range.start) as usize];

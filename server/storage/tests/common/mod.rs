@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 use evenkeel_raft::{Entry, Index, Payload, Term};
 use evenkeel_storage::wal::Identity;
-use evenkeel_storage::{Options, Place, Purpose, ValueError, ValueLog, Wanted, value_crc};
+use evenkeel_storage::{Options, Purpose, ValueError, ValueLocation, ValueLog, ValueRequest, value_crc};
 
 mod disk;
 
@@ -81,7 +81,7 @@ pub fn payload(entry: &Entry) -> &[u8] {
 }
 
 /// Reads one value that should be `bytes`.
-pub fn read(values: &ValueLog, place: Place, bytes: &[u8]) -> Result<Bytes, ValueError> {
-    let wanted = Wanted { place, crc: value_crc(bytes) };
+pub fn read(values: &ValueLog, place: ValueLocation, bytes: &[u8]) -> Result<Bytes, ValueError> {
+    let wanted = ValueRequest { place, crc: value_crc(bytes) };
     run(values.read(&[wanted], Purpose::Serve)).pop().unwrap()
 }

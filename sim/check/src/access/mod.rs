@@ -21,14 +21,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::history::{Body, KeyRange, Outcome, Refusal, Request};
+use crate::history::{Body, KeyRange, Outcome, Rejection, Request};
 use crate::ids::*;
 use crate::model::Model;
 use crate::observation::{Applied, Cause};
 use crate::violation::{Related, Verdict, Violation};
 use rights::Rights;
 
-pub use rights::{Change, Right};
+#[doc(hidden)]
+pub use rights::Right;
+pub use rights::{Change, PermissionType};
 
 /// The checker's name.
 pub const NAME: &str = "access";
@@ -48,7 +50,7 @@ pub struct Login {
 
 /// An authentication or authorization event that is reported to the checker.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Told {
+pub enum AuthEvent {
     /// A member applied a change to users or roles, at this log index and store revision.
     Changed(Index, Revision, Change),
     /// A client other than root has just sent this operation to this member, with the token of a login or without one.
@@ -58,6 +60,9 @@ pub enum Told {
     /// A watch delivered an event for this key and revision to this user, or to an unauthenticated client.
     Saw(Option<String>, Bytes, Revision),
 }
+
+#[doc(hidden)]
+pub use self::AuthEvent as Told;
 
 #[derive(Clone, Debug, Default)]
 struct Era {
@@ -101,30 +106,31 @@ impl Access {
     }
 
     /// Records and checks an event.
-    pub fn told(&mut self, at: Moment, told: Told, truth: &Model) -> Verdict {
+    pub fn told(&mut self, at: Moment, told: AuthEvent, truth: &Model) -> Verdict {
         let era = self.eras.len() - 1;
         let wrong = match told {
-            Told::Changed(index, ..) if index <= self.eras[era].index => None,
-            Told::Changed(index, revision, change) => {
+            AuthEvent::Changed(index, ..) if index <= self.eras[era].index => None,
+            AuthEvent::Changed(index, revision, change) => {
                 let mut rights = self.eras[era].rights.clone();
                 rights.change(era + 1, change);
                 self.eras.push(Era { index, since: at.nanos, revision, rights });
                 None
             }
-            Told::Calls(op, member, request, login) => {
+            AuthEvent::Calls(op, member, request, login) => {
                 self.calls.insert(op, Call { member, request, login, era, revision: truth.head() });
                 None
             }
-            Told::LoggedIn(login, succeeded) => {
+            AuthEvent::LoggedIn(login, succeeded) => {
                 let fits =
                     (self.era_at(login.during.start)..=era).any(|era| self.since(era, &login).is_some() == succeeded);
                 let told = if succeeded { "was authenticated with a wrong" } else { "was rejected with the correct" };
                 (!fits).then(|| format!("user {} {told} password ({})", login.user, login.password))
             }
-            Told::Saw(user, key, revision) => {
+            AuthEvent::Saw(user, key, revision) => {
                 let (user, key) = (user.unwrap_or_else(|| "nobody".to_owned()), KeyRange::one(key));
                 let eras = &self.eras[self.eras.partition_point(|era| era.revision < revision).saturating_sub(1)..];
-                let may = eras.iter().any(|era| !era.rights.enabled || era.rights.may(&user, Right::Read, &key));
+                let may =
+                    eras.iter().any(|era| !era.rights.enabled || era.rights.may(&user, PermissionType::Read, &key));
                 (!may).then(|| format!("a watch sent {revision} of {:?} to {user}, who may not read it", key.key))
             }
         };
@@ -168,7 +174,9 @@ impl Access {
                 };
                 let shows = |rights: &Rights| {
                     !rights.enabled
-                        || shown.iter().all(|key| rights.may(call.user(), Right::Read, &KeyRange::one(key.clone())))
+                        || shown
+                            .iter()
+                            .all(|key| rights.may(call.user(), PermissionType::Read, &KeyRange::one(key.clone())))
                 };
                 let fits = |era| {
                     revision.is_none_or(|it| self.spans(era, it))
@@ -177,7 +185,7 @@ impl Access {
                 };
                 (eras.any(fits), "succeeded, but the user was not authorized")
             }
-            Outcome::DefinitelyNot(Refusal::Denied) if self.white_box => {
+            Outcome::DefinitelyNot(Rejection::Denied) if self.white_box => {
                 let revisions = || (if is_local { truth.oldest() } else { call.revision }.0..=truth.head().0).rev();
                 let denies = |era| {
                     revisions().any(|revision| {
@@ -190,7 +198,7 @@ impl Access {
                     "was denied, but the user was authorized",
                 )
             }
-            Outcome::DefinitelyNot(Refusal::NotLoggedIn) if self.white_box && !is_local => {
+            Outcome::DefinitelyNot(Rejection::NotLoggedIn) if self.white_box && !is_local => {
                 let is_over = |era| {
                     call.login.as_ref().is_none_or(|login| {
                         login.good_until <= at.nanos

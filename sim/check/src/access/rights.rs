@@ -11,10 +11,13 @@ use crate::ids::LeaseId;
 /// A permission type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Right {
+pub enum PermissionType {
     Read,
     Write,
 }
+
+#[doc(hidden)]
+pub use self::PermissionType as Right;
 
 /// A change of users or roles that took effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ pub enum Change {
     Permission {
         role: String,
         keys: KeyRange,
-        rights: Vec<Right>,
+        rights: Vec<PermissionType>,
     },
 }
 
@@ -53,7 +56,7 @@ pub(super) struct Rights {
     /// Each user's password, and the number of the last change that invalidated the user's tokens.
     pub passwords: BTreeMap<String, (String, usize)>,
     roles: BTreeSet<(String, String)>,
-    permissions: BTreeMap<(String, KeyRange), Vec<Right>>,
+    permissions: BTreeMap<(String, KeyRange), Vec<PermissionType>>,
 }
 
 /// A function that returns the keys attached to one lease or, for `None`, to any lease.
@@ -84,7 +87,7 @@ impl Rights {
 
     /// Returns whether the user's permissions cover the whole range. A gap can begin only at the start of the range or
     /// at the end of a permission, so only those keys are tested.
-    pub fn may(&self, user: &str, right: Right, keys: &KeyRange) -> bool {
+    pub fn may(&self, user: &str, right: PermissionType, keys: &KeyRange) -> bool {
         let holds = |role: &String| self.roles.iter().any(|(holder, held)| holder == user && held == role);
         let granted = self.permissions.iter().filter(|((role, _), rights)| rights.contains(&right) && holds(role));
         let granted: Vec<&KeyRange> = granted.map(|((_, keys), _)| keys).collect();
@@ -98,49 +101,49 @@ impl Rights {
         let mut wants = Wants { all: Vec::new(), attached };
         match request {
             Request::Put(put) => wants.put(put),
-            Request::Range(range) => wants.all.push((Right::Read, range.keys.clone())),
+            Request::Range(range) => wants.all.push((PermissionType::Read, range.keys.clone())),
             Request::DeleteRange(delete) => wants.write(&delete.keys, delete.prev_kv),
             Request::Txn(txn) => wants.txn(txn),
             Request::Compact { .. } => return false,
             Request::LeaseGrant { .. } | Request::LeaseTimeToLive { keys: false, .. } => {}
             Request::LeaseRevoke { lease } | Request::LeaseKeepAlive { lease } => {
-                wants.lease(Right::Write, Some(*lease))
+                wants.lease(PermissionType::Write, Some(*lease))
             }
-            Request::LeaseTimeToLive { lease, .. } => wants.lease(Right::Read, Some(*lease)),
-            Request::LeaseLeases => wants.lease(Right::Read, None),
+            Request::LeaseTimeToLive { lease, .. } => wants.lease(PermissionType::Read, Some(*lease)),
+            Request::LeaseLeases => wants.lease(PermissionType::Read, None),
         }
         wants.all.iter().all(|(right, keys)| self.may(user, *right, keys))
     }
 }
 
 struct Wants<'a> {
-    all: Vec<(Right, KeyRange)>,
+    all: Vec<(PermissionType, KeyRange)>,
     attached: Attached<'a>,
 }
 
 impl Wants<'_> {
     fn write(&mut self, keys: &KeyRange, prev_kv: bool) {
-        self.all.push((Right::Write, keys.clone()));
-        self.all.extend(prev_kv.then(|| (Right::Read, keys.clone())));
+        self.all.push((PermissionType::Write, keys.clone()));
+        self.all.extend(prev_kv.then(|| (PermissionType::Read, keys.clone())));
     }
 
     fn put(&mut self, put: &Put) {
         self.write(&KeyRange::one(put.key.clone()), put.prev_kv);
         if put.lease != LeaseId::NONE {
-            self.lease(Right::Write, Some(put.lease));
+            self.lease(PermissionType::Write, Some(put.lease));
         }
     }
 
-    fn lease(&mut self, right: Right, lease: Option<LeaseId>) {
+    fn lease(&mut self, right: PermissionType, lease: Option<LeaseId>) {
         self.all.extend((self.attached)(lease).into_iter().map(|key| (right, KeyRange::one(key))));
     }
 
     fn txn(&mut self, txn: &Txn) {
-        self.all.extend(txn.compares.iter().map(|compare| (Right::Read, compare.keys.clone())));
+        self.all.extend(txn.compares.iter().map(|compare| (PermissionType::Read, compare.keys.clone())));
         for op in txn.success.iter().chain(&txn.failure) {
             match op {
                 TxnOp::Put(put) => self.put(put),
-                TxnOp::Range(range) => self.all.push((Right::Read, range.keys.clone())),
+                TxnOp::Range(range) => self.all.push((PermissionType::Read, range.keys.clone())),
                 TxnOp::DeleteRange(delete) => self.write(&delete.keys, delete.prev_kv),
                 TxnOp::Txn(nested) => self.txn(nested),
             }

@@ -124,7 +124,7 @@ pub struct Header {
 /// An error that guarantees that the request had no effect. Keep this list short: classifying an error here by mistake
 /// hides bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Refusal {
+pub enum Rejection {
     /// A requested revision has been compacted.
     Compacted,
     /// A requested revision is higher than the current one.
@@ -149,9 +149,12 @@ pub enum Refusal {
     NoSpace,
 }
 
+#[doc(hidden)]
+pub use self::Rejection as Refusal;
+
 /// The reason why the outcome of a request is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
+pub enum UnknownReason {
     /// The request timed out.
     Timeout,
     /// The status was `Unavailable`, which includes "no leader".
@@ -168,13 +171,16 @@ pub enum Doubt {
     Other,
 }
 
+#[doc(hidden)]
+pub use self::UnknownReason as Doubt;
+
 /// How an operation ended for its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The operation succeeded.
     Ok(Header, Body),
     /// The operation may have taken effect, or may still do so later.
-    Unknown(Doubt),
+    Unknown(UnknownReason),
     /// The operation was rejected and certainly had no effect.
-    DefinitelyNot(Refusal),
+    DefinitelyNot(Rejection),
 }

@@ -224,22 +224,25 @@ pub enum Request {
 
 /// The kinds of request that the availability checker tracks. Both need a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Asked {
+pub enum QuorumRequest {
     /// A put.
     Put,
     /// A linearizable read of the newest state.
     Read,
 }
 
-impl Asked {
+#[doc(hidden)]
+pub use self::QuorumRequest as Asked;
+
+impl QuorumRequest {
     /// All kinds.
-    pub const ALL: [Asked; 2] = [Asked::Put, Asked::Read];
+    pub const ALL: [QuorumRequest; 2] = [QuorumRequest::Put, QuorumRequest::Read];
 
     /// Returns the name of the kind, for use in messages.
     pub fn word(self) -> &'static str {
         match self {
-            Asked::Put => "put",
-            Asked::Read => "linearizable read",
+            QuorumRequest::Put => "put",
+            QuorumRequest::Read => "linearizable read",
         }
     }
 }
@@ -272,10 +275,10 @@ impl Request {
     }
 
     /// Returns the kind of the request if it is a put or a linearizable read of the newest revision.
-    pub fn asks(&self) -> Option<Asked> {
+    pub fn asks(&self) -> Option<QuorumRequest> {
         match self {
-            Request::Put(_) => Some(Asked::Put),
-            Request::Range(range) if !range.serializable && range.revision.0 <= 0 => Some(Asked::Read),
+            Request::Put(_) => Some(QuorumRequest::Put),
+            Request::Range(range) if !range.serializable && range.revision.0 <= 0 => Some(QuorumRequest::Read),
             _ => None,
         }
     }

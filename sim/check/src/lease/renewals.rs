@@ -45,7 +45,7 @@ impl Leases {
     }
 
     /// Checks that a leader that declares a lease expired has no pending keep-alive for it.
-    pub fn taken_for_expired(&mut self, at: Moment, member: MemberId, id: LeaseId) -> Verdict {
+    pub fn declared_expired(&mut self, at: Moment, member: MemberId, id: LeaseId) -> Verdict {
         let waiting = self.renewals.0.get(&(member, id));
         let Some((asked, _)) = waiting.filter(|(asked, _)| at.nanos < asked.nanos + HELD_NANOS) else { return Ok(()) };
         let message = format!(
@@ -53,5 +53,11 @@ impl Leases {
              but a keep-alive that the member received in time, at {asked}, is still pending"
         );
         Err(fail(at, id, message).with([Related::Moment(*asked), Related::Member(member)]))
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `declared_expired`")]
+    pub fn taken_for_expired(&mut self, at: Moment, member: MemberId, id: LeaseId) -> Verdict {
+        self.declared_expired(at, member, id)
     }
 }

@@ -99,7 +99,7 @@ impl Linearizable {
         Ok(())
     }
 
-    pub(super) fn refused(&mut self, at: Moment, op: Op, refusal: Refusal) -> Verdict {
+    pub(super) fn refused(&mut self, at: Moment, op: Op, refusal: Rejection) -> Verdict {
         let id = op.id;
         let serializable = op.request.is_serializable();
         let mut wanted: Vec<Revision> = Vec::new();
@@ -113,16 +113,16 @@ impl Linearizable {
         let possible = self.compactions.possible();
         let compact = matches!(op.request, Request::Compact { .. });
         match (refusal, low, high) {
-            (Refusal::Compacted, None, _) => {
+            (Rejection::Compacted, None, _) => {
                 return Err(fail(at, format!("{id} was rejected as compacted, but the request specifies no revision")));
             }
-            (Refusal::Compacted, Some(low), _) if possible < low || (possible == low && !compact) => {
+            (Rejection::Compacted, Some(low), _) if possible < low || (possible == low && !compact) => {
                 let message = format!(
                     "{id} at {low} was rejected as compacted, but no compaction beyond that revision was requested"
                 );
                 return Err(fail(at, message).with([Related::Op(id)]));
             }
-            (Refusal::FutureRevision, _, high) if !serializable => {
+            (Rejection::FutureRevision, _, high) if !serializable => {
                 let head = op.floor.position.0;
                 if high.is_none_or(|high| high <= head) {
                     let message =

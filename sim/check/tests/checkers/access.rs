@@ -1,6 +1,6 @@
 //! Tests of the access control checker: requests must succeed or be denied according to the user's permissions.
 
-use evenkeel_check::access::{Access, Change, Login, Right, Told};
+use evenkeel_check::access::{Access, AuthEvent, Change, Login, PermissionType};
 use evenkeel_check::history::*;
 use evenkeel_check::model::Model;
 use evenkeel_check::*;
@@ -21,16 +21,17 @@ fn login(password: &str, time: u64) -> Login {
     Login { user: "app".into(), password: password.into(), during: time..time + 1, good_until: u64::MAX }
 }
 
-fn holds(oracle: &mut Access, time: u64, told: Told) -> bool {
+fn holds(oracle: &mut Access, time: u64, told: AuthEvent) -> bool {
     oracle.told(at(time), told, &Model::default()).is_ok()
 }
 
 /// `app` may read the keys from a to c.
 fn oracle() -> Access {
     let mut oracle = Access::new(true);
-    let grant = Change::Permission { role: "r".into(), keys: KeyRange::span("a", "c"), rights: vec![Right::Read] };
+    let grant =
+        Change::Permission { role: "r".into(), keys: KeyRange::span("a", "c"), rights: vec![PermissionType::Read] };
     for (time, change) in (1..).zip([password("one"), role(true), grant, Change::Enable]) {
-        assert!(holds(&mut oracle, time, Told::Changed(Index(time), Revision(1), change)));
+        assert!(holds(&mut oracle, time, AuthEvent::Changed(Index(time), Revision(1), change)));
     }
     oracle
 }
@@ -40,7 +41,7 @@ fn an_answer_is_judged_by_the_permissions_of_its_revision() {
     let answered = |revision| {
         Outcome::Ok(Header { revision: Revision(revision), ..Header::default() }, Body::Range(RangeReply::default()))
     };
-    let [denied, unknown] = [Refusal::Denied, Refusal::NotLoggedIn].map(Outcome::DefinitelyNot);
+    let [denied, unknown] = [Rejection::Denied, Rejection::NotLoggedIn].map(Outcome::DefinitelyNot);
     for (end, meanwhile, outcome, is_right) in [
         ("c", None, &answered(1), true),
         ("c\0", None, &answered(1), false),
@@ -54,11 +55,11 @@ fn an_answer_is_judged_by_the_permissions_of_its_revision() {
         ("c", Some(password("two")), &unknown, true),
     ] {
         let (mut oracle, read) = (oracle(), Request::Range(Range::of(KeyRange::span("a", end))));
-        assert!(holds(&mut oracle, 20, Told::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));
+        assert!(holds(&mut oracle, 20, AuthEvent::Calls(OpId(1), MemberId(1), read, Some(login("one", 10)))));
         assert!(meanwhile.clone().is_none_or(|change| holds(
             &mut oracle,
             21,
-            Told::Changed(Index(9), Revision(1), change)
+            AuthEvent::Changed(Index(9), Revision(1), change)
         )));
         let verdict = oracle.returned(at(22), OpId(1), outcome, &Model::default());
         assert_eq!(verdict.is_ok(), is_right, "{end:?} {meanwhile:?} {outcome:?}");
@@ -69,15 +70,15 @@ fn an_answer_is_judged_by_the_permissions_of_its_revision() {
 fn an_old_password_opens_nothing_and_a_watch_ends_with_its_role() {
     let oracle = &mut oracle();
     for (time, change) in [(10, password("two")), (11, role(false))] {
-        assert!(holds(oracle, time, Told::Changed(Index(time), Revision(5), change)));
+        assert!(holds(oracle, time, AuthEvent::Changed(Index(time), Revision(5), change)));
     }
     let logins = [("one", 9, true), ("one", 12, true), ("two", 12, true), ("two", 12, false)];
     assert_eq!(
-        logins.map(|(word, time, ok)| holds(oracle, 20, Told::LoggedIn(login(word, time), ok))),
+        logins.map(|(word, time, ok)| holds(oracle, 20, AuthEvent::LoggedIn(login(word, time), ok))),
         [true, false, true, false]
     );
     assert_eq!(
-        [5, 6].map(|revision| holds(oracle, 20, Told::Saw(Some("app".into()), "a".into(), Revision(revision)))),
+        [5, 6].map(|revision| holds(oracle, 20, AuthEvent::Saw(Some("app".into()), "a".into(), Revision(revision)))),
         [true, false]
     );
 }

@@ -5,7 +5,7 @@ use evenkeel_check::history::*;
 use evenkeel_check::*;
 
 struct Story {
-    oracles: Oracles,
+    oracles: Checkers,
     seq: u64,
     op: u64,
 }
@@ -13,7 +13,7 @@ struct Story {
 impl Story {
     fn new() -> Self {
         let off = suite::NAMES.iter().filter(|name| **name != "availability").map(|name| name.to_string()).collect();
-        let mut story = Story { oracles: Oracles::new(&Config { off, ..Config::default() }).unwrap(), seq: 0, op: 0 };
+        let mut story = Story { oracles: Checkers::new(&Config { off, ..Config::default() }).unwrap(), seq: 0, op: 0 };
         for member in 1..=3 {
             story.see(0.0, Observation::Booted { member: MemberId(member), found: Default::default() });
         }
@@ -41,7 +41,7 @@ impl Story {
         self.see(from, Observation::Call { op, client: ClientId(1), member, request });
         let header = Header { member, ..Header::default() };
         let ok = Outcome::Ok(header, body);
-        let outcome = if served { ok } else { Outcome::Unknown(Doubt::Timeout) };
+        let outcome = if served { ok } else { Outcome::Unknown(UnknownReason::Timeout) };
         self.see(upto, Observation::Return { op, outcome });
     }
 
@@ -183,7 +183,7 @@ fn a_put_that_nobody_repeats_is_no_outage() {
 
 #[test]
 fn a_put_whose_lease_is_gone_got_through() {
-    for (refusal, found) in [(Refusal::LeaseNotFound, ""), (Refusal::Overloaded, "has served no put")] {
+    for (refusal, found) in [(Rejection::LeaseNotFound, ""), (Rejection::Overloaded, "has served no put")] {
         let mut story = Story::new();
         story.see(0.5, Observation::Calm);
         story.elected(1.0);

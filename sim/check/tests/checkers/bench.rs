@@ -20,7 +20,7 @@ fn bench_prints_the_cost_per_operation() {
         for _ in 0..ROUNDS {
             let feed = history.events.clone();
             let start = Instant::now();
-            let mut oracles = Oracles::new(&config(shape)).expect("known names");
+            let mut oracles = Checkers::new(&config(shape)).expect("known names");
             for (at, observation) in feed {
                 oracles.observe(at, observation);
             }
@@ -42,7 +42,7 @@ fn bench_prints_the_cost_per_operation() {
 
 #[test]
 fn bench_prints_the_cost_of_what_members_report() {
-    use observation::{Applied, Promise, Stored};
+    use observation::{Applied, DurableMessage, Stored};
     const ENTRIES: u64 = 3_000;
     let mut feed = Vec::new();
     let term = Term(1);
@@ -55,9 +55,12 @@ fn bench_prints_the_cost_of_what_members_report() {
         let index = Index(n);
         for member in members() {
             feed.push(Observation::Appended { member, index, term, payload: n });
-            feed.push(Observation::Promised { member, promise: Promise::Message { term } });
+            feed.push(Observation::Promised { member, promise: DurableMessage::Message { term } });
             feed.push(Observation::Durable { member, stored: Stored::Entry { index, term } });
-            feed.push(Observation::Promised { member, promise: Promise::AppendAccepted { matched: index, term } });
+            feed.push(Observation::Promised {
+                member,
+                promise: DurableMessage::AppendAccepted { matched: index, term },
+            });
         }
         for member in members() {
             feed.push(Observation::Committed { member, index });
@@ -69,7 +72,7 @@ fn bench_prints_the_cost_of_what_members_report() {
     for _ in 0..ROUNDS {
         let feed = feed.clone();
         let start = Instant::now();
-        let mut oracles = Oracles::new(&Config::default()).expect("no names");
+        let mut oracles = Checkers::new(&Config::default()).expect("no names");
         for (n, observation) in feed.into_iter().enumerate() {
             oracles.observe(Moment::new(n as u64, n as u64), observation);
         }

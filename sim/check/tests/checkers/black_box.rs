@@ -4,7 +4,7 @@ use evenkeel_check::history::*;
 use evenkeel_check::*;
 
 struct Story {
-    oracles: Oracles,
+    oracles: Checkers,
     seq: u64,
 }
 
@@ -32,7 +32,7 @@ fn rows(kvs: Vec<KeyValue>) -> Body {
 impl Story {
     fn new() -> Self {
         let config = Config { black_box_only: true, off: vec!["availability".into()], ..Config::default() };
-        Story { oracles: Oracles::new(&config).expect("known names"), seq: 0 }
+        Story { oracles: Checkers::new(&config).expect("known names"), seq: 0 }
     }
 
     fn see(&mut self, observation: Observation) {
@@ -55,10 +55,10 @@ impl Story {
     }
 
     fn lose(&mut self, op: u64) {
-        self.see(Observation::Return { op: OpId(op), outcome: Outcome::Unknown(Doubt::Timeout) });
+        self.see(Observation::Return { op: OpId(op), outcome: Outcome::Unknown(UnknownReason::Timeout) });
     }
 
-    fn refuse(&mut self, op: u64, refusal: Refusal) {
+    fn refuse(&mut self, op: u64, refusal: Rejection) {
         self.see(Observation::Return { op: OpId(op), outcome: Outcome::DefinitelyNot(refusal) });
     }
 
@@ -207,7 +207,7 @@ fn compaction_binds_reads_that_come_after_it() {
         story.call(4, Request::Range(Range { revision: Revision(2), ..Range::of(KeyRange::one("a")) }));
         match value {
             Some(value) => story.give(4, 3, rows(vec![row("a", value, 2, 2, 1)])),
-            None => story.refuse(4, Refusal::Compacted),
+            None => story.refuse(4, Rejection::Compacted),
         }
         story
     };
@@ -227,7 +227,7 @@ fn compaction_binds_reads_inside_transactions() {
         story.both(3, Request::Compact { revision: Revision(3) }, 3, Body::Compact);
         story.call(4, Request::Txn(txn));
         match replies.is_empty() {
-            true => story.refuse(4, Refusal::Compacted),
+            true => story.refuse(4, Rejection::Compacted),
             false => story.give(4, 3, Body::Txn(TxnReply { succeeded: true, replies })),
         }
         story
@@ -255,16 +255,16 @@ fn refusals_need_a_reason() {
         story.refuse(2, refusal);
         story
     };
-    says(refused(1, Refusal::Compacted), "no compaction beyond that revision was requested");
-    says(refused(3, Refusal::FutureRevision), "");
-    says(refused(2, Refusal::FutureRevision), "requesting a future revision, but r2 had already been seen");
+    says(refused(1, Rejection::Compacted), "no compaction beyond that revision was requested");
+    says(refused(3, Rejection::FutureRevision), "");
+    says(refused(2, Rejection::FutureRevision), "requesting a future revision, but r2 had already been seen");
 }
 
 #[test]
 fn a_refused_write_whose_value_shows_up_is_caught() {
     let mut story = Story::new();
     story.call(1, put("a", "1"));
-    story.refuse(1, Refusal::Overloaded);
+    story.refuse(1, Rejection::Overloaded);
     story.both(2, Request::Range(Range::of(KeyRange::one("a"))), 2, rows(vec![row("a", "1", 2, 2, 1)]));
     says(story, "op1 was rejected with an error that rules out any effect, but it created r2");
 }
@@ -304,7 +304,7 @@ fn a_revoke_may_have_found_its_keys_deleted_just_before() {
         ..Config::default()
     };
     let lease = LeaseId(7);
-    let mut story = Story { oracles: Oracles::new(&config).expect("known names"), seq: 0 };
+    let mut story = Story { oracles: Checkers::new(&config).expect("known names"), seq: 0 };
     let grant = Request::LeaseGrant { lease, ttl: 60 };
     story.both(1, grant, 1, Body::LeaseGrant { lease, ttl: 60 });
     story.both(2, Request::Put(Put { key: "k".into(), value: "v".into(), lease, ..Put::default() }), 2, done());

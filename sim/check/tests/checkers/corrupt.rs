@@ -176,7 +176,7 @@ fn a_read_from_the_future_is_caught() {
 fn a_write_refused_as_without_effect_that_took_effect_is_caught() {
     caught("refused", |request, outcome| match (request, &outcome) {
         (Request::Put(_), Outcome::Ok(..)) => {
-            *outcome = Outcome::DefinitelyNot(Refusal::Overloaded);
+            *outcome = Outcome::DefinitelyNot(Rejection::Overloaded);
             true
         }
         _ => false,
@@ -187,7 +187,7 @@ fn a_write_refused_as_without_effect_that_took_effect_is_caught() {
 fn a_put_refused_as_compacted_is_caught() {
     caught("compacted", |request, outcome| match request {
         Request::Put(_) => {
-            *outcome = Outcome::DefinitelyNot(Refusal::Compacted);
+            *outcome = Outcome::DefinitelyNot(Rejection::Compacted);
             true
         }
         _ => false,

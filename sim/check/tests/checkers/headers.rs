@@ -7,7 +7,7 @@ use evenkeel_check::*;
 type Signed = (u64, u64, u64);
 
 struct Story {
-    oracles: Oracles,
+    oracles: Checkers,
     seq: u64,
 }
 
@@ -15,7 +15,7 @@ impl Story {
     fn new() -> Self {
         let off = suite::NAMES.iter().filter(|name| **name != "headers").map(|name| name.to_string()).collect();
         let config = Config { off, black_box_only: true, ..Config::default() };
-        let mut story = Story { oracles: Oracles::new(&config).expect("known names"), seq: 0 };
+        let mut story = Story { oracles: Checkers::new(&config).expect("known names"), seq: 0 };
         (1..=2).for_each(|member| story.boots(member));
         story
     }

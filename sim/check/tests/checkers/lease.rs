@@ -9,7 +9,7 @@ const LEASE: LeaseId = LeaseId(7);
 const TTL: i64 = 10;
 
 struct Story {
-    oracles: Oracles,
+    oracles: Checkers,
     seq: u64,
     op: u64,
     head: i64,
@@ -25,7 +25,7 @@ impl Story {
         let off = vec!["raft".into(), "ledger".into(), "availability".into()];
         let config =
             Config { black_box_only, fast_ppm: rate_error_ppm, slow_ppm: rate_error_ppm, off, ..Config::default() };
-        Story { oracles: Oracles::new(&config).expect("known names"), seq: 0, op: 0, head: 1, term: Term(1) }
+        Story { oracles: Checkers::new(&config).expect("known names"), seq: 0, op: 0, head: 1, term: Term(1) }
     }
 
     fn granted(rate_error_ppm: u64) -> Self {
@@ -67,7 +67,7 @@ impl Story {
 
     fn refuse(&mut self, seconds: f64, request: Request) {
         let op = self.call(seconds, request);
-        self.see(seconds + 0.01, Observation::Return { op, outcome: Outcome::DefinitelyNot(Refusal::LeaseNotFound) });
+        self.see(seconds + 0.01, Observation::Return { op, outcome: Outcome::DefinitelyNot(Rejection::LeaseNotFound) });
     }
 
     fn keep_alive(&mut self, seconds: f64, ttl: i64) {
@@ -270,7 +270,7 @@ fn grant() -> Request {
 
 fn exists(story: &mut Story, seconds: f64) {
     let op = story.call(seconds, grant());
-    story.see(seconds + 0.01, Observation::Return { op, outcome: Outcome::DefinitelyNot(Refusal::LeaseExists) });
+    story.see(seconds + 0.01, Observation::Return { op, outcome: Outcome::DefinitelyNot(Rejection::LeaseExists) });
 }
 
 #[test]
@@ -312,7 +312,7 @@ fn while_a_grant_is_not_answered_both_are_possible() {
         let mut story = Story::granted(0);
         story.ok(3.0, Request::LeaseRevoke { lease: LEASE }, Body::LeaseRevoke);
         let op = story.call(4.0, grant());
-        story.see(5.0, Observation::Return { op, outcome: Outcome::Unknown(Doubt::Timeout) });
+        story.see(5.0, Observation::Return { op, outcome: Outcome::Unknown(UnknownReason::Timeout) });
         story.keep_alive(30.0, if lives { TTL } else { 0 });
         assert_eq!(story.finish(60.0), "");
     }

@@ -1,13 +1,13 @@
 //! Tests of the Raft checker: each broken safety property is reported, and normal operation passes.
 
 use Observation::*;
-use evenkeel_check::observation::{Applied as Entry, Booted as Found, Promise};
+use evenkeel_check::observation::{Applied as Entry, Booted as Found, DurableMessage};
 use evenkeel_check::*;
 
 /// Feeds observations to the raft oracle alone; answers with what it says, or nothing.
 pub fn run(observations: impl IntoIterator<Item = Observation>, only: &str) -> String {
     let off = suite::NAMES.iter().filter(|name| **name != only).map(|name| name.to_string()).collect();
-    let mut oracles = Oracles::new(&Config { off, ..Config::default() }).expect("known names");
+    let mut oracles = Checkers::new(&Config { off, ..Config::default() }).expect("known names");
     for (n, observation) in observations.into_iter().enumerate() {
         oracles.observe(Moment::new(n as u64, n as u64), observation);
     }
@@ -44,14 +44,14 @@ pub fn boot(member: u64, term: u64, last_index: u64, last_term: u64) -> Observat
     };
     Booted { member: MemberId(member), found }
 }
-pub fn promise(member: u64, promise: Promise) -> Observation {
+pub fn promise(member: u64, promise: DurableMessage) -> Observation {
     Promised { member: MemberId(member), promise }
 }
 fn vote(member: u64, term: u64, to: u64) -> Observation {
-    promise(member, Promise::VoteGranted { term: evenkeel_check::Term(term), to: MemberId(to) })
+    promise(member, DurableMessage::VoteGranted { term: evenkeel_check::Term(term), to: MemberId(to) })
 }
 pub fn accept(member: u64, matched: u64, term: u64) -> Observation {
-    promise(member, Promise::AppendAccepted { matched: Index(matched), term: evenkeel_check::Term(term) })
+    promise(member, DurableMessage::AppendAccepted { matched: Index(matched), term: evenkeel_check::Term(term) })
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn a_leader_that_commits_an_older_term_by_counting_is_caught() {
 fn a_leader_that_changes_the_configuration_too_early_is_caught() {
     let led = [append(1, 1, 1), elect(1, 2), append(1, 2, 2)];
     let change = |index: u64, voters: &[u64]| [configured(index, 2, voters, &[]), append(1, index, 2)];
-    let say = || promise(1, Promise::Message { term: Term(2) });
+    let say = || promise(1, DurableMessage::Message { term: Term(2) });
     let told = |stories: &[&[Observation]]| stories.concat().into_iter().chain([say()]).collect::<Vec<_>>();
     let (first, second) = (change(3, &[1, 2, 3, 4]), change(4, &[1, 2, 3]));
     check(told(&[&led, &first]), "changes the configuration at i3 before an entry of its own term t2 is committed");

@@ -13,7 +13,7 @@ fn apply(member: u64, index: u64, hash: u64) -> Observation {
 
 fn hashes(observations: &[Observation]) -> String {
     let off = suite::NAMES.iter().filter(|name| **name != "state-hash").map(|name| name.to_string()).collect();
-    let mut oracles = Oracles::new(&Config { off, ..Config::default() }).expect("known names");
+    let mut oracles = Checkers::new(&Config { off, ..Config::default() }).expect("known names");
     for (n, observation) in observations.iter().enumerate() {
         oracles.observe(Moment::new(n as u64, n as u64), observation.clone());
     }
@@ -40,7 +40,7 @@ fn a_checkpoint_or_snapshot_that_holds_something_else_is_caught() {
 
 #[test]
 fn an_unknown_oracle_cannot_be_switched_off() {
-    let error = Oracles::new(&Config { off: vec!["linear".into()], ..Config::default() }).unwrap_err();
+    let error = Checkers::new(&Config { off: vec!["linear".into()], ..Config::default() }).unwrap_err();
     assert!(error.contains("linearizable"), "{error}");
 }
 
@@ -57,7 +57,7 @@ fn an_oracle_that_is_off_says_nothing_but_others_do() {
 #[test]
 fn black_box_mode_ignores_what_members_say() {
     let lie = apply(1, 1, 1);
-    let mut oracles = Oracles::new(&Config { black_box_only: true, ..Config::default() }).expect("no names");
+    let mut oracles = Checkers::new(&Config { black_box_only: true, ..Config::default() }).expect("no names");
     oracles.observe(Moment::new(1, 1), lie);
     oracles.observe(Moment::new(2, 2), apply(2, 1, 2));
     assert_eq!(oracles.violations(), []);
@@ -71,7 +71,7 @@ fn different_histories_behind_equal_revisions_are_caught() {
         HashKv { member: MemberId(member), revision, compacted, hash }
     };
     let judge = |hashes: Vec<HashKv>| {
-        let mut oracles = Oracles::new(&Config { black_box_only: true, ..Config::default() }).expect("no names");
+        let mut oracles = Checkers::new(&Config { black_box_only: true, ..Config::default() }).expect("no names");
         let report = oracles.finish(Moment::new(1, 1), &Finish { hashes, ..Finish::default() });
         report.iter().map(|violation| violation.oracle).collect::<Vec<_>>()
     };
@@ -83,14 +83,14 @@ fn different_histories_behind_equal_revisions_are_caught() {
 #[test]
 fn oracles_can_be_shared_between_tasks() {
     fn is_send<T: Send>() {}
-    is_send::<Oracles>();
+    is_send::<Checkers>();
 }
 
 #[test]
 fn who_waits_longer_than_anybody_should_is_named() {
     let waiting = |patience_nanos| {
         let config = Config { off: vec!["raft".into(), "ledger".into()], ..Config::default() };
-        let mut oracles = Oracles::new(&config).expect("known names");
+        let mut oracles = Checkers::new(&config).expect("known names");
         let request = Request::Range(Range::of(KeyRange::all()));
         let call = Observation::Call { op: OpId(4), client: ClientId(2), member: MemberId(1), request };
         oracles.observe(Moment::new(NANOS_PER_SECOND, 1), call);

@@ -176,14 +176,14 @@ fn a_watch_that_falls_silent_is_caught() {
 
 /// Hand-made: one put per revision, then what the test says.
 struct Story {
-    oracles: Oracles,
+    oracles: Checkers,
     seq: u64,
 }
 
 impl Story {
     fn new(puts: u64) -> Self {
         let config = Config { black_box_only: true, watch_progress_nanos: NANOS_PER_SECOND, ..Config::default() };
-        let mut story = Story { oracles: Oracles::new(&config).expect("no names"), seq: 0 };
+        let mut story = Story { oracles: Checkers::new(&config).expect("no names"), seq: 0 };
         for n in 0..puts {
             let request = Request::Put(Put { key: "k".into(), value: format!("v{n}").into(), ..Put::default() });
             story.call(n, request, n as i64 + 2, Body::Put(PutReply::default()));
@@ -533,11 +533,11 @@ fn fragments_join_to_one_response() {
 #[test]
 fn who_ends_a_run_can_wait_until_watches_are_judged() {
     let mut story = Story::new(5);
-    assert_eq!(story.oracles.judged_from(u64::MAX), None);
+    assert_eq!(story.oracles.decidable_from(u64::MAX), None);
     story.see(Observation::Calm);
     story.open(1, 2, None);
     story.created(1, 0, 6);
-    let at = story.oracles.judged_from(u64::MAX).expect("a watch is open");
+    let at = story.oracles.decidable_from(u64::MAX).expect("a watch is open");
     let lacks = |nanos: u64| !story.oracles.clone().finish(Moment::new(nanos, 1_000), &Finish::default()).is_empty();
     assert!(!lacks(at - 1_000_000) && lacks(at));
 }

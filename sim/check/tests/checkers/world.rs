@@ -403,7 +403,7 @@ impl World {
         let mut refusal = None;
         request.visit_puts(&mut |put| {
             if put.lease != LeaseId::NONE && !self.leases.contains_key(&put.lease) {
-                refusal = Some(Refusal::LeaseNotFound);
+                refusal = Some(Rejection::LeaseNotFound);
             }
         });
         if request.is_serializable() {
@@ -411,9 +411,9 @@ impl World {
         }
         request.visit_ranges(&mut |range| {
             if head < range.revision {
-                refusal = Some(Refusal::FutureRevision);
+                refusal = Some(Rejection::FutureRevision);
             } else if 0 < range.revision.0 && range.revision < self.compacted {
-                refusal = Some(Refusal::Compacted);
+                refusal = Some(Rejection::Compacted);
             }
         });
         if let Some(refusal) = refusal {
@@ -438,14 +438,14 @@ impl World {
                 return ok(self, Body::LeaseTimeToLive { ttl, granted, keys });
             }
             Request::LeaseRevoke { lease } if self.leases.remove(lease).is_none() => {
-                return refuse(Refusal::LeaseNotFound);
+                return refuse(Rejection::LeaseNotFound);
             }
             Request::Compact { revision } => {
                 if *revision <= self.compacted {
-                    return refuse(Refusal::Compacted);
+                    return refuse(Rejection::Compacted);
                 }
                 if head < *revision {
-                    return refuse(Refusal::FutureRevision);
+                    return refuse(Rejection::FutureRevision);
                 }
                 self.compacted = *revision;
                 return ok(self, Body::Compact);
@@ -484,7 +484,10 @@ impl World {
         if !running.unknown || running.outcome.is_some() {
             self.running.remove(&op);
         }
-        self.emit(Observation::Return { op: OpId(op), outcome: outcome.unwrap_or(Outcome::Unknown(Doubt::Timeout)) });
+        self.emit(Observation::Return {
+            op: OpId(op),
+            outcome: outcome.unwrap_or(Outcome::Unknown(UnknownReason::Timeout)),
+        });
         self.clients[client as usize].busy = false;
         let long = self.rng.chance(5);
         let pause = self.rng.below(if long { 1_000 } else { 20 }) * MILLI;
@@ -592,7 +595,7 @@ impl World {
 
 /// Feeds a history to all oracles.
 pub fn check(history: &History, config: &Config) -> Vec<Violation> {
-    let mut oracles = Oracles::new(config).expect("known names");
+    let mut oracles = Checkers::new(config).expect("known names");
     for (at, observation) in &history.events {
         oracles.observe(*at, observation.clone());
     }

@@ -91,12 +91,15 @@ const SPANS_MAX: usize = 1_000;
 
 /// How a condition is combined over several periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Quantity {
+pub enum Quantifier {
     /// The condition must be true in every period.
     Each,
     /// The condition must be true in at least one period.
     One,
 }
+
+#[doc(hidden)]
+pub use self::Quantifier as Quantity;
 
 /// Evaluates the condition `expr` at the current moment. Returns `None` if it is not applicable. `window` restricts the
 /// events and aggregates that have no window of their own.
@@ -106,7 +109,7 @@ pub fn condition(
     memory: &mut Memory,
     window: Option<Window>,
 ) -> Result<Option<bool>, EvalError> {
-    quantified(expr, probes, memory, window, Quantity::Each)
+    quantified(expr, probes, memory, window, Quantifier::Each)
 }
 
 /// Like `condition`, but `quantity` says in how many periods the left operand of a `while` or `during` must be true.
@@ -115,7 +118,7 @@ pub fn quantified(
     probes: &dyn Probes,
     memory: &mut Memory,
     window: Option<Window>,
-    quantity: Quantity,
+    quantity: Quantifier,
 ) -> Result<Option<bool>, EvalError> {
     Eval { probes, memory, window, quantity }.truth(expr)
 }
@@ -127,7 +130,7 @@ pub fn values_during(
     probes: &dyn Probes,
     memory: &mut Memory,
 ) -> Result<Vec<Value>, EvalError> {
-    let mut eval = Eval { probes, memory, window: None, quantity: Quantity::Each };
+    let mut eval = Eval { probes, memory, window: None, quantity: Quantifier::Each };
     let mut values = Vec::new();
     for span in eval.spans(what)? {
         eval.window = Some(span);
@@ -138,7 +141,7 @@ pub fn values_during(
 
 /// Evaluates `expr` at the current moment.
 pub fn value(expr: &Expr, probes: &dyn Probes, memory: &mut Memory) -> Result<Value, EvalError> {
-    Eval { probes, memory, window: None, quantity: Quantity::Each }.value(expr)
+    Eval { probes, memory, window: None, quantity: Quantifier::Each }.value(expr)
 }
 
 /// Evaluates a condition that uses only matrix parameters, such as `only`.
@@ -167,7 +170,7 @@ struct Eval<'a> {
     probes: &'a dyn Probes,
     memory: &'a mut Memory,
     window: Option<Window>,
-    quantity: Quantity,
+    quantity: Quantifier,
 }
 
 impl Eval<'_> {
@@ -177,7 +180,7 @@ impl Eval<'_> {
             ExprNode::Binary(Op::Or | Op::Unless, left, right) => Ok(either(self.truth(left)?, self.truth(right)?)),
             ExprNode::Binary(Op::While | Op::During, left, right) => self.during(left, right),
             ExprNode::Not(inner) => {
-                let other = if self.quantity == Quantity::Each { Quantity::One } else { Quantity::Each };
+                let other = if self.quantity == Quantifier::Each { Quantifier::One } else { Quantifier::Each };
                 let quantity = std::mem::replace(&mut self.quantity, other);
                 let truth = self.truth(inner);
                 self.quantity = quantity;
@@ -268,7 +271,7 @@ impl Eval<'_> {
             ExprNode::Binary(Op::Or, a, b) => return Ok(either(self.during(a, right)?, self.during(b, right)?)),
             _ => {}
         }
-        let one = self.quantity == Quantity::One || matches!(left.node, ExprNode::Event(_));
+        let one = self.quantity == Quantifier::One || matches!(left.node, ExprNode::Event(_));
         let (outer, mut found) = (self.window, None);
         for span in self.spans(right)? {
             let span =
@@ -349,7 +352,7 @@ impl Eval<'_> {
             Function::All => Value::Bool(trues == items.len()),
             Function::Any => Value::Bool(trues > 0),
             Function::Count => Value::Number(trues as f64),
-            _ => stats::gather(function, &items),
+            _ => stats::aggregate(function, &items),
         })
     }
 

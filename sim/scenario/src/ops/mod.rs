@@ -64,7 +64,7 @@ impl Keys {
 
 /// A revision of the store, given as an absolute or relative number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum When {
+pub enum RevisionSpec {
     /// The current revision.
     #[default]
     Now,
@@ -76,14 +76,17 @@ pub enum When {
     Ahead(i64),
 }
 
-impl When {
+#[doc(hidden)]
+pub use self::RevisionSpec as When;
+
+impl RevisionSpec {
     /// Returns the absolute revision, given the `newest` known one. `Now` yields 0.
     pub fn revision(self, newest: i64) -> i64 {
         match self {
-            When::Now => 0,
-            When::Revision(revision) => revision,
-            When::Back(back) => (newest - back).max(1),
-            When::Ahead(ahead) => newest + ahead,
+            RevisionSpec::Now => 0,
+            RevisionSpec::Revision(revision) => revision,
+            RevisionSpec::Back(back) => (newest - back).max(1),
+            RevisionSpec::Ahead(ahead) => newest + ahead,
         }
     }
 }
@@ -94,7 +97,7 @@ pub struct Read {
     /// The keys to read.
     pub keys: Keys,
     /// The revision to read at.
-    pub when: When,
+    pub when: RevisionSpec,
     /// The maximum number of keys to return, or 0 for no limit.
     pub limit: i64,
     /// Whether the read is serializable, so that a member can serve it from its local state.
@@ -109,7 +112,7 @@ pub struct Read {
 
 /// The field that a transaction's comparison examines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Of {
+pub enum CompareTarget {
     /// The key's version: the number of puts since it was created, or 0 if it does not exist.
     Version,
     /// The key's create revision.
@@ -117,6 +120,9 @@ pub enum Of {
     /// The key's modification revision.
     Modified,
 }
+
+#[doc(hidden)]
+pub use self::CompareTarget as Of;
 
 /// The operator of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +143,7 @@ pub struct Guard {
     /// The key.
     pub key: Vec<u8>,
     /// The field to compare.
-    pub of: Of,
+    pub of: CompareTarget,
     /// The operator.
     pub relation: Relation,
     /// The number to compare with.
@@ -150,18 +156,18 @@ pub struct Txn {
     /// The comparisons.
     pub guards: Vec<Guard>,
     /// The operations that run if all comparisons succeed.
-    pub then: Vec<Ask>,
+    pub then: Vec<ScriptedRequest>,
     /// The operations that run if any comparison fails.
-    pub otherwise: Vec<Ask>,
+    pub otherwise: Vec<ScriptedRequest>,
 }
 
 /// A watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WatchFor {
+pub struct ScriptedWatch {
     /// The keys to watch.
     pub keys: Keys,
     /// The start revision.
-    pub when: When,
+    pub when: RevisionSpec,
     /// How long the watch stays open.
     pub hold: Nanos,
     /// Whether events include the previous key-value pair.
@@ -176,12 +182,15 @@ pub struct WatchFor {
     pub no_delete: bool,
 }
 
+#[doc(hidden)]
+pub use self::ScriptedWatch as WatchFor;
+
 /// The default time for which a watch stays open.
 pub const WATCH_FOR: Nanos = Nanos::from_secs(10);
 
 /// A client request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum ScriptedRequest {
     /// Writes a key.
     Put {
         /// The key.
@@ -212,7 +221,7 @@ pub enum Ask {
     /// A transaction.
     Txn(Txn),
     /// Compacts the revision history.
-    Compact(When),
+    Compact(RevisionSpec),
     /// Grants a lease.
     Grant {
         /// The name by which other operations refer to the lease.
@@ -231,8 +240,11 @@ pub enum Ask {
     /// Lists all leases.
     Leases,
     /// Watches keys.
-    Watch(WatchFor),
+    Watch(ScriptedWatch),
 }
+
+#[doc(hidden)]
+pub use self::ScriptedRequest as Ask;
 
 /// One operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -242,7 +254,7 @@ pub struct Op {
     /// The member to which the request is sent.
     pub on: Selector,
     /// The request.
-    pub ask: Ask,
+    pub ask: ScriptedRequest,
 }
 
 /// The operations of a group of clients, in any order.

@@ -3,7 +3,10 @@
 use std::iter::Peekable;
 use std::str::SplitWhitespace;
 
-use super::{Ask, DEPTH_MAX, Guard, Keys, Of, Op, Read, Relation, SIZE_DEFAULT, Txn, WATCH_FOR, WatchFor, When};
+use super::{
+    CompareTarget, DEPTH_MAX, Guard, Keys, Op, Read, Relation, RevisionSpec, SIZE_DEFAULT, ScriptedRequest,
+    ScriptedWatch, Txn, WATCH_FOR,
+};
 use crate::problem::unknown;
 use crate::select::{Bound, Selector};
 use crate::time::Nanos;
@@ -48,7 +51,7 @@ impl Op {
             Some((_, Err(message))) if message.starts_with("there is no") => return Err(message),
             _ => Selector::Any,
         };
-        let ask = Ask::read(&mut words)?;
+        let ask = ScriptedRequest::read(&mut words)?;
         match words.next() {
             None => Ok(Op { at, on, ask }),
             Some(word) => Err(format!("unexpected \"{word}\" after the end of the operation")),
@@ -56,23 +59,23 @@ impl Op {
     }
 }
 
-impl Ask {
+impl ScriptedRequest {
     /// Parses a request as it appears in the event log.
-    pub fn parse(text: &str) -> Result<Ask, String> {
-        Ask::read(&mut text.split_whitespace().peekable())
+    pub fn parse(text: &str) -> Result<ScriptedRequest, String> {
+        ScriptedRequest::read(&mut text.split_whitespace().peekable())
     }
 
-    fn read(words: &mut Words<'_>) -> Result<Ask, String> {
+    fn read(words: &mut Words<'_>) -> Result<ScriptedRequest, String> {
         let verb = words.next().ok_or("the request is missing: add one such as `put KEY`")?;
         if verb == "txn" {
-            return Ok(Ask::Txn(read_txn(words, 0)?));
+            return Ok(ScriptedRequest::Txn(read_txn(words, 0)?));
         }
         simple(verb, words)
     }
 }
 
 /// Parses any request other than a transaction.
-fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
+fn simple(verb: &str, words: &mut Words<'_>) -> Result<ScriptedRequest, String> {
     if !VERBS.contains(&verb) {
         return Err(unknown("operation", verb, VERBS));
     }
@@ -90,7 +93,7 @@ fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
     }
     let name = || noun.to_owned();
     let ask = match verb {
-        "put" => Ask::Put {
+        "put" => ScriptedRequest::Put {
             key: one(verb, noun)?,
             lease: options.text("lease"),
             size: options.number("size")?.map_or(SIZE_DEFAULT, i64::unsigned_abs),
@@ -98,7 +101,7 @@ fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
         },
         "get" | "range" => {
             let keys = if verb == "get" { Keys::one(&one(verb, noun)?) } else { keys(noun)? };
-            Ask::Read(Read {
+            ScriptedRequest::Read(Read {
                 keys,
                 when: options.when()?,
                 limit: options.number("limit")?.unwrap_or(0),
@@ -108,21 +111,21 @@ fn simple(verb: &str, words: &mut Words<'_>) -> Result<Ask, String> {
                 descending: options.flag("descending"),
             })
         }
-        "delete" => Ask::Delete { keys: keys(noun)?, prev_kv: options.flag("prev_kv") },
-        "cas" => Ask::Cas { key: one(verb, noun)?, delete: options.flag("delete") },
+        "delete" => ScriptedRequest::Delete { keys: keys(noun)?, prev_kv: options.flag("prev_kv") },
+        "cas" => ScriptedRequest::Cas { key: one(verb, noun)?, delete: options.flag("delete") },
         "compact" => match options.when()? {
-            When::Now => return Err("`compact` needs `back=N` or `rev=N`".to_owned()),
-            when => Ask::Compact(when),
+            RevisionSpec::Now => return Err("`compact` needs `back=N` or `rev=N`".to_owned()),
+            when => ScriptedRequest::Compact(when),
         },
         "grant" => {
             let ttl = options.number("ttl")?.ok_or("`grant` needs `ttl=SECONDS`")?;
-            Ask::Grant { name: name(), ttl, id: options.number("id")?.unwrap_or(0) }
+            ScriptedRequest::Grant { name: name(), ttl, id: options.number("id")?.unwrap_or(0) }
         }
-        "keep_alive" => Ask::KeepAlive(name()),
-        "revoke" => Ask::Revoke(name()),
-        "time_to_live" => Ask::TimeToLive(name()),
-        "leases" => Ask::Leases,
-        _ => Ask::Watch(WatchFor {
+        "keep_alive" => ScriptedRequest::KeepAlive(name()),
+        "revoke" => ScriptedRequest::Revoke(name()),
+        "time_to_live" => ScriptedRequest::TimeToLive(name()),
+        "leases" => ScriptedRequest::Leases,
+        _ => ScriptedRequest::Watch(ScriptedWatch {
             keys: keys(noun)?,
             when: options.when()?,
             hold: options.text("for").map_or(Ok(WATCH_FOR), |text| Nanos::parse(&text))?,
@@ -168,13 +171,13 @@ impl<'t> Options<'t> {
         number.map(Some).ok_or_else(|| format!("`{name}` of `{}` must be a whole number, not \"{text}\"", self.verb))
     }
 
-    fn when(&mut self) -> Result<When, String> {
+    fn when(&mut self) -> Result<RevisionSpec, String> {
         let (rev, back, ahead) = (self.number("rev")?, self.number("back")?, self.number("ahead")?);
         Ok(match (rev, back, ahead) {
-            (Some(revision), ..) => When::Revision(revision),
-            (_, Some(back), _) => When::Back(back),
-            (.., Some(ahead)) => When::Ahead(ahead),
-            _ => When::Now,
+            (Some(revision), ..) => RevisionSpec::Revision(revision),
+            (_, Some(back), _) => RevisionSpec::Back(back),
+            (.., Some(ahead)) => RevisionSpec::Ahead(ahead),
+            _ => RevisionSpec::Now,
         })
     }
 }
@@ -191,13 +194,15 @@ fn read_txn(words: &mut Words<'_>, depth: usize) -> Result<Txn, String> {
             "if" => txn.guards.push(guard(words)?),
             "else" => failed = true,
             "(" => {
-                branch.push(Ask::Txn(read_txn(words, depth + 1)?));
+                branch.push(ScriptedRequest::Txn(read_txn(words, depth + 1)?));
                 if words.next() != Some(")") {
                     return Err("a `(` has no matching `)`".to_owned());
                 }
             }
             verb => match simple(verb, words)? {
-                ask @ (Ask::Put { .. } | Ask::Read(_) | Ask::Delete { .. }) => branch.push(ask),
+                ask @ (ScriptedRequest::Put { .. } | ScriptedRequest::Read(_) | ScriptedRequest::Delete { .. }) => {
+                    branch.push(ask)
+                }
                 _ => return Err(format!("`{verb}` cannot be part of a transaction")),
             },
         }
@@ -211,9 +216,9 @@ fn guard(words: &mut Words<'_>) -> Result<Guard, String> {
     let bad = "a comparison must have the form `if KEY version|created|modified =|>|<|!= N`";
     let key = one("if", words.next().ok_or(bad)?)?;
     let of = match words.next() {
-        Some("version") => Of::Version,
-        Some("created") => Of::Created,
-        Some("modified") => Of::Modified,
+        Some("version") => CompareTarget::Version,
+        Some("created") => CompareTarget::Created,
+        Some("modified") => CompareTarget::Modified,
         _ => return Err(bad.to_owned()),
     };
     let relation = match words.next() {

@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use super::{Ask, Guard, Keys, Of, Op, Read, Relation, SIZE_DEFAULT, Txn, WATCH_FOR, WatchFor, When};
+use super::{
+    CompareTarget, Guard, Keys, Op, Read, Relation, RevisionSpec, SIZE_DEFAULT, ScriptedRequest, ScriptedWatch, Txn,
+    WATCH_FOR,
+};
 
 /// Returns whether a byte of a key is printed without escaping.
 fn is_plain(byte: u8) -> bool {
@@ -40,14 +43,14 @@ impl fmt::Display for Keys {
     }
 }
 
-impl fmt::Display for When {
+impl fmt::Display for RevisionSpec {
     /// Formats the option with a leading space.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            When::Now => Ok(()),
-            When::Revision(revision) => write!(f, " rev={revision}"),
-            When::Back(back) => write!(f, " back={back}"),
-            When::Ahead(ahead) => write!(f, " ahead={ahead}"),
+            RevisionSpec::Now => Ok(()),
+            RevisionSpec::Revision(revision) => write!(f, " rev={revision}"),
+            RevisionSpec::Back(back) => write!(f, " back={back}"),
+            RevisionSpec::Ahead(ahead) => write!(f, " ahead={ahead}"),
         }
     }
 }
@@ -76,9 +79,9 @@ impl fmt::Display for Read {
 impl fmt::Display for Guard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = match self.of {
-            Of::Version => "version",
-            Of::Created => "created",
-            Of::Modified => "modified",
+            CompareTarget::Version => "version",
+            CompareTarget::Created => "created",
+            CompareTarget::Modified => "modified",
         };
         let relation = match self.relation {
             Relation::Equal => "=",
@@ -92,8 +95,8 @@ impl fmt::Display for Guard {
 
 impl fmt::Display for Txn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clause = |ask: &Ask| match ask {
-            Ask::Txn(inner) => format!("( {inner} )"),
+        let clause = |ask: &ScriptedRequest| match ask {
+            ScriptedRequest::Txn(inner) => format!("( {inner} )"),
             ask => ask.to_string(),
         };
         let mut clauses: Vec<String> = self.guards.iter().map(Guard::to_string).collect();
@@ -106,7 +109,7 @@ impl fmt::Display for Txn {
     }
 }
 
-impl fmt::Display for WatchFor {
+impl fmt::Display for ScriptedWatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "watch {}{}", self.keys, self.when)?;
         if self.hold != WATCH_FOR {
@@ -123,10 +126,10 @@ impl fmt::Display for WatchFor {
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for ScriptedRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Ask::Put { key, lease, size, prev_kv } => {
+            ScriptedRequest::Put { key, lease, size, prev_kv } => {
                 write!(f, "put {}", Key(key))?;
                 if let Some(lease) = lease {
                     write!(f, " lease={lease}")?;
@@ -136,24 +139,24 @@ impl fmt::Display for Ask {
                 }
                 flags(f, &[(*prev_kv, "prev_kv")])
             }
-            Ask::Read(read) => read.fmt(f),
-            Ask::Delete { keys, prev_kv } => {
+            ScriptedRequest::Read(read) => read.fmt(f),
+            ScriptedRequest::Delete { keys, prev_kv } => {
                 write!(f, "delete {keys}")?;
                 flags(f, &[(*prev_kv, "prev_kv")])
             }
-            Ask::Cas { key, delete } => {
+            ScriptedRequest::Cas { key, delete } => {
                 write!(f, "cas {}", Key(key))?;
                 flags(f, &[(*delete, "delete")])
             }
-            Ask::Txn(txn) => write!(f, "txn {txn}"),
-            Ask::Compact(when) => write!(f, "compact{when}"),
-            Ask::Grant { name, ttl, id: 0 } => write!(f, "grant {name} ttl={ttl}"),
-            Ask::Grant { name, ttl, id } => write!(f, "grant {name} ttl={ttl} id={id}"),
-            Ask::KeepAlive(name) => write!(f, "keep_alive {name}"),
-            Ask::Revoke(name) => write!(f, "revoke {name}"),
-            Ask::TimeToLive(name) => write!(f, "time_to_live {name}"),
-            Ask::Leases => f.write_str("leases"),
-            Ask::Watch(watch) => watch.fmt(f),
+            ScriptedRequest::Txn(txn) => write!(f, "txn {txn}"),
+            ScriptedRequest::Compact(when) => write!(f, "compact{when}"),
+            ScriptedRequest::Grant { name, ttl, id: 0 } => write!(f, "grant {name} ttl={ttl}"),
+            ScriptedRequest::Grant { name, ttl, id } => write!(f, "grant {name} ttl={ttl} id={id}"),
+            ScriptedRequest::KeepAlive(name) => write!(f, "keep_alive {name}"),
+            ScriptedRequest::Revoke(name) => write!(f, "revoke {name}"),
+            ScriptedRequest::TimeToLive(name) => write!(f, "time_to_live {name}"),
+            ScriptedRequest::Leases => f.write_str("leases"),
+            ScriptedRequest::Watch(watch) => watch.fmt(f),
         }
     }
 }

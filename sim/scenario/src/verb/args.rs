@@ -135,7 +135,10 @@ plain_fields!(Name);
 
 /// The name of a failpoint, or a pattern such as `wal.*` that matches all failpoints of one component.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Point(pub String);
+pub struct Failpoint(pub String);
+
+#[doc(hidden)]
+pub use self::Failpoint as Point;
 
 /// Returns whether `name`, a failpoint name or a pattern such as `wal.*`, matches the failpoint `point`.
 pub fn covers(name: &str, point: &str) -> bool {
@@ -145,21 +148,21 @@ pub fn covers(name: &str, point: &str) -> bool {
     }
 }
 
-impl Plain for Point {
+impl Plain for Failpoint {
     const KIND: &'static str = "a failpoint (see `cargo sim points`) or a pattern such as `wal.*`";
     fn plain_schema() -> Value {
         json!({ "type": "string", "minLength": 1 })
     }
-    fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Point> {
+    fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Failpoint> {
         let name = cx.text(node, Self::KIND)?;
         cx.points.push((name.to_owned(), node.span.clone()));
-        Some(Point(name.to_owned()))
+        Some(Failpoint(name.to_owned()))
     }
     fn toml_plain(&self) -> Option<String> {
         Some(quote(&self.0))
     }
 }
-plain_fields!(Point);
+plain_fields!(Failpoint);
 
 section! {
     /// The arguments of `cut`, which drops all messages on a link.
@@ -303,7 +306,7 @@ section! {
     /// The arguments of `stall`, which delays tasks that reach a failpoint.
     StallSpec => Stall, "the step `stall`" {
         /// The failpoint, or a pattern such as `wal.*` for all failpoints of a component.
-        point: Point = needed(),
+        point: Failpoint = needed(),
         /// The affected members.
         node: Selector = Some(Selector::All),
         /// Fraction of the failpoint's hits that are delayed.

@@ -280,7 +280,7 @@ impl Action {
 
     /// Returns whether the action's effect lasts until `quiesce` ends all faults. For `quiesce` itself, whose effect is
     /// permanent, it returns true.
-    pub fn goes_on(&self) -> bool {
+    pub fn lasts_until_quiesce(&self) -> bool {
         match self {
             Action::Quiesce(_) | Action::Stop(_) => true,
             Action::ClockStep(clock) => clock.drift.is_some() && clock.hold.is_none(),
@@ -296,6 +296,12 @@ impl Action {
             | Action::Swizzle(_) => self.hold().is_none(),
             _ => false,
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `lasts_until_quiesce`")]
+    pub fn goes_on(&self) -> bool {
+        self.lasts_until_quiesce()
     }
 
     /// Returns the arguments as comma-separated TOML key-value pairs.

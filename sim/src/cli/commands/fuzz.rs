@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::cluster::{Plant, Planted};
+use evenkeel_scenario::cluster::{MutantList, MutantSelection};
 use evenkeel_scenario::{Selector, nearest};
 
 use crate::cli::args::{self, Parallel};
@@ -92,17 +92,17 @@ pub struct Source {
 
 impl Source {
     /// Resolves the mutant names, and rejects unknown ones.
-    fn planted(&self, world: &World) -> Result<Planted, Error> {
+    fn planted(&self, world: &World) -> Result<MutantList, Error> {
         let known = (world.mutants)();
         let plant = |name: &String| {
             if known.contains(&name.as_str()) {
-                return Ok(Plant::new(name.clone(), Selector::All));
+                return Ok(MutantSelection::new(name.clone(), Selector::All));
             }
             let hint = nearest(name, known.iter().copied())
                 .map_or(String::new(), |near| format!(", did you mean \"{near}\"?"));
             Err(Error::Usage(format!("unknown mutant \"{name}\"{hint}; list the mutants with: {SIM} mutants --list")))
         };
-        self.mutant.iter().map(plant).collect::<Result<_, _>>().map(Planted)
+        self.mutant.iter().map(plant).collect::<Result<_, _>>().map(MutantList)
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel_scenario::Scenario;
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 use serde_json::{Value, json};
 
 use crate::catalog::mutants::{CATALOG, MutantInfo, Origin};
@@ -110,7 +110,7 @@ pub fn mutants(args: &MutantsArgs, world: &World, out: &mut dyn Write) -> Result
     }
     let seeds = |seed: u64| match &fixed {
         Some(scenario) => scenario.clone(),
-        None => generate::generate(args.profile, seed, &Planted::default()),
+        None => generate::generate(args.profile, seed, &MutantList::default()),
     };
     let corpus = corpus_files::load(&args.corpus)?;
     let source = if args.guided { Source::Guided(args.profile, &corpus) } else { Source::Seeds(&seeds) };

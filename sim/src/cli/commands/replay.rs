@@ -7,7 +7,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use evenkeel_scenario::Decisions;
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 
 use self::until::Until;
 use crate::cli::args::Parallel;
@@ -200,7 +200,7 @@ pub fn unplanted(attempt: &Attempt, world: &World) -> Result<Option<Attempt>, Er
     let scenario = checked(&attempt.text, &attempt.file, world)?;
     let mut resolved = generate::resolve(&scenario, &scenario.cells()[0], &mut attempt.decisions.clone());
     let planted = std::mem::take(&mut resolved.cluster.mutants);
-    Ok((planted != Planted::default()).then(|| Attempt { text: resolved.to_toml(), ..attempt.clone() }))
+    Ok((planted != MutantList::default()).then(|| Attempt { text: resolved.to_toml(), ..attempt.clone() }))
 }
 
 /// Reads a repro file.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use evenkeel::release::Release;
 use evenkeel_proto::etcdserverpb as pb;
 use evenkeel_raft::ready::Role;
-use evenkeel_raft::{NodeId, Standing, Term};
+use evenkeel_raft::{NodeId, SoftState, Term};
 
 use super::metrics::Page;
 use crate::cluster::connection::Connection;
@@ -168,7 +168,7 @@ impl MemberObserver {
             _ => Role::Follower,
         };
         let leader = Some(NodeId(status.leader)).filter(|leader| leader.0 != 0);
-        let standing = Standing { term: Term(status.raft_term), role, leader };
+        let standing = SoftState { term: Term(status.raft_term), role, leader };
         if role == Role::Leader {
             self.agreement.leads(number, status.raft_term);
         }

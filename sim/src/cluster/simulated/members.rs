@@ -10,7 +10,7 @@ use evenkeel::boot::member_id;
 use evenkeel::cluster::{NOT_A_MEMBER, REMOVED};
 use evenkeel::config::auth::{AuthConfig, Tokens};
 use evenkeel::config::care::Checks;
-use evenkeel::config::{ClusterState, Config, Keep, WatchLimits};
+use evenkeel::config::{ClusterState, CompactionRetention, Config, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
 use evenkeel::release::Release;
@@ -19,7 +19,7 @@ use evenkeel_check::MemberId;
 use evenkeel_check::observation::Observation;
 use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
-use evenkeel_disk_model::{Crash, Faults, Pace};
+use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
@@ -34,9 +34,9 @@ use tokio::task::JoinHandle;
 use super::contacts::Contacts;
 use super::observer::MemberObserver;
 use crate::catalog::{limits, mutant_config};
+use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
 use crate::env::net::{End, Quality, SimNet};
-use crate::env::clock::SimClock;
 use crate::env::rng::Draws;
 use crate::env::runtime::create_node;
 use crate::env::secrets::SimSecrets;
@@ -522,7 +522,7 @@ impl Machine {
         names: &Names,
     ) -> Machine {
         let time = |spread: &Spread<Nanos>| spread.low.to_std()..spread.high.to_std();
-        let usual = Pace {
+        let usual = Latencies {
             sync: time(&settings.disk.fsync),
             read: time(&settings.disk.read),
             name: time(&settings.disk.names),
@@ -660,20 +660,20 @@ fn config(number: u64, settings: &Settings) -> Config {
 /// the step that creates it. A member that is too corrupt to start therefore stays down.
 fn checks(settings: &Settings) -> Checks {
     let every = settings.corrupt_check.to_std();
-    if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::USUAL } }
+    if every.is_zero() { Checks::NONE } else { Checks { every: Some(every), rejoin: false, ..Checks::DEFAULT } }
 }
 
 /// Configures auto-compaction. Revision mode runs every second, because the default interval is longer than any run.
-fn auto_compaction(settings: &Settings) -> Option<Keep> {
+fn auto_compaction(settings: &Settings) -> Option<CompactionRetention> {
     let time = settings.auto_compaction.to_std();
     let count = i64::try_from(settings.auto_compaction_revisions).unwrap_or(i64::MAX);
-    let revisions = (0 < count).then_some(Keep::Revisions { count, every: Duration::from_secs(1) });
-    if time.is_zero() { revisions } else { Some(Keep::Time(time)) }
+    let revisions = (0 < count).then_some(CompactionRetention::Revisions { count, every: Duration::from_secs(1) });
+    if time.is_zero() { revisions } else { Some(CompactionRetention::Time(time)) }
 }
 
 /// Starts from the production limits. If the scenario uses smaller batches, history is scanned in smaller parts too.
 fn watch_limits(settings: &Settings) -> WatchLimits {
-    let (usual, events) = (WatchLimits::USUAL, settings.watch_batch as usize);
+    let (usual, events) = (WatchLimits::DEFAULT, settings.watch_batch as usize);
     WatchLimits {
         log_events: settings.watch_log as usize,
         batch: PullLimit { events, ..usual.batch },

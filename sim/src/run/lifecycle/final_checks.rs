@@ -90,7 +90,7 @@ impl Run {
         self.shared.quiet.store(true, Ordering::Relaxed);
         let latest = self.run_log.now() + QUIET_MAX;
         loop {
-            let judged = self.run_log.lock().oracles.judged_from(latest.as_nanos() as u64);
+            let judged = self.run_log.lock().oracles.decidable_from(latest.as_nanos() as u64);
             let judged = judged.map_or(Duration::ZERO, Duration::from_nanos).min(latest);
             if judged <= self.run_log.now() {
                 return;

@@ -28,7 +28,7 @@ use std::cell::Cell as Flag;
 use std::io;
 use std::time::{Duration, Instant};
 
-use evenkeel_scenario::cluster::Planted;
+use evenkeel_scenario::cluster::MutantList;
 use evenkeel_scenario::{Decisions, Resolved, Scenario};
 
 use self::needed::Needed;
@@ -113,7 +113,7 @@ impl Case {
     fn unplanted(&self) -> Option<Case> {
         let mut case = self.clone();
         let planted = std::mem::take(&mut case.resolved.cluster.mutants);
-        (planted != Planted::default()).then_some(case)
+        (planted != MutantList::default()).then_some(case)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The remaining shrinking passes. Each proposes smaller or simpler candidates and keeps the first that still fails.
 
 use evenkeel_scenario::defaults::opt_outs;
-use evenkeel_scenario::ops::{Ask, Keys, SIZE_DEFAULT, WATCH_FOR};
+use evenkeel_scenario::ops::{Keys, SIZE_DEFAULT, ScriptedRequest, WATCH_FOR};
 use evenkeel_scenario::step::Trigger;
 use evenkeel_scenario::{Action, Cluster, Nanos, Resolved, RunLength, Selector, Spread};
 
@@ -489,57 +489,68 @@ fn round_action(action: &mut Action, to: i64) -> bool {
 }
 
 /// Returns simpler replacements for a request, simplest first.
-fn plainer(ask: &Ask) -> Vec<Ask> {
-    let put = |key: &[u8]| Ask::Put { key: key.to_vec(), lease: None, size: SIZE_DEFAULT, prev_kv: false };
+fn plainer(ask: &ScriptedRequest) -> Vec<ScriptedRequest> {
+    let put = |key: &[u8]| ScriptedRequest::Put { key: key.to_vec(), lease: None, size: SIZE_DEFAULT, prev_kv: false };
     let mut plain = Vec::new();
     match ask {
-        Ask::Put { key, lease, .. } => {
+        ScriptedRequest::Put { key, lease, .. } => {
             plain.push(put(key));
-            plain.push(Ask::Put { key: key.clone(), lease: lease.clone(), size: SIZE_DEFAULT, prev_kv: false });
+            plain.push(ScriptedRequest::Put {
+                key: key.clone(),
+                lease: lease.clone(),
+                size: SIZE_DEFAULT,
+                prev_kv: false,
+            });
         }
-        Ask::Read(read) => {
+        ScriptedRequest::Read(read) => {
             let mut bare = read.clone();
             (bare.limit, bare.serializable, bare.count_only) = (0, false, false);
             (bare.keys_only, bare.descending, bare.when) = (false, false, Default::default());
             if !read.keys.is_one() && read.keys.from != b"\0" {
                 let keys = Keys::one(&read.keys.from);
-                plain.push(Ask::Read(evenkeel_scenario::ops::Read { keys, ..bare.clone() }));
+                plain.push(ScriptedRequest::Read(evenkeel_scenario::ops::Read { keys, ..bare.clone() }));
             }
-            plain.push(Ask::Read(bare.clone()));
-            plain.push(Ask::Read(evenkeel_scenario::ops::Read { serializable: read.serializable, ..bare }));
+            plain.push(ScriptedRequest::Read(bare.clone()));
+            plain.push(ScriptedRequest::Read(evenkeel_scenario::ops::Read { serializable: read.serializable, ..bare }));
         }
-        Ask::Delete { keys, .. } => plain.push(Ask::Delete { keys: keys.clone(), prev_kv: false }),
-        Ask::Cas { key, .. } => plain.push(put(key)),
-        Ask::Txn(txn) => {
-            plain.extend(txn.then.iter().filter(|ask| !matches!(ask, Ask::Txn(_))).cloned());
+        ScriptedRequest::Delete { keys, .. } => {
+            plain.push(ScriptedRequest::Delete { keys: keys.clone(), prev_kv: false })
+        }
+        ScriptedRequest::Cas { key, .. } => plain.push(put(key)),
+        ScriptedRequest::Txn(txn) => {
+            plain.extend(txn.then.iter().filter(|ask| !matches!(ask, ScriptedRequest::Txn(_))).cloned());
             for place in 0..txn.then.len() {
                 let mut fewer = txn.clone();
                 let gone = fewer.then.remove(place);
-                if let Ask::Txn(inner) = gone {
+                if let ScriptedRequest::Txn(inner) = gone {
                     fewer.then.splice(place..place, inner.then);
                 }
-                plain.extend((!fewer.then.is_empty()).then_some(Ask::Txn(fewer)));
+                plain.extend((!fewer.then.is_empty()).then_some(ScriptedRequest::Txn(fewer)));
             }
             for place in 0..txn.then.len() {
                 plain.extend(plainer(&txn.then[place]).into_iter().map(|ask| {
                     let mut one = txn.clone();
                     one.then[place] = ask;
-                    Ask::Txn(one)
+                    ScriptedRequest::Txn(one)
                 }));
             }
             let mut bare = txn.clone();
             bare.guards.clear();
             bare.otherwise.clear();
-            plain.push(Ask::Txn(bare));
+            plain.push(ScriptedRequest::Txn(bare));
         }
-        Ask::Watch(watch) => {
+        ScriptedRequest::Watch(watch) => {
             let mut bare = watch.clone();
             (bare.prev_kv, bare.progress, bare.fragment) = (false, false, false);
             (bare.no_put, bare.no_delete, bare.hold) = (false, false, WATCH_FOR);
-            plain.push(Ask::Watch(bare));
+            plain.push(ScriptedRequest::Watch(bare));
         }
-        Ask::Compact(_) | Ask::Grant { .. } | Ask::KeepAlive(_) | Ask::Revoke(_) | Ask::TimeToLive(_) | Ask::Leases => {
-        }
+        ScriptedRequest::Compact(_)
+        | ScriptedRequest::Grant { .. }
+        | ScriptedRequest::KeepAlive(_)
+        | ScriptedRequest::Revoke(_)
+        | ScriptedRequest::TimeToLive(_)
+        | ScriptedRequest::Leases => {}
     }
     plain.retain(|other| other != ask);
     plain.dedup();
@@ -565,7 +576,7 @@ fn rename_keys(case: &mut Case) {
 }
 
 /// Calls `see` for every key in an operation, including both ends of a range.
-fn visit(ask: &mut Ask, see: &mut dyn FnMut(&mut Vec<u8>)) {
+fn visit(ask: &mut ScriptedRequest, see: &mut dyn FnMut(&mut Vec<u8>)) {
     let mut ends = |keys: &mut Keys| {
         for key in [&mut keys.from, &mut keys.to] {
             if !key.is_empty() && key.as_slice() != b"\0" {
@@ -574,16 +585,20 @@ fn visit(ask: &mut Ask, see: &mut dyn FnMut(&mut Vec<u8>)) {
         }
     };
     match ask {
-        Ask::Put { key, .. } | Ask::Cas { key, .. } => see(key),
-        Ask::Read(read) => ends(&mut read.keys),
-        Ask::Delete { keys, .. } => ends(keys),
-        Ask::Watch(watch) => ends(&mut watch.keys),
-        Ask::Txn(txn) => {
+        ScriptedRequest::Put { key, .. } | ScriptedRequest::Cas { key, .. } => see(key),
+        ScriptedRequest::Read(read) => ends(&mut read.keys),
+        ScriptedRequest::Delete { keys, .. } => ends(keys),
+        ScriptedRequest::Watch(watch) => ends(&mut watch.keys),
+        ScriptedRequest::Txn(txn) => {
             txn.guards.iter_mut().for_each(|guard| see(&mut guard.key));
             txn.then.iter_mut().chain(&mut txn.otherwise).for_each(|ask| visit(ask, see));
         }
-        Ask::Compact(_) | Ask::Grant { .. } | Ask::KeepAlive(_) | Ask::Revoke(_) | Ask::TimeToLive(_) | Ask::Leases => {
-        }
+        ScriptedRequest::Compact(_)
+        | ScriptedRequest::Grant { .. }
+        | ScriptedRequest::KeepAlive(_)
+        | ScriptedRequest::Revoke(_)
+        | ScriptedRequest::TimeToLive(_)
+        | ScriptedRequest::Leases => {}
     }
 }
 
@@ -602,7 +617,7 @@ mod tests {
         for text in
             ["txn if k version > 1 ; put k ; get k ; else ; get k", "get k serializable", "cas k", "range a..b limit=3"]
         {
-            let mut ask = Ask::parse(text).unwrap();
+            let mut ask = ScriptedRequest::parse(text).unwrap();
             for _ in 0..10 {
                 let Some(next) = plainer(&ask).into_iter().next() else { break };
                 assert_ne!(next, ask);

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
-use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadFor, Reading};
+use evenkeel_storage::{Disk, File, OpenMode, Pending, ReadPriority, Reading};
 use pb::request_op::Request;
 
 use super::bench::{Bench, Client, Counts, WIDE, key, list, put, uncounted};
@@ -162,7 +162,7 @@ impl File for CountedFile {
     fn len(&self) -> Pending<u64> {
         self.file.0.len()
     }
-    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadFor) -> Reading {
+    fn read(&self, ranges: Vec<Range<u64>>, reader: ReadPriority) -> Reading {
         ranges.iter().for_each(|range| self.file.1.call((range.end - range.start) as usize));
         self.file.0.read(ranges, reader)
     }

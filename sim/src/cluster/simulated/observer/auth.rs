@@ -1,7 +1,7 @@
 //! Converts applied authentication entries into the changes that the access checker tracks.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use evenkeel_check::access::{Change, Right};
+use evenkeel_check::access::{Change, PermissionType};
 use evenkeel_check::history::KeyRange;
 use evenkeel_proto::authpb::permission::Type;
 use evenkeel_proto::{authpb, etcdserverpb as pb};
@@ -15,9 +15,9 @@ pub fn change(entry: &pb::InternalRaftRequest) -> Option<Change> {
     };
     let granted = |role, permission: authpb::Permission| {
         let rights = match permission.perm_type() {
-            Type::Read => vec![Right::Read],
-            Type::Write => vec![Right::Write],
-            Type::Readwrite => vec![Right::Read, Right::Write],
+            Type::Read => vec![PermissionType::Read],
+            Type::Write => vec![PermissionType::Write],
+            Type::Readwrite => vec![PermissionType::Read, PermissionType::Write],
         };
         Change::Permission { role, keys: KeyRange::span(permission.key, permission.range_end), rights }
     };

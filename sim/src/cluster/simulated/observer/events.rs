@@ -1,14 +1,14 @@
 //! Passes each event of a member to the checkers, the expressions and the event log.
 
 use bytes::Bytes;
-use evenkeel::config::Keep;
+use evenkeel::config::CompactionRetention;
 use evenkeel::env::{Event, Observer};
 use evenkeel_check::access;
 use evenkeel_check::model::{Live, Write};
 use evenkeel_check::observation::{Applied, Booted, Cause, Observation, Stored};
 use evenkeel_check::{Index, LeaseId, Revision, Term};
 use evenkeel_mvcc::{EventKind, ValueRef};
-use evenkeel_raft::{Payload, Standing};
+use evenkeel_raft::{Payload, SoftState};
 use evenkeel_scenario::Value as Told;
 use serde_json::json;
 
@@ -41,7 +41,7 @@ impl Observer for MemberObserver {
                 log,
             } => {
                 self.change(|seen| {
-                    seen.standing = Standing { term: hard_state.term, ..Standing::default() };
+                    seen.standing = SoftState { term: hard_state.term, ..SoftState::default() };
                     seen.applied = applied.0;
                     seen.committed = applied.0;
                     seen.fatal = None;
@@ -204,7 +204,7 @@ impl Observer for MemberObserver {
             Event::UsersChanged { index, revision, request } => {
                 if let Some(change) = auth::change(request) {
                     self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
-                    let told = access::Told::Changed(Index(index.0), Revision(revision), change);
+                    let told = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
                     self.run_log.observe(Observation::Users(Box::new(told)));
                 }
             }
@@ -221,8 +221,8 @@ impl Observer for MemberObserver {
             }
             Event::Compacting { revision, keep } => {
                 let age_nanos = match keep {
-                    Keep::Time(time) => time.as_nanos() as u64,
-                    Keep::Revisions { .. } => 0,
+                    CompactionRetention::Time(time) => time.as_nanos() as u64,
+                    CompactionRetention::Revisions { .. } => 0,
                 };
                 self.run_log.log("compacting", &[node, ("revision", Value::I64(revision))]);
                 self.run_log.happened("auto_compaction", Some(member.0));

@@ -1,7 +1,7 @@
 //! Tests of the durability checker: a message sent before its state is durable is a violation, but state that no
 //! message depends on may become durable late.
 
-use evenkeel_check::observation::{Applied, Booted, Promise, Stored};
+use evenkeel_check::observation::{Applied, Booted, DurableMessage, Stored};
 use evenkeel_check::*;
 
 use crate::raft::{accept, append, boot, promise, run};
@@ -22,17 +22,17 @@ fn hard(member: u64, term: u64, vote: Option<u64>) -> Observation {
     durable(member, Stored::HardState { term: Term(term), vote: vote.map(MemberId) })
 }
 fn vote(member: u64, term: u64, to: u64) -> Observation {
-    promise(member, Promise::VoteGranted { term: Term(term), to: MemberId(to) })
+    promise(member, DurableMessage::VoteGranted { term: Term(term), to: MemberId(to) })
 }
 fn speak(member: u64, term: u64) -> Observation {
-    promise(member, Promise::Message { term: Term(term) })
+    promise(member, DurableMessage::Message { term: Term(term) })
 }
 fn made(index: u64, term: u64, revision: i64) -> Observation {
     let applied = Applied { index: Index(index), term: Term(term), revision: Revision(revision), ..Applied::default() };
     Observation::Applied { member: MemberId(1), applied }
 }
 fn answer(revision: i64) -> Observation {
-    promise(1, Promise::Answer { revision: Revision(revision) })
+    promise(1, DurableMessage::Answer { revision: Revision(revision) })
 }
 
 #[test]

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::configurations::{Configuration, Configurations};
 use crate::ids::*;
-use crate::observation::{Applied, Booted, Promise, Stored};
+use crate::observation::{Applied, Booted, DurableMessage, Stored};
 use crate::tail::{POSITIONS_KEPT, Tail};
 use crate::violation::{Related, Verdict, Violation};
 
@@ -97,7 +97,7 @@ impl MemberLog {
 
 /// The durability checker.
 #[derive(Clone, Debug)]
-pub struct Ledger {
+pub struct Durability {
     configurations: Configurations,
     books: BTreeMap<MemberId, MemberLog>,
     /// The entry that created each revision, starting at revision `2 + shown`.
@@ -110,16 +110,19 @@ pub struct Ledger {
     committed: Index,
 }
 
+#[doc(hidden)]
+pub use self::Durability as Ledger;
+
 fn fail(at: Moment, member: MemberId, message: String) -> Box<Violation> {
     Violation::new(NAME, at, format!("{member} {message}")).with([Related::Member(member)])
 }
 
-impl Ledger {
+impl Durability {
     /// Creates the checker for a cluster with this many initial voters.
     pub fn new(voters: usize) -> Self {
-        let configurations = Configurations::new(Configuration::founded(voters));
+        let configurations = Configurations::new(Configuration::bootstrap(voters));
         let (safe, committed) = (Index(0), Index(0));
-        Ledger { configurations, books: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
+        Durability { configurations, books: BTreeMap::new(), makers: VecDeque::new(), shown: 0, safe, committed }
     }
 
     fn book(&mut self, member: MemberId) -> &mut MemberLog {
@@ -274,10 +277,10 @@ impl Ledger {
     }
 
     /// Checks that the state behind an outgoing message or response is durable.
-    pub fn outgoing(&mut self, at: Moment, member: MemberId, promise: Promise) -> Verdict {
+    pub fn outgoing(&mut self, at: Moment, member: MemberId, promise: DurableMessage) -> Verdict {
         let book = self.books.entry(member).or_default();
         match promise {
-            Promise::AppendAccepted { matched, term } => {
+            DurableMessage::AppendAccepted { matched, term } => {
                 if !book.vouches(term, matched.0) {
                     let message = format!(
                         "acknowledges entries up to {matched}, but its log is durable only up to {}",
@@ -287,7 +290,7 @@ impl Ledger {
                 }
                 durable_term(book, at, member, term)
             }
-            Promise::VoteGranted { term, to } => match book.votes.get(&term) {
+            DurableMessage::VoteGranted { term, to } => match book.votes.get(&term) {
                 Some(Some(vote)) if *vote == to => Ok(()),
                 // With a newer term on disk it can never vote in this one again.
                 _ if term < book.term => Ok(()),
@@ -297,8 +300,8 @@ impl Ledger {
                     Err(fail(at, member, message).with([Related::Member(to)]))
                 }
             },
-            Promise::Message { term } => durable_term(book, at, member, term),
-            Promise::Answer { revision } => self.answer(at, member, revision),
+            DurableMessage::Message { term } => durable_term(book, at, member, term),
+            DurableMessage::Answer { revision } => self.answer(at, member, revision),
         }
     }
 
