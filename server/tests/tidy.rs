@@ -89,7 +89,12 @@ impl Source {
     fn files_of(&self, name: &str, path: Option<&str>) -> [String; 2] {
         let folder = self.modules_folder();
         match path {
-            Some(path) => [format!("{}/{path}", self.path.rsplit_once('/').unwrap().0), String::new()],
+            Some(path) => {
+                let below = path.trim_start_matches("../");
+                let levels = (path.len() - below.len()) / "../".len();
+                let directory = Path::new(&self.path).ancestors().nth(1 + levels).unwrap();
+                [directory.join(below).display().to_string(), String::new()]
+            }
             None => [format!("{folder}/{name}.rs"), format!("{folder}/{name}/mod.rs")],
         }
     }

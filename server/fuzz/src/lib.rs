@@ -17,7 +17,7 @@ mod txn;
 #[allow(dead_code, unused_imports, reason = "the server uses the rest")]
 #[path = "../../src/process/flags/mod.rs"]
 mod flags;
-#[path = "../../storage/tests/common/mod.rs"]
+#[path = "../../storage/tests/it/common/mod.rs"]
 mod storage;
 
 use evenkeel_storage::{Disk, OpenMode};

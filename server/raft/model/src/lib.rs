@@ -4,7 +4,7 @@
 //! the code that the server runs, with a disk and a network that behave as badly as the caller's contract allows. A
 //! [`Scope`](scope::Scope) bounds the number of members, campaigns, proposals, crashes and so on. [`explore`] visits
 //! every state within those bounds, breadth first, and checks the properties in [`history`]. Nearly all consensus bugs
-//! show with a few members and faults. The random schedules in `tests/properties.rs` of `evenkeel-raft` cover larger
+//! show with a few members and faults. The random schedules in `tests/it/properties.rs` of `evenkeel-raft` cover larger
 //! cases.
 //!
 //! # Why not `stateright`
@@ -30,7 +30,7 @@
 //! # What is not covered
 //!
 //! The search does not cover several inputs before one `take_ready`, or an applied index that lags behind the delivered
-//! entries. `tests/properties.rs` of `evenkeel-raft` does both to a single member with random inputs, but checks only
+//! entries. `tests/it/properties.rs` of `evenkeel-raft` does both to a single member with random inputs, but checks only
 //! that nothing panics and nothing is delivered twice. Its clusters, like those here, process the output after each
 //! input and apply entries immediately. The simulator covers clusters in which some state machines lag, because each
 //! member there has its own apply task and disk. Within Raft, the applied index only limits log compaction (`Compact`).

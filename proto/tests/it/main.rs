@@ -1,0 +1,4 @@
+//! Integration tests of the generated protocol code.
+
+mod rpcs;
+mod wire;

@@ -1,0 +1,70 @@
+//! Differential tests: the same requests are sent to Evenkeel and to the reference etcd, and the responses are compared
+//! field by field. See `docs/answers.md`.
+
+mod cases;
+mod fields;
+mod grammar;
+mod known;
+mod listed;
+mod pair;
+mod session;
+mod tally;
+mod watchers;
+
+use session::Session;
+use tally::Tally;
+
+use crate::support::rpc::METHODS;
+
+const USUAL_CALLS: usize = 3_000;
+/// Calls to one pair of servers. Then a new pair gets the next seed.
+const SESSION_CALLS: usize = 4_000;
+/// Services that `docs/etcd.md` lists as missing.
+const NOT_SERVED: [&str; 2] = ["Lock/", "Election/"];
+
+fn setting(name: &str, usual: usize) -> usize {
+    std::env::var(name).map_or(usual, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+}
+
+#[tokio::test]
+async fn random_requests_are_answered_as_by_etcd_but_for_what_is_listed() {
+    let (calls, mut seed) = (setting("DIFFERENTIAL_CALLS", USUAL_CALLS), setting("DIFFERENTIAL_SEED", 1) as u64);
+    let mut tally = Tally::default();
+    while tally.calls < calls && tally.left.is_empty() {
+        let share = SESSION_CALLS.min(calls - tally.calls);
+        let Some(session) = Session::start(seed, &[], &mut tally).await else { return };
+        session.run("$CALL", share).await;
+        println!("seed {seed}: {} calls so far", tally.calls);
+        seed += 1;
+    }
+    println!("{tally}");
+    assert!(tally.left.is_empty(), "mend these, or list them:\n{}", tally.left.join("\n"));
+    for (method, _) in METHODS.iter().filter(|(name, _)| !NOT_SERVED.iter().any(|service| name.starts_with(service))) {
+        assert!(calls < USUAL_CALLS || tally.outcomes.contains_key(method), "{method} was never called");
+    }
+}
+
+#[tokio::test]
+async fn a_downgrade_is_answered_as_by_etcd() {
+    let mut tally = Tally::default();
+    let Some(session) = Session::start(1, &[], &mut tally).await else { return };
+    session.downgrade().await;
+    assert!(tally.left.is_empty(), "{}", tally.left.join("\n"));
+}
+
+#[tokio::test]
+async fn a_planted_difference_is_found() {
+    let mut tally = Tally::default();
+    // The shortest lease is a second longer.
+    let Some(session) = Session::start(1, &["--election-timeout=4000"], &mut tally).await else { return };
+    session.run("Lease/ $OF_LEASES", 200).await;
+    assert!(tally.left.iter().any(|left| left.contains("/TTL: ours 6, etcd's 5")), "{:?}", tally.left);
+}
+
+#[test]
+fn every_exemption_is_in_the_manual() {
+    let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/answers.md")).unwrap();
+    for (name, ..) in listed::LISTED {
+        assert!(manual.contains(&format!("\n| `{name}` |")), "give {name} a row in docs/answers.md");
+    }
+}

@@ -1,0 +1,361 @@
+//! The memory budget: what clients can make a member hold, who is served meanwhile, and what they are told.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use evenkeel_proto::etcdserverpb as pb;
+use pb::range_request::SortTarget;
+use pb::request_op::Request;
+
+use super::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
+use super::hogs::{self, HOGS, Hog, all, sorted, txn};
+use super::pages::once;
+use super::pressure::{comes_to_rest, peak_mebibytes};
+use super::raw::{Client, Socket, path, put, request};
+use super::{ours, tcp};
+use crate::support::{Cluster, TIMEOUT, library, reference};
+
+const BUDGET: usize = 32 << 20;
+const NEVER_FITS: &str = "200 8 evenkeel: the request needs more memory than --max-bytes-in-flight allows";
+
+fn fill(cluster: &Cluster, megabytes: usize) {
+    let mut client = Client::to(cluster);
+    hogs::store(megabytes).for_each(|put| assert_eq!(client.call("KV/Put", &[], &message(&put)).status(), "200 0"));
+    client.ok("KV/Put", "key: 'small'");
+}
+
+/// A member with a small budget, and a store of so many megabytes.
+fn filled(megabytes: usize) -> Cluster {
+    let cluster = ours(&format!("--max-bytes-in-flight={BUDGET} --unsafe-no-fsync"));
+    fill(&cluster, megabytes);
+    cluster
+}
+
+fn metric(cluster: &Cluster, name: &str) -> usize {
+    let (page, series) = (once(cluster, "GET /metrics HTTP/1.0"), format!("{name}{{limit=\"bytes_in_flight\"}} "));
+    page.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).expect(name)
+}
+
+fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let began = Instant::now();
+    while !is_so() {
+        assert!(began.elapsed() < TIMEOUT, "not in time: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// The member may close them while they still write.
+fn connections(cluster: &Cluster, hog: Hog, count: usize) -> Vec<TcpStream> {
+    let (bytes, sockets) = (hog.bytes(), (0..count).map(|_| tcp(&cluster.nodes[0].endpoint)));
+    sockets.inspect(|socket| _ = (&mut &*socket).write_all(&bytes)).collect()
+}
+
+/// One member meets these kinds in turn. Without a budget, each of them takes several times the allowed growth.
+fn stay_within_the_budget(kinds: impl Iterator<Item = (&'static str, Hog)>) {
+    /// The budget, the cache of values, the free buffers, and what the allocator keeps.
+    const GROWTH_MEBIBYTES_MAX: usize = 130;
+    let cluster = filled(10);
+    let before = peak_mebibytes(&cluster);
+    for (name, hog) in kinds {
+        let sockets = connections(&cluster, hog, if hog == Hog::Headers { 32 } else { 12 });
+        comes_to_rest(&cluster);
+        let mut bystander = Client::to(&cluster);
+        bystander.ok("KV/Put", "key: 'small'");
+        bystander.ok("KV/Range", "key: 's' range_end: 't'");
+        let growth = peak_mebibytes(&cluster) - before;
+        assert!(growth <= GROWTH_MEBIBYTES_MAX, "{name}: {growth} MiB");
+        drop(sockets);
+        until("the budget is free again", || metric(&cluster, "evenkeel_limit_used") < 1 << 20);
+    }
+}
+
+#[test]
+fn unread_ranges_of_every_kind_stay_within_the_budget() {
+    stay_within_the_budget(HOGS.into_iter().take_while(|(_, hog)| *hog != Hog::Transactions));
+}
+
+#[test]
+fn transactions_gzip_headers_uploads_snapshots_and_watches_stay_within_the_budget() {
+    stay_within_the_budget(HOGS.into_iter().skip_while(|(_, hog)| *hog != Hog::Transactions));
+}
+
+#[test]
+fn responses_larger_than_the_budget_are_sent_whole() {
+    let cluster = filled(40);
+    let (mut client, before, keys) = (Client::to(&cluster), peak_mebibytes(&cluster), 400);
+    let mut range = |odd: &[(&str, &str)], request: &[u8]| {
+        let mut answer = client.call("KV/Range", odd, request);
+        assert_eq!(answer.status(), "200 0");
+        answer.message::<pb::RangeResponse>().unwrap().0.kvs
+    };
+    let mut listed = range(&[], &message(&all()));
+    assert!(listed.iter().map(|kv| &kv.value[..]).eq(Vec::from_iter(hogs::store(40)).iter().map(|put| &put.value[..])));
+    assert!(range(&[("grpc-encoding", "gzip")], &hogs::gzipped(&all())) == listed);
+    listed.reverse();
+    assert!(range(&[], &message(&sorted(SortTarget::Mod))) == listed);
+    listed.reverse();
+
+    let mut streamed = client.call("KV/RangeStream", &[], &message(&all()));
+    let pieces = std::iter::from_fn(|| streamed.message::<pb::RangeStreamResponse>()?.0.range_response);
+    assert!(Vec::from_iter(pieces.flat_map(|piece| piece.kvs)) == listed);
+
+    let writes =
+        [Request::RequestPut(pb::PutRequest { key: "k".into(), ..Default::default() }), Request::RequestRange(all())];
+    let answer = client.call("KV/Txn", &[], &message(&txn(writes))).message::<pb::TxnResponse>().unwrap().0;
+    assert!(
+        matches!(&answer.responses[1].response, Some(pb::response_op::Response::ResponseRange(it)) if it.kvs == listed)
+    );
+
+    let delete = request("KV/DeleteRange", "key: 'big/' range_end: 'big0' prev_kv: true");
+    let deleted = client.call("KV/DeleteRange", &[], &delete).message::<pb::DeleteRangeResponse>().unwrap().0;
+    assert!(deleted.deleted == keys && deleted.prev_kvs == listed);
+    let growth = peak_mebibytes(&cluster) - before;
+    // The budget, the cache of values and the free buffers are 88 MiB. Responses that are built at once take over 150.
+    assert!(growth < 100, "{growth} MiB");
+}
+
+#[test]
+fn an_unread_deletion_with_prev_kv_holds_two_parts_of_its_response() {
+    let cluster = filled(20);
+    let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, 0));
+    let delete = request("KV/DeleteRange", "key: 'big/' range_end: 'big0' prev_kv: true");
+    deaf.send(&hogs::calls("KV/DeleteRange", None, 1, &delete, END_STREAM, 0));
+    deaf.until(HEADERS);
+    comes_to_rest(&cluster);
+    assert!(metric(&cluster, "evenkeel_limit_used") < 3 << 20 && peak_mebibytes(&cluster) - before < 15);
+}
+
+#[test]
+fn a_request_that_can_never_fit_is_rejected_and_changes_nothing() {
+    let cluster = filled(10);
+    let mut client = Client::to(&cluster);
+    let put = Request::RequestPut(pb::PutRequest { key: "never".into(), ..Default::default() });
+    let by_value = Request::RequestRange(sorted(SortTarget::Value));
+    let many =
+        txn(vec![
+            Request::RequestTxn(txn(vec![Request::RequestTxn(txn(vec![Request::RequestTxn(txn([])); 40])); 40]));
+            40
+        ]);
+    for (name, request) in [
+        ("KV/Range", message(&sorted(SortTarget::Value))),
+        ("KV/Txn", message(&txn([by_value.clone()]))),
+        ("KV/Txn", message(&txn([put, by_value]))),
+        ("KV/Txn", message(&many)),
+    ] {
+        let status = client.call(name, &[], &request).status();
+        assert!(status.starts_with(NEVER_FITS), "{name}: {status}");
+    }
+    assert_eq!(client.ok("KV/Range", "key: 'never'").message::<pb::RangeResponse>().unwrap().0.count, 0);
+}
+
+#[test]
+fn a_watch_whose_next_revision_can_never_fit_is_cancelled_with_the_reason() {
+    let cluster = filled(20);
+    let mut client = Client::to(&cluster);
+    let create = request("Watch/Watch", "create_request { key: 'big/' range_end: 'big0' prev_kv: true }");
+    let watch = client.open("Watch/Watch", &[], &create, false);
+    assert!(client.next::<pb::WatchResponse>(watch).0.created);
+    client.ok("KV/DeleteRange", "key: 'big/' range_end: 'big0'");
+    let (ended, _) = client.next::<pb::WatchResponse>(watch);
+    assert!(ended.canceled && ended.cancel_reason.contains("--max-bytes-in-flight"), "{}", ended.cancel_reason);
+}
+
+#[test]
+fn smaller_responses_pass_the_unread_ones_of_a_shared_connection() {
+    let cluster = ours("--max-calls-per-connection=64");
+    fill(&cluster, 10);
+    let mut proxy = Socket::to(&cluster, 0);
+    let mut streams = (1..).step_by(2);
+    let mut ask = |proxy: &mut Socket, name: &str, request: &[u8]| {
+        let stream = streams.next().unwrap();
+        proxy.send(
+            &[frames::headers(stream, 0, &frames::call(&path(name))), frame(DATA, END_STREAM, stream, request)]
+                .concat(),
+        );
+        stream
+    };
+    for (name, limit) in [("KV/Range", 30), ("KV/Range", 0), ("KV/RangeStream", 0)] {
+        (0..100).for_each(|_| _ = ask(&mut proxy, name, &message(&pb::RangeRequest { limit, ..all() })));
+    }
+    for (name, text) in [
+        ("KV/Range", "key: 's' range_end: 't'"),
+        ("KV/Range", "key: 's' range_end: 't' sort_order: DESCEND"),
+        ("KV/Txn", "success { request_range { key: 's' range_end: 't' } }"),
+        ("KV/RangeStream", "key: 's' range_end: 't'"),
+        ("KV/Range", "key: 'big/' range_end: 'big0' limit: 2"),
+    ] {
+        // Only this stream has a window, so the next data is its own.
+        let stream = ask(&mut proxy, name, &request(name, text));
+        proxy.send(&frame(frames::WINDOW_UPDATE, 0, stream, &100_u32.to_be_bytes()));
+        proxy.until(DATA);
+    }
+    assert_eq!(metric(&cluster, "evenkeel_limit_reached_total"), 0, "no stream had to be ended for that");
+}
+
+#[test]
+fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() {
+    let cluster = filled(10);
+    let mut stalled = Socket::to(&cluster, 0);
+    stalled.send(&hogs::calls("KV/Range", None, 4, &message(&pb::RangeRequest { limit: 30, ..all() }), END_STREAM, 0));
+    let _uploads = connections(&cluster, Hog::Uploads, 1);
+    until("the pools are full", || 2 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    let mut client = Client::to(&cluster);
+    assert_eq!(client.call("KV/Put", &[], &put(1 << 20)).status(), "200 0");
+    assert!(3_000_000 < client.ok("KV/Range", "key: 'big/' range_end: 'big0' limit: 30").body.len());
+    let trailers = stalled.find(|frame| frame.kind == HEADERS && frame.flags & END_STREAM != 0).unwrap().payload;
+    assert!(String::from_utf8_lossy(&trailers).contains("no memory for the response"));
+}
+
+#[test]
+fn a_smaller_call_does_not_wait_for_large_ones_that_fill_its_pool() {
+    let cluster = filled(10);
+    let _hogs = [Hog::Pages, Hog::Uploads].map(|hog| connections(&cluster, hog, 40));
+    until("calls wait for both pools", || 80 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    // Each stalled call is ended after a second or more, so waiting behind all of them would take minutes.
+    let mut client = Client::to(&cluster);
+    for _ in 0..100 {
+        assert_eq!(client.call("KV/Put", &[("grpc-timeout", "10S")], &put(100_000)).status(), "200 0");
+        let get = request("KV/Range", "key: 'big/00000'");
+        assert_eq!(client.call("KV/Range", &[("grpc-timeout", "10S")], &get).status(), "200 0");
+    }
+}
+
+/// A member with a small budget, in which lease 7 has 40,000 keys that begin with `many/`.
+fn with_many_keys(key_bytes: usize) -> Cluster {
+    let cluster = filled(0);
+    let mut client = Client::to(&cluster);
+    client.ok("Lease/LeaseGrant", "ID: 7 TTL: 999");
+    for batch in 0..400 {
+        let key = |number: usize| format!("many/{:0key_bytes$}", 100 * batch + number).into();
+        let puts =
+            (0..100).map(|it| Request::RequestPut(pb::PutRequest { key: key(it), lease: 7, ..Default::default() }));
+        assert_eq!(client.call("KV/Txn", &[], &message(&txn(puts))).status(), "200 0");
+    }
+    cluster
+}
+
+/// Connections that each make the same calls, and read no more than the first window of each response.
+fn unread(cluster: &Cluster, connections: usize, calls: &[u8]) -> Vec<Socket> {
+    let open = |_| {
+        let mut socket = Socket::to(cluster, 1_000);
+        socket.send(calls);
+        socket
+    };
+    (0..connections).map(open).collect()
+}
+
+#[test]
+fn watchers_of_one_huge_revision_stay_within_the_budget() {
+    let cluster = with_many_keys(5);
+    let mut client = Client::to(&cluster);
+    client.ok("Lease/LeaseRevoke", "ID: 7");
+    let watch = request("Watch/Watch", "create_request { key: 'many/' range_end: 'many0' start_revision: 403 }");
+    let before = peak_mebibytes(&cluster);
+    let sockets = unread(&cluster, 30, &hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    until("watchers wait for memory", || 20 <= metric(&cluster, "evenkeel_limit_reached_total"));
+    comes_to_rest(&cluster);
+    let growth = peak_mebibytes(&cluster) - before;
+    assert!(growth < 100, "{growth} MiB; each watcher that holds the revision takes 10 MiB");
+    drop(sockets);
+
+    let mut reader = Socket::to(&cluster, frames::WIDE);
+    reader.send(&hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    assert!(reader.find(|frame| frame.payload.windows(10).any(|key| key == b"many/39999")).is_some());
+}
+
+#[test]
+fn unread_lists_of_a_lease_s_keys_and_of_permissions_stay_within_the_budget() {
+    let cluster = with_many_keys(50);
+    let mut client = Client::to(&cluster);
+    client.ok("Auth/RoleAdd", "name: 'r'");
+    for letter in ["a", "b", "c", "d"] {
+        client.ok("Auth/RoleGrantPermission", &format!("name: 'r' perm {{ key: '{}' }}", letter.repeat(1_000_000)));
+    }
+    let before = peak_mebibytes(&cluster);
+    for (name, text) in [("Lease/LeaseTimeToLive", "ID: 7 keys: true"), ("Auth/RoleGet", "role: 'r'")] {
+        let sockets = unread(&cluster, 4, &hogs::calls(name, None, 40, &request(name, text), END_STREAM, 0));
+        comes_to_rest(&cluster);
+        let growth = peak_mebibytes(&cluster) - before;
+        assert!(growth < 100, "{name}: {growth} MiB");
+        drop(sockets);
+        assert!(2_000_000 < client.ok(name, text).body.len());
+    }
+}
+
+/// Passes on all that a client sends, and what the member sends slowly.
+fn slow_link(cluster: &Cluster) -> String {
+    let (listener, endpoint) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), cluster.nodes[0].endpoint.clone());
+    let address = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        let (mut client, mut member) = (listener.accept().unwrap().0, tcp(&endpoint));
+        let (from, mut to) = (client.try_clone().unwrap(), member.try_clone().unwrap());
+        std::thread::spawn(move || forward_with_a_short_timeout(from, &mut to));
+        let mut buffer = [0; 1 << 16];
+        while let Ok(bytes @ 1..) = std::io::Read::read(&mut member, &mut buffer) {
+            let _ = client.write_all(&buffer[..bytes]);
+            std::thread::sleep(Duration::from_millis(4));
+        }
+    });
+    address
+}
+
+/// Makes the member's deadline pass before the client's own timer fires, as it does on a busy machine. The client's `grpc-timeout`
+/// is in Huffman code, so a second one is appended to each header block. The last one counts.
+fn forward_with_a_short_timeout(mut from: TcpStream, to: &mut TcpStream) -> std::io::Result<()> {
+    let mut read = |bytes: usize| {
+        let mut buffer = vec![0; bytes];
+        std::io::Read::read_exact(&mut from, &mut buffer).map(|()| buffer)
+    };
+    to.write_all(&read(evenkeel_http2::PREFACE.len())?)?;
+    loop {
+        let head = read(9)?;
+        let mut payload = read(u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize)?;
+        if head[3] == HEADERS {
+            payload.extend_from_slice(b"\0\x0cgrpc-timeout\x04500m");
+        }
+        to.write_all(&frame(head[3], head[4], u32::from_be_bytes(head[5..].try_into().unwrap()), &payload))?;
+    }
+}
+
+#[test]
+fn a_go_client_whose_deadline_passes_in_the_middle_of_a_message_sees_deadline_exceeded() {
+    let Some(etcdctl) = reference("etcdctl") else { return };
+    let cluster = filled(30);
+    let endpoints = format!("--endpoints={}", slow_link(&cluster));
+    let mut get = Command::new(etcdctl);
+    get.args([&endpoints, "--command-timeout=60s", "--dial-timeout=60s", "get", "--prefix", "big/"]);
+    let mut get = get.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts");
+    // It logs the status of each attempt, and tries again while it has time.
+    let first = BufReader::new(get.stderr.take().expect("it is piped")).lines().next();
+    let _ = (get.kill(), get.wait());
+    let said = first.expect("the call fails").expect("text");
+    assert!(said.contains("code = DeadlineExceeded"), "{said}");
+}
+
+fn status_figure(cluster: &Cluster, name: &str) -> usize {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", cluster.nodes[0].pid())).expect("it runs");
+    status.split_whitespace().skip_while(|word| *word != name).nth(1).unwrap().parse().unwrap()
+}
+
+#[test]
+fn memory_returns_after_a_burst_on_a_large_machine_also_when_it_is_locked() {
+    const KEPT_KIB_MAX: usize = 12 << 10;
+    let mut cluster = Cluster::new(1);
+    let many_cores = library("many_cores", cluster.directory());
+    cluster.nodes[0].environment("LD_PRELOAD", &many_cores);
+    cluster.nodes[0].add("--memory-mlock");
+    cluster.start();
+    assert!(status_figure(&cluster, "Threads:") < 40, "the number of workers has a cap");
+    let before = status_figure(&cluster, "RssAnon:");
+    let get = |bytes| Request::RequestRange(pb::RangeRequest { key: vec![b'k'; bytes].into(), ..Default::default() });
+    let calls = hogs::calls("KV/Txn", None, 24, &message(&txn((1..2_000).step_by(40).map(get))), END_STREAM, 0);
+    let mut sockets = Vec::from_iter((0..32).map(|_| Socket::to(&cluster, frames::WIDE)));
+    sockets.iter_mut().for_each(|socket| socket.send(&calls));
+    let headers = connections(&cluster, Hog::Headers, 4);
+    sockets.iter_mut().for_each(|socket| (0..24).for_each(|_| _ = socket.until(DATA)));
+    until("the burst has taken memory", || before + 2 * KEPT_KIB_MAX < status_figure(&cluster, "VmHWM:"));
+    drop((sockets, headers));
+    until("it has returned", || status_figure(&cluster, "RssAnon:") < before + KEPT_KIB_MAX);
+}

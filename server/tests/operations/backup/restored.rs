@@ -1,0 +1,68 @@
+//! Tests of the contents of a snapshot file, and of the cluster that is restored from it.
+
+use super::{ALL, contents, fill, keep, pieces, restore, save, util};
+use crate::support::rpc::Rpc;
+use crate::support::{Cluster, READY, TIMEOUT};
+
+#[tokio::test]
+async fn a_backup_is_of_the_moment_at_which_it_began_whatever_comes_meanwhile() {
+    let old = Cluster::serving(1);
+    let client = || Rpc::to(&old.nodes[0].endpoint);
+    fill(&client()).await;
+    // More than any buffer on the way holds.
+    let mut writer = etcd_client::Client::connect([&old.nodes[0].endpoint], None).await.unwrap();
+    for number in 0..12 {
+        writer.put("large", vec![number; 1 << 20], None).await.unwrap();
+    }
+    let (expected, mut streams) = (contents(&client()).await, Vec::new());
+    for _ in 0..4 {
+        streams.push(client().open("Maintenance/Snapshot", "").await.unwrap());
+    }
+    assert!(client().call("Maintenance/Snapshot", "").await.unwrap_err().contains("too many requests"));
+    streams.truncate(1);
+    let has_room = async { while client().open("Maintenance/Snapshot", "").await.is_err() {} };
+    tokio::time::timeout(TIMEOUT, has_room).await.expect("who hangs up makes room");
+
+    let first = pieces(&mut streams[0], 1).await;
+    client().script(&format!("KV/DeleteRange {ALL}\nKV/Compact revision: 46\nLease/LeaseRevoke ID: 7")).await;
+    let file = keep(&old, "backup", &[first, pieces(&mut streams[0], usize::MAX).await].concat());
+    let mut new = Cluster::new(3);
+    new.nodes.iter().for_each(|node| _ = restore(util(), &file, node, &["--initial-cluster-token=new"]).unwrap());
+    for _ in 0..2 {
+        new.start();
+        for node in &new.nodes {
+            assert_eq!(contents(&Rpc::to(&node.endpoint)).await, expected);
+        }
+        new.nodes.iter_mut().for_each(|node| node.kill());
+    }
+}
+
+#[tokio::test]
+async fn the_last_member_gives_a_backup_and_the_restored_one_takes_new_members() {
+    let mut old = Cluster::serving(2);
+    let client = Rpc::to(&old.nodes[0].endpoint);
+    client.script("KV/Put key: 'a' value: 'kept'\nMaintenance/Alarm action: ACTIVATE alarm: NOSPACE memberID: 1").await;
+    old.nodes[1].kill();
+    let mut new = Cluster::new(1);
+    restore(util(), &keep(&old, "backup", &save(&client).await), &new.nodes[0], &[]).unwrap();
+    old.nodes[0].logged("may lack the latest writes");
+    new.start();
+    let second = new.join();
+    Rpc::to(&new.nodes[0].endpoint).ok("Cluster/MemberAdd", &format!("peer_urls: '{}'", new.nodes[second].peer)).await;
+    new.nodes[second].start();
+    new.nodes[second].logged(READY);
+    assert!(Rpc::to(&new.nodes[second].endpoint).ok("KV/Put", "key: 'a' prev_kv: true").await.contains("kept"));
+}
+
+#[tokio::test]
+async fn members_of_different_backups_make_no_cluster() {
+    let (old, mut new) = (Cluster::serving(1), Cluster::new(2));
+    for node in &mut new.nodes {
+        let client = Rpc::to(&old.nodes[0].endpoint);
+        client.ok("KV/Put", "key: 'a'").await;
+        restore(util(), &keep(&old, "backup", &save(&client).await), node, &[]).unwrap();
+        node.start();
+    }
+    new.nodes[0].logged("cluster ID mismatch");
+    assert!(!new.nodes[0].killed().contains(READY));
+}

@@ -1,0 +1,13 @@
+//! End-to-end tests of what operators do: configuration, backups, repairs, membership changes and upgrades.
+#![cfg(not(madsim))]
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "uses real processes, files and time")]
+
+mod backup;
+mod compaction;
+mod flags;
+mod integrity;
+mod membership;
+mod released;
+#[path = "../support/mod.rs"]
+mod support;
+mod versions;

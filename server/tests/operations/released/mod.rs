@@ -1,0 +1,127 @@
+//! Tests that this build opens the data directories written by earlier releases, with all data intact.
+//!
+//! Each folder in `tests/released` belongs to one release. It contains that release's data directories as archives, and a
+//! text dump of what the release itself returned for them. These folders must never be modified. To add one, give its
+//! name and the path of the release's binary:
+//!
+//! ```sh
+//! RECORD=NAME=/path/to/evenkeel cargo test -p evenkeel --test operations released::
+//! ```
+
+mod contents;
+mod record;
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use etcd_client::Client;
+
+use crate::support::{self, Cluster, run};
+
+/// A cluster whose data are kept.
+struct Case {
+    name: &'static str,
+    voters: usize,
+    has_learner: bool,
+    level: &'static str,
+    /// Peer URLs are part of the data, so they cannot be chosen anew: each case has loopback addresses of its own.
+    network: &'static str,
+}
+
+#[tokio::test]
+async fn a_lone_member() {
+    opens(&Case { name: "single", voters: 1, has_learner: false, level: "3.7", network: "127.69.1" }).await;
+}
+
+#[tokio::test]
+async fn three_members_and_a_learner_below_the_newest_level() {
+    opens(&Case { name: "cluster", voters: 3, has_learner: true, level: "3.6", network: "127.69.2" }).await;
+}
+
+async fn opens(case: &Case) {
+    // Another checkout on this machine may be at the same addresses.
+    let turn = std::fs::File::create(std::env::temp_dir().join(format!("evenkeel-{}.lock", case.network))).unwrap();
+    turn.lock().unwrap();
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    if let Ok(wish) = std::env::var("RECORD") {
+        let (name, program) = wish.split_once('=').expect("RECORD=NAME=PROGRAM");
+        record::record(case, Path::new(program), &releases.join(name)).await;
+    }
+    let entries = std::fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path());
+    let releases: Vec<PathBuf> = entries.filter(|path| path.is_dir()).collect();
+    assert!(releases.iter().any(|path| path.ends_with("db28b96")), "the first release is kept for ever");
+    for release in releases {
+        opens_from(case, &release.join(case.name)).await;
+    }
+}
+
+async fn opens_from(case: &Case, kept: &Path) {
+    let mut cluster = case.cluster();
+    tar(&["-xzf"], &kept.with_extension("tar.gz"), cluster.directory());
+    cluster.start();
+    let recorded = std::fs::read_to_string(kept.with_extension("txt")).unwrap();
+    assert_same(&contents::of(&cluster, case.voters).await, &recorded, kept);
+    // Only the first release had no roles.
+    if !kept.parent().unwrap().ends_with("db28b96") {
+        support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleGet", "role: 'recorded'").await;
+    }
+
+    writes_on(case, &mut cluster, kept).await;
+    // A role raises the data format.
+    support::rpc::Rpc::to(&cluster.nodes[0].endpoint).ok("Auth/RoleAdd", "name: 'later'").await;
+    writes_on(case, &mut cluster, kept).await;
+    for node in &cluster.nodes[..case.voters] {
+        support::rpc::Rpc::to(&node.endpoint).ok("Auth/RoleGet", "role: 'later'").await;
+    }
+}
+
+/// This build writes on, checkpoints too, and opens what both have written.
+async fn writes_on(case: &Case, cluster: &mut Cluster, kept: &Path) {
+    let mut client = Client::connect([&cluster.nodes[0].endpoint], None).await.unwrap();
+    for number in 0..2 * SNAPSHOT_COUNT {
+        client.put("later", number.to_string(), None).await.unwrap();
+    }
+    let later = contents::of(cluster, case.voters).await;
+    drop(client);
+    for node in &mut cluster.nodes {
+        let log = node.killed();
+        assert!(!log.contains("applied snapshot"), "{} has its data from another member:\n{log}", node.name);
+    }
+    cluster.start();
+    assert_same(&contents::of(cluster, case.voters).await, &later, kept);
+}
+
+fn assert_same(found: &str, expected: &str, kept: &Path) {
+    let different = found.lines().zip(expected.lines()).find(|(found, expected)| found != expected);
+    assert!(found == expected, "{}: first (found, expected): {different:#?}", kept.display());
+}
+
+/// Entries between checkpoints: few, so that the data have a checkpoint, and a log behind it.
+const SNAPSHOT_COUNT: usize = 50;
+
+impl Case {
+    /// Its members, the learner last; not started.
+    fn cluster(&self) -> Cluster {
+        let mut cluster = Cluster::new(self.voters);
+        if self.has_learner {
+            cluster.join();
+        }
+        let peer = |index: usize| format!("http://{}.{}:12380", self.network, index + 1);
+        for (index, node) in cluster.nodes.iter_mut().enumerate() {
+            let known: Vec<String> =
+                (0..self.voters.max(index + 1)).map(|at| format!("n{}={}", at + 1, peer(at))).collect();
+            node.peer = peer(index);
+            node.add(&format!("--listen-peer-urls={}", peer(index)));
+            node.add(&format!("--initial-advertise-peer-urls={}", peer(index)));
+            node.add(&format!("--initial-cluster={}", known.join(",")));
+            node.add(&format!("--release-level={}", self.level));
+            node.add(&format!("--snapshot-count={SNAPSHOT_COUNT}"));
+        }
+        cluster
+    }
+}
+
+fn tar(options: &[&str], archive: &Path, directory: &Path) {
+    let output = run(Command::new("tar").args(options).arg(archive).arg("-C").arg(directory).arg("."));
+    assert!(output.status.success(), "{output:?}");
+}

@@ -1,0 +1,10 @@
+//! Integration tests of the scenario language.
+
+mod anything;
+mod common;
+mod expressions;
+mod files;
+mod refused;
+mod refused_expressions;
+mod schema;
+mod verdicts;
