@@ -6,7 +6,7 @@
 //!
 //! The modules form layers, and each imports only from the layers below it. From the top: [`ports`]; [`service`] and
 //! [`pipeline`]; [`leader`] and [`integrity`]; [`cluster`]; [`peers`]; [`watch`] and [`disk`]; [`consensus`];
-//! [`state`]; [`member`]; [`metrics`] and [`util`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
+//! [`state`] and [`transport`]; [`member`]; [`metrics`] and [`util`]; [`mod@env`]. All of them may import [`config`], [`error`] and [`release`].
 
 pub mod boot;
 pub mod cluster;
@@ -27,6 +27,7 @@ pub mod release;
 pub mod restore;
 pub mod service;
 pub mod state;
+pub mod transport;
 pub mod util;
 pub mod watch;
 

@@ -11,7 +11,7 @@
 //! | [`FreeSpace::Enough`] | catches up automatically |
 //!
 //! A store that has filled its own disk can therefore still be compacted, which frees space. While a follower lacks
-//! space, and until it has caught up, it forwards its clients' other requests to the leader (`service/relay.rs`).
+//! space, and until it has caught up, it forwards its clients' other requests to the leader (`service/middleware/relay.rs`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -5,8 +5,8 @@ use hyper::Request;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::uri::Authority;
 
-use super::handshake::Transport;
 use crate::config::Config;
+use crate::transport::handshake::Transport;
 
 /// The allowed hosts and origins. `None` allows all.
 pub struct BrowserPolicy {

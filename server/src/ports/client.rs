@@ -10,11 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::browsers::BrowserPolicy;
-use super::connection::{HttpHandler, ListenerConfig};
-use super::http::Surface;
-use super::listen::{self, Traffic, plain};
-use super::socket::Port;
-use super::tls::Tls;
+use super::http::{Surface, plain};
 use crate::config::Config;
 use crate::env::Env;
 use crate::env::real::clock::RealClock;
@@ -22,8 +18,13 @@ use crate::env::real::files::ConnectionClass;
 use crate::member::budget::Budget;
 use crate::service::Services;
 use crate::service::inspect::Inspect;
+use crate::transport::connection::{HttpHandler, ListenerConfig};
+use crate::transport::listen;
+use crate::transport::listen::Traffic;
+use crate::transport::socket::Port;
+use crate::transport::tls::Tls;
 
-pub use super::socket::BindError;
+pub use crate::transport::socket::BindError;
 
 /// The metrics ports have their own memory budget, so that probes get a response however busy the client ports are.
 const METRICS_BUDGET_BYTES: usize = 16 << 20;
@@ -61,13 +62,13 @@ impl Listeners {
     pub fn serve_metrics(&mut self, inspect: Arc<dyn Inspect>) {
         inspect.metrics().show_process();
         self.tls.iter().for_each(|tls| tls.register_metrics(inspect.metrics(), "client"));
-        let mut site = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
-        site.budget = Budget::new(METRICS_BUDGET_BYTES, None);
-        let site = Arc::new(site);
+        let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(Probes(inspect))));
+        listener_config.budget = Budget::new(METRICS_BUDGET_BYTES, None);
+        let listener_config = Arc::new(listener_config);
         for port in std::mem::take(&mut self.metrics) {
             self.serving.spawn(listen::serve(
                 port,
-                site.clone(),
+                listener_config.clone(),
                 ConnectionClass::Operators,
                 None,
                 self.stop.subscribe(),
@@ -83,16 +84,16 @@ impl Listeners {
         evenkeel_http2::Error::NAMES.iter().for_each(|name| _ = metrics.connections_closed.with_label_values(&[name]));
         let web: Arc<dyn HttpHandler> = Arc::new(Web { inspect: Arc::clone(&inspect), browsers: self.browsers });
         let (mut calls, mut pages) =
-            (ListenerConfig::for_clients(services.clone()), ListenerConfig::for_clients(services));
+            (super::routes::client_listener(services.clone()), super::routes::client_listener(services));
         calls.pages = self.http.is_empty().then(|| web.clone());
         (pages.router, pages.pages, pages.budget) = (None, Some(web), calls.budget.clone());
-        for (ports, site, traffic) in
+        for (ports, listener_config, traffic) in
             [(self.clients, Arc::new(calls), Some(traffic)), (self.http, Arc::new(pages), None)]
         {
             for port in ports {
                 self.serving.spawn(listen::serve(
                     port,
-                    site.clone(),
+                    listener_config.clone(),
                     ConnectionClass::Clients,
                     traffic.clone(),
                     self.stop.subscribe(),

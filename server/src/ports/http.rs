@@ -9,6 +9,9 @@ use serde_json::json;
 
 use crate::member::space::FreeSpace;
 use crate::metrics::facts::Facts;
+use hyper::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, Response, StatusCode};
+
 use crate::release::EVENKEEL;
 use crate::service::inspect::Inspect;
 
@@ -49,6 +52,23 @@ impl Reply {
     fn json(body: &serde_json::Value) -> Reply {
         Reply { status: 200, content_type: JSON, body: body.to_string() }
     }
+}
+
+/// Handles a plain HTTP request, that is, one that is not gRPC.
+pub async fn plain(request: Request<()>, inspect: Option<&dyn Inspect>, surface: Surface) -> Response<String> {
+    let (method, uri) = (request.method(), request.uri());
+    let reply = respond(inspect, surface, method.as_str(), uri.path(), uri.query()).await;
+    let length = reply.body.len();
+    let mut response = Response::new(if method == Method::HEAD { String::new() } else { reply.body });
+    response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    *response.status_mut() = StatusCode::from_u16(reply.status).expect("a known status");
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(reply.content_type));
+    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    if response.status() == StatusCode::METHOD_NOT_ALLOWED {
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+    }
+    response
 }
 
 /// Handles one request. `inspect` is `None` while the member is starting.

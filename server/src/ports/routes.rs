@@ -11,23 +11,28 @@ use evenkeel_proto::etcdserverpb::maintenance_server::MaintenanceServer;
 use evenkeel_proto::health::health_server::HealthServer;
 use tonic::Status;
 
-use super::connection::{ClientInfo, Router};
-use super::generated;
-use crate::service::call::Route;
-use crate::service::{Services, fast_path};
+use crate::service::Services;
+use crate::service::middleware::fast_path;
+use crate::transport::call::{Route, Weigh};
+use crate::transport::connection::{ClientInfo, ListenerConfig, Router};
+use crate::transport::generated;
 
 /// No method path is longer than this. Longer paths are truncated in error messages.
 const PATH_BYTES_MAX: usize = 256;
 
-pub(super) struct ClientRoutes(Arc<Services>);
-
-impl ClientRoutes {
-    pub(super) fn new(services: Services) -> ClientRoutes {
-        ClientRoutes(Arc::new(services))
-    }
+/// Creates the configuration of a listener that serves the client API.
+pub(crate) fn client_listener(services: Services) -> ListenerConfig {
+    let context = services.context().clone();
+    ListenerConfig::for_clients(&context, Box::new(ClientRoutes(Arc::new(services))))
 }
 
+struct ClientRoutes(Arc<Services>);
+
 impl Router for ClientRoutes {
+    fn weigher(&self, path: &[u8]) -> Weigh {
+        fast_path::weigher(path)
+    }
+
     fn route(&self, path: &[u8], headers: &Headers, client_info: &ClientInfo) -> Route {
         if let Some(route) = fast_path::route(&self.0, path, client_info.call_info.clone()) {
             return route;

@@ -10,11 +10,12 @@ use std::sync::Arc;
 use futures_util::{StreamExt, stream};
 use tokio::sync::watch;
 
-use super::connection::{self, ListenerConfig};
 use crate::config::Config;
 use crate::env::{Accepted, Env, Network};
+use crate::service::Services;
 use crate::service::inspect::Inspect;
-use crate::service::{Origin, Services};
+use crate::transport::Origin;
+use crate::transport::connection;
 
 /// Binding cannot fail, because no other process uses the ports of a simulated machine.
 pub type BindError = std::convert::Infallible;
@@ -36,16 +37,16 @@ impl Listeners {
 
     /// Serves clients until the member starts draining and all connections have closed.
     pub async fn serve(self, services: Services, inspect: Arc<dyn Inspect>) -> io::Result<()> {
-        let site = Arc::new(ListenerConfig::for_clients(services));
+        let listener_config = Arc::new(super::routes::client_listener(services));
         let stop = watch::Sender::new(false);
         let ports: Option<Vec<_>> = self.clients.iter().map(|url| self.network.listen(url)).collect();
         let ports = ports.ok_or_else(|| io::Error::other("the simulated network did not provide the client ports"))?;
         let ports = ports.into_iter().map(|mut port| stream::poll_fn(move |cx| port.poll_recv(cx)));
         let serve = |Accepted { io, name }| {
-            let (site, stop) = (site.clone(), stop.subscribe());
-            tokio::spawn(
-                async move { connection::serve(io, Origin { address: None, name }, site, stop.clone()).await },
-            );
+            let (listener_config, stop) = (listener_config.clone(), stop.subscribe());
+            tokio::spawn(async move {
+                connection::serve(io, Origin { address: None, name }, listener_config, stop.clone()).await
+            });
             std::future::ready(())
         };
         stream::select_all(ports).take_until(inspect.draining()).for_each(serve).await;

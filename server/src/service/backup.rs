@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tonic::Status;
 
 use super::Dependencies;
-use super::rpc::Source;
+use super::middleware::rpc::Source;
 use crate::consensus::Consensus;
 use crate::disk::backup::save::Backup;
 use crate::error::RequestError;

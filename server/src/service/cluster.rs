@@ -8,9 +8,11 @@ use evenkeel_proto::etcdserverpb::cluster_server::Cluster;
 use evenkeel_proto::store::Member as Record;
 use tonic::{Request, Response, Status};
 
-use super::access::AuthConsistency;
-use super::rpc::{self, Gate, Method};
-use super::{Dependencies, queue_retry};
+use super::Dependencies;
+use super::middleware::access::AuthConsistency;
+use super::middleware::queue_retry;
+use super::middleware::rpc;
+use super::middleware::rpc::{Gate, Method};
 use crate::cluster::change::Membership;
 use crate::cluster::{Change, member_id, sorted, urls_are_valid};
 use crate::consensus::Consensus;

@@ -8,7 +8,8 @@ use evenkeel_proto::health::health_check_response::ServingStatus;
 use evenkeel_proto::health::health_server::Health;
 use tonic::{Request, Response, Status};
 
-use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
+use super::middleware::rpc;
+use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
 
 const SERVICE: &str = "grpc.health.v1.Health";
 

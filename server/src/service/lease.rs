@@ -19,10 +19,12 @@ use futures_util::{FutureExt, StreamExt};
 use rand::RngExt;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::access::{AuthConsistency, Client};
-use super::relay::{Relay, forward_to_leader};
-use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
-use super::{CallInfo, Dependencies, queue_retry};
+use super::Dependencies;
+use super::middleware::access::{AuthConsistency, Client};
+use super::middleware::queue_retry;
+use super::middleware::relay::{Relay, forward_to_leader};
+use super::middleware::rpc;
+use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
 use crate::cluster::space_alarm::SpaceAlarm;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
@@ -32,6 +34,7 @@ use crate::peers::rpcs::{LeaseTtl, PeerRpcs};
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
 use crate::state::to_wire;
+use crate::transport::CallInfo;
 use crate::util::random::{Generator, RandomPurpose};
 
 const SERVICE: &str = "etcdserverpb.Lease";

@@ -11,10 +11,12 @@ use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::{Request, Response, Status};
 
-use super::access::AuthConsistency;
+use super::Dependencies;
 use super::backup::Backups;
-use super::rpc::{self, Gate, Method, ResponseStream};
-use super::{Dependencies, queue_retry};
+use super::middleware::access::AuthConsistency;
+use super::middleware::queue_retry;
+use super::middleware::rpc;
+use super::middleware::rpc::{Gate, Method, ResponseStream};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::disk::stored::Checkpoints;

@@ -1,42 +1,29 @@
 //! The client-facing gRPC services: thin adapters between gRPC and the member.
 //!
 //! The services only translate. The store defines what a request means, and Raft decides whether it takes effect. Each
-//! service is a module with one handler per RPC. Code that all RPCs share is in `rpc`, and messages are converted in
+//! service is a module with one handler per RPC. Code that all RPCs share is in [`middleware`], and messages are converted in
 //! [`crate::state::from_wire`] and [`crate::state::to_wire`]. Start reading at `kv`.
 //!
-//! The frequent KV, Watch and Lease RPCs take the fast path in `fast_path`; the others go through tonic's generated
-//! services. In both cases a connection uses the interface in `call`.
+//! The frequent KV, Watch and Lease RPCs take the fast path in `middleware::fast_path`; the others go through tonic's generated
+//! services. In both cases a connection uses the interface in [`crate::transport::call`].
 //!
 //! This module imports `leader` and every layer below it, but not `pipeline`.
 
-mod access;
 mod auth;
 mod backup;
-pub mod call;
-mod call_info;
 mod cluster;
-pub mod fast_path;
 mod health;
 pub mod inspect;
 mod kv;
 pub mod lease;
-mod long_reads;
 mod maintenance;
+pub mod middleware;
 mod peers;
-mod queue_retry;
 mod range_stream;
-mod relay;
-mod response_allowance;
-mod rpc;
-mod stats;
 mod watch;
 
 #[cfg(all(test, not(madsim)))]
-pub(crate) mod rig;
-#[cfg(all(test, not(madsim)))]
-mod small_disk;
-#[cfg(all(test, not(madsim)))]
-mod tests;
+pub(crate) mod tests;
 
 use std::sync::Arc;
 
@@ -54,12 +41,10 @@ use crate::member::Context;
 use crate::peers::rpcs::PeerRpcs;
 use crate::state::shared::Shared;
 use crate::watch::hub::Hub;
-use relay::Relay;
-use rpc::Gate;
+use middleware::relay::Relay;
+use middleware::rpc::Gate;
 
-pub use access::Origin;
 pub use auth::AuthService;
-pub use call_info::CallInfo;
 pub use cluster::ClusterService;
 pub use health::HealthService;
 pub use inspect::Inspector;
@@ -67,7 +52,6 @@ pub use kv::KvService;
 pub use lease::LeaseService;
 pub use maintenance::MaintenanceService;
 pub use peers::PeerService;
-pub use response_allowance::ResponseAllowance;
 pub use watch::WatchService;
 
 /// The components that the services depend on. Each service keeps the handles that it needs.

@@ -18,16 +18,16 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use super::ResponseAllowance;
-use super::call::Encoded;
 use super::kv::response::building_bytes;
-use super::rpc::Source;
+use super::middleware::rpc::Source;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::budget::{Pool, Reservation, SMALL_BYTES};
 use crate::state::shared::Shared;
 use crate::state::{rows, to_wire};
+use crate::transport::ResponseAllowance;
+use crate::transport::call::Encoded;
 
 /// The only field of a `RangeStreamResponse`, and the most that its tag and length take.
 const RANGE_RESPONSE: u32 = 1;

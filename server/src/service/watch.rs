@@ -3,6 +3,7 @@
 //! As in etcd, a client that half-closes its stream continues to receive events. The server ends a stream on a
 //! malformed request, on shutdown, and, if the client requires a leader, after three election timeouts without one.
 
+use std::any::Any;
 use std::sync::Arc;
 
 use evenkeel_proto::etcdserverpb as pb;
@@ -12,14 +13,16 @@ use pb::watch_request::RequestUnion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use super::access::{AuthConsistency, Client};
-use super::rpc::{self, Ending, Gate, Method, ResponseStream, Source};
-use super::{CallInfo, Dependencies};
+use super::Dependencies;
+use super::middleware::access::{AuthConsistency, Client};
+use super::middleware::rpc;
+use super::middleware::rpc::{Ending, Gate, Method, ResponseStream, Source};
 use crate::consensus::Consensus;
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::state::auth::needs::StreamOfRequests;
 use crate::state::shared::Shared;
+use crate::transport::CallInfo;
 use crate::watch::hub::Hub;
 use crate::watch::hub::feed::Feed;
 use crate::watch::response::Response;
@@ -54,7 +57,10 @@ impl WatchService {
     fn stream(&self, call_info: &CallInfo) -> WatchStream {
         let WatchService { context, shared, consensus, hub, .. } = self;
         let new = || Arc::new(Feed::new(context, shared, consensus, hub, rpc::responses(&self.gate, WATCH)));
-        let feed = call_info.call.map(|call| (call_info.allowance.feed.get_or_init(new).clone(), call));
+        let feed = call_info.call.map(|call| {
+            let source: Arc<dyn Any + Send + Sync> = call_info.allowance.feed.get_or_init(|| new()).clone();
+            (source.downcast().expect("only the watch service sets the message source"), call)
+        });
         WatchStream::new(context, shared, consensus, hub, &call_info.allowance.account, feed)
     }
 

@@ -22,12 +22,12 @@ use crate::env::Inbound;
 use crate::env::queue::Sender;
 use crate::env::real::clock::RealClock;
 use crate::metrics::{PeerIn, PeerMetrics};
-use crate::ports::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
-use crate::ports::generated;
-use crate::ports::http::Surface;
-use crate::ports::listen::{UnidentifiedPeer, plain};
-use crate::service::call::{Encoded, Piece, Route};
+use crate::ports::http::{Surface, plain};
 use crate::service::inspect::Inspect;
+use crate::transport::call::{Encoded, Piece, Route};
+use crate::transport::connection::{ClientInfo, HttpHandler, ListenerConfig, Router};
+use crate::transport::generated;
+use crate::transport::listen::UnidentifiedPeer;
 use crate::util::poll_on_wake::PollOnWake;
 
 /// The maximum message size. It is well above a batch of entries or one record of the maximum size.
@@ -176,14 +176,14 @@ impl Peer for Receiver {
 }
 
 /// Builds the routes, HTTP endpoints and limits of the peer port.
-pub(super) fn site(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
-    let mut site = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(PeerHttpHandler(inspect))));
-    site.router = Some(Box::new(Arc::new(receiver)));
-    site.message_bytes_max = FRAME_BYTES_MAX;
-    site.limits.streams = STREAMS_MAX;
-    site.limits.stream_window = WINDOW_BYTES;
-    site.limits.ping_interval = Some(PING_INTERVAL);
-    site
+pub(super) fn listener_config(receiver: Receiver, inspect: Arc<OnceLock<Arc<dyn Inspect>>>) -> ListenerConfig {
+    let mut listener_config = ListenerConfig::new(Arc::new(RealClock::new()), Some(Arc::new(PeerHttpHandler(inspect))));
+    listener_config.router = Some(Box::new(Arc::new(receiver)));
+    listener_config.message_bytes_max = FRAME_BYTES_MAX;
+    listener_config.limits.streams = STREAMS_MAX;
+    listener_config.limits.stream_window = WINDOW_BYTES;
+    listener_config.limits.ping_interval = Some(PING_INTERVAL);
+    listener_config
 }
 
 struct PeerHttpHandler(Arc<OnceLock<Arc<dyn Inspect>>>);

@@ -27,8 +27,8 @@ use super::lane::{Push, Queue};
 use crate::env::queue::{Limits, Sender};
 use crate::env::{Inbound, MessageKind, Peer};
 use crate::metrics::PeerOut;
-use crate::ports::dial::dial;
-use crate::ports::tls::Tls;
+use crate::transport::dial::dial;
+use crate::transport::tls::Tls;
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -15,15 +15,15 @@ use bytes::Bytes;
 use evenkeel_raft::NodeId;
 use tokio::sync::watch;
 
-use super::listen;
-use super::socket::{BindError, Port};
-use super::tls::Tls;
 use crate::config::Config;
 use crate::env::queue::Sender;
 use crate::env::real::files::{self, ConnectionClass};
 use crate::env::{Inbound, MessageKind, Network, Peer, QUERY_TIMEOUT};
 use crate::metrics::PeerMetrics;
 use crate::service::inspect::Inspect;
+use crate::transport::listen;
+use crate::transport::socket::{BindError, Port};
+use crate::transport::tls::Tls;
 
 use inbound::{Own, Receiver};
 use link::Link;
@@ -89,9 +89,15 @@ impl RealNetwork {
             return;
         }
         let receiver = Receiver::new(Arc::clone(&self.own), self.metrics.clone(), self.stop.subscribe());
-        let site = Arc::new(inbound::site(receiver, Arc::clone(&self.inspect)));
+        let listener_config = Arc::new(inbound::listener_config(receiver, Arc::clone(&self.inspect)));
         for listener in listeners {
-            tokio::spawn(listen::serve(listener, site.clone(), ConnectionClass::Members, None, self.stop.subscribe()));
+            tokio::spawn(listen::serve(
+                listener,
+                listener_config.clone(),
+                ConnectionClass::Members,
+                None,
+                self.stop.subscribe(),
+            ));
         }
     }
 

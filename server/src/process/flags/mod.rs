@@ -102,10 +102,4 @@ pub fn parse<T: Into<Vec<u8>>>(
 }
 
 #[cfg(test)]
-mod installer_tests;
-#[cfg(test)]
-mod listed;
-#[cfg(test)]
-mod released;
-#[cfg(test)]
 mod tests;

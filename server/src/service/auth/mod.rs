@@ -16,10 +16,11 @@ use evenkeel_proto::{authpb, etcdserverpb as pb};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::access::Origin;
-use super::relay::{Relay, forward_to_leader};
-use super::rpc::{self, Gate, Method};
-use super::{Dependencies, queue_retry};
+use super::Dependencies;
+use super::middleware::queue_retry;
+use super::middleware::relay::{Relay, forward_to_leader};
+use super::middleware::rpc;
+use super::middleware::rpc::{Gate, Method};
 use crate::cluster::version::Versions;
 use crate::consensus::Consensus;
 use crate::error::RequestError;
@@ -28,6 +29,7 @@ use crate::state::auth::needs::Needs;
 use crate::state::auth::{self, stored};
 use crate::state::format;
 use crate::state::shared::Shared;
+use crate::transport::Origin;
 use attempts::Attempts;
 
 const SERVICE: &str = "etcdserverpb.Auth";

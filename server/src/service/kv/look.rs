@@ -6,9 +6,9 @@ use evenkeel_mvcc::{RangeQuery, Response as Applied, Txn};
 use super::KvService;
 use super::response::{Found, Values};
 use crate::error::RequestError;
-use crate::service::CallInfo;
 use crate::state::auth::needs::Needs;
 use crate::state::{lookup, to_wire};
+use crate::transport::CallInfo;
 
 #[derive(Clone, Copy)]
 pub(super) enum Read<'a> {

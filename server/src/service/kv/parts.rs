@@ -28,12 +28,12 @@ use super::response::{Body, Built, building_bytes};
 use crate::error::RequestError;
 use crate::member::Context;
 use crate::member::budget::{Account, Pool, Reservation};
-use crate::service::CallInfo;
-use crate::service::call::{Piece, Work};
 use crate::state::layout::{Layout, Span};
 use crate::state::rows::{self, Frame};
 use crate::state::shared::Shared;
 use crate::state::values::Pin;
+use crate::transport::CallInfo;
+use crate::transport::call::{Piece, Work};
 use crate::util::blocking_drop::BlockingDrop;
 
 /// A part ends with the row that brings it to this size.

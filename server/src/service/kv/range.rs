@@ -15,11 +15,11 @@ use super::response::{Body, Built, building_bytes};
 use crate::error::RequestError;
 use crate::member::budget::{Reservation, SMALL_BYTES};
 use crate::metrics::RequestKind;
-use crate::service::CallInfo;
-use crate::service::long_reads::ReadPermit;
+use crate::service::middleware::long_reads::ReadPermit;
 use crate::state::from_wire;
 use crate::state::lookup::NoValues;
 use crate::state::rows::{self, Frame};
+use crate::transport::CallInfo;
 
 /// When a list exceeds this many rows, its vector is grown to hold as many rows of that average size as fit in a
 /// single-buffer response.

@@ -11,11 +11,11 @@ use super::parts::Source;
 use crate::env::block_in_place;
 use crate::error::RequestError;
 use crate::member::budget::{Reservation, UNRESERVED_BYTES};
-use crate::service::CallInfo;
-use crate::service::call::Work;
 use crate::state::layout::{Layout, Span};
 use crate::state::rows;
 use crate::state::values::Pin;
+use crate::transport::CallInfo;
+use crate::transport::call::Work;
 
 /// The approximate size of a row in a response, excluding its key and value.
 const ROW_OVERHEAD_BYTES: usize = 32;

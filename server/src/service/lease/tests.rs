@@ -1,7 +1,8 @@
 use evenkeel_auth::Caller;
 
 use super::*;
-use crate::service::rig::{self, Asking, Rig};
+use crate::service::tests::rig;
+use crate::service::tests::rig::{Asking, Rig};
 
 #[test]
 fn a_lease_outlives_an_election() {

@@ -9,7 +9,8 @@ use tonic::Code;
 
 use super::*;
 use crate::release::Release;
-use crate::service::rig::{self, Rig};
+use crate::service::tests::rig;
+use crate::service::tests::rig::Rig;
 
 /// Long enough for everything that happens at once.
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -4,7 +4,8 @@ use evenkeel_proto::store::{Member, MembershipChange};
 
 use super::*;
 use crate::cluster::Change;
-use crate::service::rig::{self, Rig};
+use crate::service::tests::rig;
+use crate::service::tests::rig::Rig;
 
 /// A leader with authentication enabled, the users `root` and `guest`, and the lease 7 with one key.
 async fn leader() -> Rig {

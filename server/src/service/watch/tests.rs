@@ -6,7 +6,8 @@ use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
 use super::*;
-use crate::service::rig::{self, Asking, Rig};
+use crate::service::tests::rig;
+use crate::service::tests::rig::{Asking, Rig};
 
 type Requested = BoxStream<'static, Result<pb::WatchRequest, Status>>;
 

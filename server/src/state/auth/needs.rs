@@ -1,6 +1,6 @@
 //! Maps each request type to the permissions that it requires.
 //!
-//! Every RPC must have an implementation here, or the services' entry point (`service/rpc.rs`) does not compile. Key
+//! Every RPC must have an implementation here, or the services' entry point (`service/middleware/rpc.rs`) does not compile. Key
 //! ranges are used exactly as they appear in the request.
 
 use evenkeel_auth::{Keys, Operation};

@@ -22,6 +22,7 @@ use super::{Hub, Inner, Owner, Signal, StreamId};
 use crate::consensus::Consensus;
 use crate::member::Context;
 use crate::state::shared::Shared;
+use crate::transport::call::{MessageSink, MessageSource};
 use crate::watch::response::{Encodings, HEAD_BYTES_MAX, name_watcher};
 
 /// The maximum number of watchers that are served per acquisition of the hub's lock.
@@ -126,16 +127,6 @@ impl Feed {
         Feed { context, shared, consensus, hub, name, signal, responses }
     }
 
-    /// Returns whether events may be pending.
-    pub fn is_ready(&self) -> bool {
-        self.signal.is_ready()
-    }
-
-    /// Returns `Ready` if events may be pending, and otherwise registers the task's waker.
-    pub fn poll_ready(&self, cx: &Task<'_>) -> Poll<()> {
-        self.signal.poll_ready(cx)
-    }
-
     /// Takes over delivery for a stream that has no responses left to send, until the stream is woken. `call` is its
     /// HTTP/2 stream ID.
     pub fn rest(&self, id: StreamId, call: u32, trust: ValidatedAt) {
@@ -151,16 +142,18 @@ impl Feed {
             queue.push(id);
         }
     }
+}
 
-    /// Passes pending responses to `send`, up to about `bytes` in total. `send` receives the HTTP/2 stream ID and the
-    /// two parts of the message. A stream for which `is_free` returns false receives nothing.
-    pub fn take<C>(
-        &self,
-        bytes: usize,
-        connection: &mut C,
-        is_free: impl Fn(&C, u32) -> bool,
-        mut send: impl FnMut(&mut C, u32, &[u8], &[u8]),
-    ) {
+impl MessageSource for Feed {
+    fn is_ready(&self) -> bool {
+        self.signal.is_ready()
+    }
+
+    fn poll_ready(&self, cx: &Task<'_>) -> Poll<()> {
+        self.signal.poll_ready(cx)
+    }
+
+    fn take(&self, bytes: usize, sink: &mut dyn MessageSink) {
         let (config, batch) = (&self.context.config, self.hub.limits.batch);
         let unsplit = config.watch_fragment_limit().saturating_sub(HEAD_BYTES_MAX);
         let mut inner = self.hub.inner();
@@ -177,7 +170,7 @@ impl Feed {
             responses: Vec::with_capacity(WATCHERS_MAX),
         };
         round.play(&mut inner, self.name, bytes, |subscription| {
-            subscription.rests_on == Some(trust) && is_free(connection, subscription.call)
+            subscription.rests_on == Some(trust) && sink.is_free(subscription.call)
         });
         let header = Some(self.consensus.header(inner.watchers.head().0));
         drop(inner);
@@ -187,7 +180,7 @@ impl Feed {
         for &(call, watch_id, made) in &round.responses {
             head.truncate(common);
             name_watcher(watch_id, &mut head);
-            send(connection, call, &head, &round.made[made].events);
+            sink.send(call, &head, &round.made[made].events);
             events += round.made[made].names.len();
         }
         self.context.metrics.events.inc_by(events as u64);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use evenkeel::config::tls::{KeyFiles, TlsConfig};
-use evenkeel::ports::dial::dial;
-use evenkeel::ports::tls::Tls;
+use evenkeel::transport::dial::dial;
+use evenkeel::transport::tls::Tls;
 use evenkeel_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};

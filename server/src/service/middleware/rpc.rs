@@ -1,0 +1,390 @@
+//! Code that all RPCs share: metadata checks, authorization, metrics and termination.
+//!
+//! There is one function for each kind of call: [`unary`] and [`streaming`]. Streams are pull-based: the next response
+//! is produced when the transport polls for it. A slow client therefore delays only its own stream, and nothing is
+//! queued for it.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_auth::Caller;
+use futures_core::Stream;
+use futures_util::{StreamExt, stream};
+use tonic::{Code, Request, Response, Status};
+
+use super::access::{Access, AuthConsistency, Client};
+use super::stats::Stats;
+use crate::consensus::Consensus;
+use crate::error::RequestError;
+use crate::member::Context;
+use crate::member::space::FreeSpace;
+use crate::metrics::RpcGuard;
+use crate::release::Release;
+use crate::service::Dependencies;
+use crate::service::auth::freshness::OUTDATED;
+use crate::state::auth::needs::Needs;
+use crate::state::shared::Shared;
+use crate::transport::CallInfo;
+use crate::util::poll_on_wake::PollOnWake;
+
+/// While a generated service responds, its message exists as fields, encoded, and framed.
+const MESSAGE_COPIES: usize = 3;
+/// The memory of one item of a repeated field, apart from its contents.
+const ITEM_BYTES: usize = 64;
+
+/// Decides whether a call is admitted, and when a stream must end.
+pub(in crate::service) struct Gate {
+    context: Arc<Context>,
+    shared: Arc<Shared>,
+    consensus: Arc<Consensus>,
+    pub(in crate::service) access: Access,
+}
+
+impl Gate {
+    pub(in crate::service) fn new(parts: &Dependencies<'_>) -> Gate {
+        Gate {
+            context: parts.context.clone(),
+            shared: parts.shared.clone(),
+            consensus: parts.consensus.clone(),
+            access: Access::new(parts),
+        }
+    }
+}
+
+/// An RPC method: its metric labels and its admission rules.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::service) struct Method {
+    service: &'static str,
+    name: &'static str,
+    kind: &'static str,
+    learners: bool,
+    judged: AuthConsistency,
+    since: Option<(Release, &'static str)>,
+}
+
+impl Method {
+    pub(in crate::service) const fn unary(service: &'static str, name: &'static str) -> Method {
+        Method { service, name, kind: "unary", learners: false, judged: AuthConsistency::Usually, since: None }
+    }
+
+    pub(in crate::service) const fn server_stream(service: &'static str, name: &'static str) -> Method {
+        Method { service, name, kind: "server_stream", learners: false, judged: AuthConsistency::Usually, since: None }
+    }
+
+    pub(in crate::service) const fn bidi_stream(service: &'static str, name: &'static str) -> Method {
+        Method { service, name, kind: "bidi_stream", learners: false, judged: AuthConsistency::Usually, since: None }
+    }
+
+    /// Admits the call on learners too. The handler may still reject it.
+    pub(in crate::service) const fn on_learners(mut self) -> Method {
+        self.learners = true;
+        self
+    }
+
+    /// Sets how recent the state must be against which the caller is authorized.
+    pub(in crate::service) const fn judged(mut self, judged: AuthConsistency) -> Method {
+        self.judged = judged;
+        self
+    }
+
+    /// Makes members that run at a release level below `release` reject the method with the text `unknown`.
+    pub(in crate::service) const fn since(mut self, release: Release, unknown: &'static str) -> Method {
+        self.since = Some((release, unknown));
+        self
+    }
+
+    /// Admits or rejects the call, and returns its client.
+    async fn admit(self, gate: &Gate, call_info: &CallInfo, request: &impl Needs) -> Result<Client, RequestError> {
+        let mut client = gate.access.client(call_info);
+        self.is_served(gate, call_info).await?;
+        gate.access.admit(&mut client, request, self.judged).await?;
+        Ok(client)
+    }
+
+    /// Whether the call may expose stored data. The calls that operators need to inspect and remove a corrupt member do
+    /// not.
+    fn shows_data(self) -> bool {
+        self.kind != "unary" || !matches!(self.service, "etcdserverpb.Maintenance" | "etcdserverpb.Cluster")
+    }
+
+    async fn is_served(self, gate: &Gate, call_info: &CallInfo) -> Result<(), RequestError> {
+        if let Some((release, unknown)) = self.since
+            && gate.context.config.release < release
+        {
+            return Err(RequestError::Unsupported(unknown));
+        }
+        let version = call_info.api_version().map(std::str::from_utf8);
+        let version = version.transpose().map_err(|_| RequestError::InvalidClientApiVersion)?;
+        gate.context.metrics.client_request(self.kind == "unary", version);
+        if gate.context.damage.withholds() && self.shows_data() {
+            return Err(RequestError::MemberDamaged);
+        }
+        if !self.learners && gate.shared.published().is_learner() {
+            return Err(RequestError::NotSupportedForLearner);
+        }
+        if call_info.wants_leader() && !has_leader(gate).await {
+            return Err(RequestError::NoLeader);
+        }
+        Ok(())
+    }
+}
+
+/// Whether a leader is known now, or becomes known within an election timeout of the last leader's loss.
+///
+/// A killed leader is detected within milliseconds, and its clients reconnect here before the next leader is elected.
+/// An etcd member would still report the dead leader for an election timeout. The wait matters because clients give up
+/// a watch that is rejected for lack of a leader.
+async fn has_leader(gate: &Gate) -> bool {
+    if gate.context.space.room() == FreeSpace::None {
+        return false; // A member with a full disk cannot follow a leader.
+    }
+    if gate.consensus.standing().leader.is_some() {
+        return true;
+    }
+    let timeout =
+        (gate.consensus.leaderless_since() + gate.context.config.election_timeout).saturating_sub(gate.context.now());
+    // Boxed, so that the wait does not enlarge the future of every call.
+    let soon = Box::pin(async {
+        tokio::select! {
+            biased;
+            () = gate.consensus.leader_known() => true,
+            () = gate.context.lifecycle.draining() => false,
+            () = gate.context.timer(timeout) => false,
+        }
+    });
+    soon.await
+}
+
+/// A call in progress. It is counted in the metrics however it ends.
+pub(in crate::service) struct Call {
+    pub(in crate::service) stats: Stats,
+    context: Arc<Context>,
+    method: Method,
+    began: Duration,
+    deadline: Option<Duration>,
+    counted: RpcGuard,
+}
+
+impl Call {
+    pub(in crate::service) fn begin(gate: &Gate, method: Method, call_info: &CallInfo) -> Call {
+        let counted = gate.context.metrics.rpc(method.service, method.name, method.kind);
+        if method.kind != "bidi_stream" {
+            counted.received().inc();
+        }
+        let mut stats = Stats::default();
+        stats.remote = call_info.remote;
+        Call {
+            context: gate.context.clone(),
+            method,
+            began: gate.context.now(),
+            deadline: call_info.deadline,
+            counted,
+            stats,
+        }
+    }
+
+    /// Admits the call, and then runs the handler `answer`.
+    pub(in crate::service) async fn unary<Q: Needs, R, F>(
+        &mut self,
+        gate: &Gate,
+        call_info: &CallInfo,
+        request: Q,
+        answer: impl FnOnce(Q, Caller) -> F,
+    ) -> Result<R, Status>
+    where
+        F: Future<Output = Result<R, Status>>,
+    {
+        let _in_flight = gate.context.lifecycle.request();
+        let admitted = self.method.admit(gate, call_info, &request).await;
+        let result = match admitted {
+            Ok(client) => answer(request, client.caller).await,
+            Err(error) => Err(error.into()),
+        };
+        self.counted.done(result.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        result.inspect(|_| self.counted.sent())
+    }
+}
+
+impl Drop for Call {
+    fn drop(&mut self) {
+        let (took, Method { service, name, kind, .. }) = (self.context.since(self.began), self.method);
+        self.counted.took(took);
+        if self.deadline.is_some_and(|deadline| deadline <= self.began + took) {
+            self.counted.done(Code::DeadlineExceeded);
+        }
+        match name {
+            "Hash" => self.context.metrics.hash_duration.observe(took.as_secs_f64()),
+            "HashKV" => self.context.metrics.hash_kv_duration.observe(took.as_secs_f64()),
+            _ => {}
+        }
+        if kind == "unary" {
+            self.stats.tell(&self.context, service, name, took);
+        }
+    }
+}
+
+/// Serves a unary call.
+pub(in crate::service) fn unary<Q: Needs, R, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    answer: impl FnOnce(Q) -> F,
+) -> impl Future<Output = Result<Response<R>, Status>>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    unary_for(gate, method, request, |request, _| answer(request))
+}
+
+/// Like [`unary`], for a handler that needs the caller's identity.
+pub(in crate::service) async fn unary_for<Q: Needs, R, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    answer: impl FnOnce(Q, Caller) -> F,
+) -> Result<Response<R>, Status>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    let call_info = CallInfo::of(&request);
+    Call::begin(gate, method, &call_info).unary(gate, &call_info, request.into_inner(), answer).await.map(Response::new)
+}
+
+/// Like [`unary_for`], for a response that may be large. Memory is reserved before the response is built; `size`
+/// estimates its number of items and its encoded length.
+pub(in crate::service) async fn unary_sized<Q: Needs, R, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    size: impl FnOnce(&Q) -> (usize, usize),
+    answer: impl FnOnce(Q, Caller) -> F,
+) -> Result<Response<R>, Status>
+where
+    F: Future<Output = Result<R, Status>>,
+{
+    let allowance = CallInfo::of(&request).allowance;
+    let reserved = unary_for(gate, method, request, |request, caller| async move {
+        let (items, len) = size(&request);
+        let memory = allowance.response(&gate.context, len, MESSAGE_COPIES * len + ITEM_BYTES * items).await?;
+        Ok((answer(request, caller).await?, memory))
+    });
+    let (message, memory) = reserved.await?.into_inner();
+    let mut response = Response::new(message);
+    response.extensions_mut().insert(Arc::new(memory));
+    Ok(response)
+}
+
+/// Produces the responses of one stream.
+pub(in crate::service) trait Source: Send + 'static {
+    /// The response type.
+    type Answer: Send + 'static;
+
+    /// Waits for the next response. Both `None` and an error end the stream.
+    fn next(&mut self) -> impl Future<Output = Result<Option<Self::Answer>, Status>> + Send;
+}
+
+/// The response stream that is passed to the transport.
+pub(in crate::service) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+/// Serves a streaming call. `open` validates the request and creates the source of the responses.
+pub(in crate::service) async fn streaming<Q: Needs, S, F>(
+    gate: &Gate,
+    method: Method,
+    request: Request<Q>,
+    open: impl FnOnce(Q, Client, Ending) -> F,
+) -> Result<Response<ResponseStream<S::Answer>>, Status>
+where
+    S: Source,
+    F: Future<Output = Result<S, Status>>,
+{
+    streaming_for(gate, method, &CallInfo::of(&request), request.into_inner(), open).await.map(Response::new)
+}
+
+/// Like [`streaming`], for a call that bypasses the generated service.
+pub(in crate::service) async fn streaming_for<Q: Needs, S, F>(
+    gate: &Gate,
+    method: Method,
+    call_info: &CallInfo,
+    request: Q,
+    open: impl FnOnce(Q, Client, Ending) -> F,
+) -> Result<ResponseStream<S::Answer>, Status>
+where
+    S: Source,
+    F: Future<Output = Result<S, Status>>,
+{
+    let mut call = Box::new(Call::begin(gate, method, call_info));
+    let damages = gate.context.damage.times();
+    let admitted = method.admit(gate, call_info, &request).await;
+    let opened = match admitted {
+        Ok(client) => open(request, client, Ending::new(gate, call_info.wants_leader())).await,
+        Err(error) => Err(error.into()),
+    };
+    let source = match opened {
+        Ok(source) => Box::new(source),
+        Err(status) => {
+            call.counted.done(status.code());
+            return Err(status);
+        }
+    };
+    let answers = stream::unfold(Some((source, call)), move |state| async move {
+        let (mut source, mut call) = state?;
+        let next = source.next().await;
+        match if damages == call.context.damage.times() { next } else { Err(RequestError::MemberDamaged.into()) } {
+            Ok(Some(answer)) => {
+                call.counted.sent();
+                Some((Ok(answer), Some((source, call))))
+            }
+            Ok(None) => {
+                call.counted.done(Code::Ok);
+                None
+            }
+            Err(status) => {
+                call.counted.done(status.code());
+                Some((Err(status), None))
+            }
+        }
+    });
+    Ok(Box::pin(answers))
+}
+
+/// The requests of a stream, counted as they arrive.
+pub(in crate::service) fn counted<R: Stream<Item = Result<Q, Status>>, Q>(
+    gate: &Gate,
+    method: Method,
+    requests: R,
+) -> impl Stream<Item = R::Item> + use<R, Q> {
+    let received = gate.context.metrics.received(method.service, method.name, method.kind);
+    requests.inspect(move |request| received.inc_by(u64::from(request.is_ok())))
+}
+
+/// Returns the counter for stream responses of `method` that bypass their [`Source`].
+pub(in crate::service) fn responses(gate: &Gate, method: Method) -> prometheus::IntCounter {
+    gate.context.metrics.sent(method.service, method.name, method.kind)
+}
+
+/// Signals that the server must end a long-lived stream, and gives the reason.
+pub(in crate::service) struct Ending(PollOnWake<RequestError>);
+
+impl Ending {
+    pub(in crate::service) fn new(gate: &Gate, wants_leader: bool) -> Ending {
+        let (context, consensus) = (gate.context.clone(), gate.consensus.clone());
+        let (damages, mut outdated) = (context.damage.times(), gate.access.freshness.stream_endings());
+        Ending(PollOnWake::new(async move {
+            tokio::select! {
+                biased;
+                () = context.lifecycle.draining() => RequestError::Stopped,
+                () = context.damage.found_since(damages) => RequestError::MemberDamaged,
+                Ok(()) = outdated.changed() => OUTDATED,
+                // Boxed, so that only streams that require a leader pay for it. There may be a million streams.
+                () = async { Box::pin(consensus.leader_lost()).await }, if wants_leader => RequestError::NoLeader,
+            }
+        }))
+    }
+
+    /// Resolves once, when the stream must end. Safe to drop and call again before that.
+    pub(in crate::service) fn reached(&mut self) -> impl Future<Output = RequestError> {
+        &mut self.0
+    }
+}

@@ -1,0 +1,106 @@
+//! Information about a caller: the metadata of its call, and what the listener knows about its connection.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tonic::{Extensions, Request};
+
+use super::ResponseAllowance;
+
+/// What the listener knows about the remote end of a connection. It is attached to each request.
+#[derive(Clone, Debug, Default)]
+pub struct Origin {
+    /// The remote IP address, or `None` for a Unix socket.
+    pub address: Option<IpAddr>,
+    /// The common name in the verified client certificate.
+    pub name: Option<Arc<str>>,
+}
+
+/// The values of [`CallInfo::METADATA`].
+type Said<'a> = [Option<&'a [u8]>; 5];
+
+/// The caller of one RPC.
+#[derive(Clone, Default)]
+pub struct CallInfo {
+    /// The metadata values. Consecutive calls on a connection share them as long as they are equal.
+    said: Arc<[Option<Bytes>; 5]>,
+    certified: Option<Arc<str>>,
+    pub(crate) remote: Option<SocketAddr>,
+    /// The time at which the connection ends the call.
+    pub(crate) deadline: Option<Duration>,
+    /// The call's ID on its connection, set if encoded bytes reach the client unchanged. Watch events may then take the
+    /// fast path.
+    pub call: Option<u32>,
+    /// Whether the response is passed to the connection as bytes, and so may be sent in parts. A generated service
+    /// needs a complete message.
+    pub takes_parts: bool,
+    /// The connection's memory allowances.
+    pub allowance: Arc<ResponseAllowance>,
+}
+
+impl CallInfo {
+    /// The metadata keys that the services use.
+    pub const METADATA: [&str; 5] = ["token", "authorization", "hasleader", "client-api-version", "grpcgateway-accept"];
+
+    /// Creates a caller without metadata. `known` holds the properties of its connection.
+    pub fn new(known: &Extensions) -> CallInfo {
+        CallInfo {
+            said: Arc::default(),
+            certified: known.get::<Origin>().and_then(|origin| origin.name.clone()),
+            remote: known.get().copied(),
+            deadline: None,
+            call: None,
+            takes_parts: false,
+            allowance: Arc::default(),
+        }
+    }
+
+    /// Sets the metadata and the deadline of the next call.
+    pub fn hear(&mut self, said: Said<'_>, deadline: Option<Duration>) {
+        self.deadline = deadline;
+        if !self.said.iter().map(Option::as_deref).eq(said) {
+            self.said = Arc::new(said.map(|value| value.map(Bytes::copy_from_slice)));
+        }
+    }
+
+    /// Returns the caller of a request to a generated service. The request need not have come from a connection.
+    pub(crate) fn of<Q>(request: &Request<Q>) -> CallInfo {
+        request
+            .extensions()
+            .get()
+            .map(|call_info: &CallInfo| CallInfo { call: None, takes_parts: false, ..call_info.clone() })
+            .unwrap_or_else(|| {
+                let mut call_info = CallInfo::new(request.extensions());
+                call_info.hear(
+                    CallInfo::METADATA.map(|name| request.metadata().get(name).map(|value| value.as_bytes())),
+                    None,
+                );
+                call_info
+            })
+    }
+
+    pub(crate) fn token(&self) -> Option<&Bytes> {
+        let [token, authorization, ..] = &*self.said;
+        token.as_ref().or(authorization.as_ref())
+    }
+
+    /// Whether the client requires the member to have a leader.
+    pub(crate) fn wants_leader(&self) -> bool {
+        let [_, _, has_leader, ..] = &*self.said;
+        has_leader.as_deref() == Some(b"true")
+    }
+
+    pub(crate) fn api_version(&self) -> Option<&[u8]> {
+        let [.., version, _] = &*self.said;
+        version.as_deref()
+    }
+
+    /// The common name in the client certificate. It is ignored for the JSON gateway, which calls on behalf of other
+    /// clients.
+    pub(crate) fn certified(&self) -> Option<&Arc<str>> {
+        let [.., gateway] = &*self.said;
+        self.certified.as_ref().filter(|_| gateway.is_none())
+    }
+}

@@ -1,0 +1,400 @@
+//! The lifecycle of a connection's calls, from the request headers to the last response.
+//!
+//! A call is a record with a future, which is polled after it has been woken. A unary call that has started is polled
+//! regardless of its client's behavior, because it may hold a resource that other calls wait for. A watch stream is
+//! *pulled*: it is polled only while its client keeps reading.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use evenkeel_http2::{Connection, Error, StreamId};
+use futures_core::future::BoxFuture;
+use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
+
+use super::in_flight::{InFlight, RUNNING_BYTES, too_many_bytes};
+use super::ready::Ready;
+use super::requests::RequestState;
+use super::responses::ResponseState;
+use super::stalls::{Progress, Review};
+use super::{ClientInfo, ListenerConfig};
+use crate::error::RequestError;
+use crate::member::budget::{Reservation, SMALL_BYTES};
+use crate::transport::ResponseAllowance;
+use crate::transport::call::{Piece, Work};
+
+/// The maximum number of calls per turn in each phase: resuming calls, starting calls, and pulling streams.
+const CALLS_PER_TURN: usize = 512;
+/// The time limit of each of those phases.
+const TURN: Duration = Duration::from_millis(1);
+/// Calls that begin in one turn while the member is overloaded. Each may start a task.
+const CALLS_PER_SHORT_TURN: usize = 16;
+/// A connection is busy if it has more calls,
+const MANY_CALLS: usize = 256;
+/// if its last turn has read or decompressed more bytes,
+const BUSY_INPUT_BYTES: usize = 64 << 10;
+/// or if it has worked for longer without a pause.
+const BUSY_STREAK: Duration = Duration::from_micros(500);
+/// If unread streams occupy all response capacity for this long, they are reset so that other streams can proceed.
+pub(super) const CLOGGED_MAX: Duration = Duration::from_secs(30);
+/// The maximum output that streams may produce ahead of what the socket has accepted.
+const PULLED_BYTES_MAX: usize = 192 << 10;
+/// The output that one stream may produce before the next is polled.
+const STREAM_TURN_BYTES: usize = 32 << 10;
+
+pub(super) struct Call {
+    pub(super) asking: RequestState,
+    pub(super) answering: ResponseState,
+    pub(super) work: Option<Work>,
+    pub(super) waker: Waker,
+    pub(super) deadline: Option<Duration>,
+    /// What it is charged while it counts among those in flight.
+    pub(super) running_bytes: Option<usize>,
+    /// Whether the call is polled only while the connection has capacity for its responses.
+    pub(super) is_pulled: bool,
+    /// Whether the call is queued in `woken` or `pulled`.
+    pub(super) is_listed: bool,
+}
+
+pub(super) struct Calls {
+    pub(super) http2: Connection,
+    pub(super) listener: Arc<ListenerConfig>,
+    pub(super) client_info: ClientInfo,
+    pub(super) in_flight: InFlight,
+    pub(super) ready: Arc<Ready>,
+    pub(super) open: BTreeMap<StreamId, Box<Call>>,
+    /// Requests that wait for a window.
+    pub(super) large: BTreeSet<StreamId>,
+    /// The oldest of them, once it waits for the member's budget.
+    pub(super) reserving: Option<(StreamId, BoxFuture<'static, Reservation>)>,
+    /// Requests that have been granted a flow-control window and are still incomplete.
+    pub(super) uploads: BTreeMap<StreamId, Progress>,
+    /// Complete requests whose handlers have not started.
+    pub(super) waiting: BTreeSet<StreamId>,
+    pub(super) deadlines: BTreeSet<(Duration, StreamId)>,
+    /// Set while streams wait for others to be read.
+    unclog_at: Option<Duration>,
+    woken: VecDeque<StreamId>,
+    /// Open streams that may have responses to send.
+    pulled: VecDeque<StreamId>,
+    pub(super) pulled_bytes: usize,
+    feeds_first: bool,
+    /// Small messages of one stream, to leave in one frame.
+    pub(super) gathered: Vec<u8>,
+    /// The memory reservations for the output of the call that is being polled.
+    given: Vec<Reservation>,
+    pub(super) review: Review,
+    /// Bytes that the last turn has read, and that it has decompressed.
+    pub(super) read_bytes: usize,
+    pub(super) inflated_bytes: usize,
+    /// The time of the turns that it has taken since it last had nothing to do.
+    pub(super) streak: Duration,
+}
+
+impl Calls {
+    pub(super) fn new(listener: &Arc<ListenerConfig>, mut client_info: ClientInfo) -> Calls {
+        client_info.call_info.takes_parts = true;
+        client_info.call_info.allowance = Arc::new(ResponseAllowance::new(&listener.budget, &listener.capacity));
+        Calls {
+            http2: Connection::server(listener.limits.clone(), listener.clock.monotonic()),
+            listener: listener.clone(),
+            in_flight: InFlight::new(listener, &client_info.call_info.allowance),
+            client_info,
+            ready: Arc::default(),
+            open: BTreeMap::new(),
+            large: BTreeSet::new(),
+            reserving: None,
+            uploads: BTreeMap::new(),
+            waiting: BTreeSet::new(),
+            deadlines: BTreeSet::new(),
+            unclog_at: None,
+            woken: VecDeque::new(),
+            pulled: VecDeque::new(),
+            pulled_bytes: 0,
+            feeds_first: false,
+            gathered: Vec::new(),
+            given: Vec::new(),
+            review: Review::default(),
+            read_bytes: 0,
+            inflated_bytes: 0,
+            streak: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether a turn may use its full time limit. Busy connections queue for their turns.
+    pub(super) fn is_busy(&self) -> bool {
+        MANY_CALLS < self.open.len()
+            || BUSY_INPUT_BYTES < self.read_bytes + self.inflated_bytes
+            || BUSY_STREAK < self.streak
+    }
+
+    /// While memory is short, a client that does not read is not read either: its requests would only add to the output.
+    pub(super) fn wants_input(&self) -> bool {
+        self.http2.wants_input() && !(self.review.is_blocked && self.listener.budget.is_crowded())
+    }
+
+    /// Makes a busy connection wait for a permit before it enters the runtime's run queue. Heartbeats share that queue,
+    /// and would be late behind a thousand full turns.
+    pub(super) async fn queue_up(&mut self) -> Option<OwnedSemaphorePermit> {
+        let listener = self.is_busy().then(|| self.listener.clone())?;
+        let place = listener.full_turn().await;
+        tokio::task::yield_now().await;
+        Some(place)
+    }
+
+    /// Drops one turn's worth of calls after the connection has ended.
+    pub(super) fn forget_some(&mut self) {
+        (self.read_bytes, self.inflated_bytes, self.streak) = (0, 0, Duration::ZERO);
+        for stream in Vec::from_iter(self.open.keys().copied().take(MANY_CALLS)) {
+            self.forget(stream);
+        }
+    }
+
+    pub(super) fn next_tick(&self) -> Option<Duration> {
+        [self.deadlines.first().map(|(at, _)| *at), self.unclog_at, self.review.due, self.http2.next_tick()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    pub(super) fn tick(&mut self, now: Duration) -> Result<(), Error> {
+        while let Some(&(_, stream)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
+            match self.open[&stream].answering.is_in_parts() {
+                // Its work completes the message first, or Go clients would report `unexpected EOF`.
+                true => _ = self.deadlines.pop_first(),
+                false => self.refuse(stream, &Status::deadline_exceeded("context deadline exceeded")),
+            }
+        }
+        if self.unclog_at.take_if(|at| *at <= now).is_some() {
+            while let Some(stream) = self.in_flight.responses.largest().filter(|_| !self.in_flight.takes_responses()) {
+                self.reset_unread(stream);
+            }
+        }
+        if !self.in_flight.takes_one(self.http2.unfinished_header_bytes()) {
+            self.in_flight.bytes_reached();
+            return Err(self.http2.abort(Error::HeadersTooLarge));
+        }
+        self.review_if_due(now)?;
+        self.http2.tick(now)
+    }
+
+    /// Resumes woken calls and starts new ones.
+    pub(super) fn advance(&mut self) {
+        self.ready.take().into_iter().for_each(|stream| self.wake(stream));
+        self.poll_each(self.woken.len(), |calls| calls.woken.pop_front());
+        let most = if self.listener.is_overloaded() { CALLS_PER_SHORT_TURN } else { CALLS_PER_TURN };
+        self.poll_each(self.waiting.len().min(most), |calls| {
+            let stream = calls.may_begin().then(|| calls.waiting.pop_first())??;
+            calls.begin(stream);
+            Some(stream)
+        });
+        // Alternate between the fast path and the streams, because whichever goes first may use all the capacity.
+        self.feeds_first ^= 0 < self.room_for_responses();
+        for feeds in [self.feeds_first, !self.feeds_first] {
+            match feeds {
+                true => self.feed(),
+                false => self.poll_each(CALLS_PER_TURN, |calls| calls.may_pull().then(|| calls.pulled.pop_front())?),
+            }
+        }
+        self.let_large_in();
+    }
+
+    /// Passes a complete request to its handler, unless the decoded request would need too much memory.
+    fn begin(&mut self, stream: StreamId) {
+        let call = self.open.get_mut(&stream).expect("a waiting call is open");
+        let weight = call.asking.weight();
+        if self.listener.budget.largest() < weight || !self.in_flight.takes_one(weight) {
+            self.in_flight.bytes_reached();
+            let never_fits = self.listener.budget.largest() < weight;
+            return self
+                .refuse(stream, &if never_fits { RequestError::ExceedsMemoryBudget.into() } else { too_many_bytes() });
+        }
+        self.in_flight.running += 1;
+        self.in_flight.running_bytes += RUNNING_BYTES + weight;
+        if SMALL_BYTES < weight {
+            self.in_flight.settle();
+        }
+        (call.work, call.running_bytes) = (Some(call.asking.begin()), Some(RUNNING_BYTES + weight));
+    }
+
+    fn poll_each(&mut self, most: usize, next: impl Fn(&mut Calls) -> Option<StreamId>) {
+        let mut began = None;
+        for _ in 0..most.min(CALLS_PER_TURN) {
+            let Some(stream) = next(self) else { return };
+            self.poll(stream);
+            let now = self.listener.clock.monotonic();
+            if *began.get_or_insert(now) + TURN < now {
+                return;
+            }
+        }
+    }
+
+    /// Returns whether any call can make progress. If not, `task` is woken when one can.
+    pub(super) fn can_advance(&self, task: &Waker) -> bool {
+        let has_work = !self.woken.is_empty() || self.may_begin() || self.may_pull() || self.may_feed(task);
+        // The fast path may have received events since the timer was last set.
+        has_work || self.unclog_at.is_none() && self.is_clogged() || self.ready.any(task)
+    }
+
+    fn is_clogged(&self) -> bool {
+        !self.in_flight.takes_responses() && (!self.pulled.is_empty() || self.is_fed())
+    }
+
+    fn may_begin(&self) -> bool {
+        !self.waiting.is_empty()
+            && self.in_flight.takes_answers()
+            && self.in_flight.takes_call(self.in_flight.answers.len())
+    }
+
+    fn may_pull(&self) -> bool {
+        !self.pulled.is_empty() && 0 < self.room_for_responses()
+    }
+
+    pub(super) fn room_for_responses(&self) -> usize {
+        if self.in_flight.takes_responses() { PULLED_BYTES_MAX.saturating_sub(self.pulled_bytes) } else { 0 }
+    }
+
+    /// Records that the socket accepted `bytes`, and returns whether the output is now empty. `input_bytes` is the
+    /// memory that the connection's loop holds.
+    pub(super) fn sent(&mut self, bytes: usize, input_bytes: usize) -> bool {
+        self.http2.sent(bytes);
+        let is_all = self.http2.output().is_empty();
+        self.pulled_bytes = if is_all { 0 } else { self.pulled_bytes.saturating_sub(bytes) };
+        while let Some(stream) = self.http2.next_drained() {
+            self.forget_unsent(stream);
+            self.wake(stream);
+        }
+        self.http2.release_buffers(self.listener.budget.is_crowded());
+        self.in_flight.buffer_bytes = input_bytes + self.http2.buffer_bytes() + self.gathered.capacity();
+        self.in_flight.settle();
+        (self.review.written, self.review.is_blocked) = (self.review.written.saturating_add(bytes), !is_all);
+        self.plan_review();
+        self.unclog_at =
+            self.is_clogged().then(|| self.unclog_at.unwrap_or(self.listener.clock.monotonic() + CLOGGED_MAX));
+        is_all
+    }
+
+    pub(super) fn wake(&mut self, stream: StreamId) {
+        let Some(call) = self.open.get_mut(&stream) else { return };
+        if !std::mem::replace(&mut call.is_listed, true) {
+            if call.is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
+        }
+    }
+
+    fn poll(&mut self, stream: StreamId) {
+        let Some(call) = self.open.get_mut(&stream) else { return };
+        let Call { work, waker, answering, asking, is_listed, running_bytes, is_pulled, .. } = &mut **call;
+        let (http2, gathered, clock) = (&mut self.http2, &mut self.gathered, &*self.listener.clock);
+        *is_listed = false;
+        let Some(work) = work.as_mut().filter(|_| http2.total_queued() == 0 || http2.queued(stream) == 0) else {
+            return;
+        };
+        let (mut given, mut is_stream) = (0, asking.is_stream());
+        let mut keep = |memory: Reservation| self.given.extend((0 < memory.bytes()).then_some(memory));
+        let is_over = loop {
+            let Poll::Ready(piece) = work.as_mut().poll_next(&mut Context::from_waker(waker)) else { break false };
+            self.in_flight.ran(running_bytes.take());
+            match piece {
+                Some(Piece::Opened { is_bulk }) => {
+                    *is_pulled = is_bulk;
+                    answering.begin(http2);
+                    asking.opened(is_bulk, &mut self.in_flight);
+                }
+                Some(Piece::Message(message)) => {
+                    let (len, memory) = answering.message(http2, gathered, message, clock);
+                    given += len;
+                    keep(memory);
+                }
+                Some(Piece::Last(message)) => {
+                    keep(answering.message(http2, gathered, message, clock).1);
+                    answering.end(http2, gathered, None);
+                    break true;
+                }
+                Some(Piece::Begins { len }) => answering.begin_message(http2, len),
+                Some(Piece::Part(part, memory)) => {
+                    keep(memory);
+                    given += part.len();
+                    http2.send_data(stream, part, false);
+                }
+                Some(Piece::Then(next)) => *work = next,
+                Some(Piece::Page(page)) => {
+                    answering.page(http2, *page);
+                    // Trailers could not tell its client that it was cut short.
+                    is_stream = true;
+                    break true;
+                }
+                Some(Piece::Failed(status)) => {
+                    answering.end(http2, gathered, Some(&status));
+                    break true;
+                }
+                None => {
+                    answering.end(http2, gathered, None);
+                    break true;
+                }
+            }
+            if STREAM_TURN_BYTES <= given || *is_pulled && !self.in_flight.takes_responses() {
+                *is_listed = true;
+                if *is_pulled { &mut self.pulled } else { &mut self.woken }.push_back(stream);
+                break false;
+            }
+        };
+        self.pulled_bytes += if *is_pulled { given } else { 0 };
+        if is_over {
+            self.close(stream);
+            return self.note_unsent(stream, is_stream);
+        }
+        answering.flush(http2, gathered);
+        asking.renew_window(http2, stream, &mut self.in_flight, &self.listener);
+        self.note_unsent(stream, is_stream);
+    }
+
+    /// Ends a call that its handler has not ended.
+    pub(super) fn refuse(&mut self, stream: StreamId, status: &Status) {
+        let mut call = self.close(stream).expect("only an open call is refused");
+        call.answering.end(&mut self.http2, &mut self.gathered, Some(status));
+        self.note_unsent(stream, call.asking.is_stream());
+    }
+
+    /// Counts what is queued for a call, and keeps its reservations until that is sent. What a stream leaves unsent is counted
+    /// apart, so that watches and other calls do not wait for each other.
+    fn note_unsent(&mut self, stream: StreamId, is_stream: bool) {
+        let reservations = self.given.drain(..);
+        if 0 < self.http2.total_queued() {
+            let unsent = if is_stream { &mut self.in_flight.responses } else { &mut self.in_flight.answers };
+            unsent.set(stream, self.http2.queued(stream), reservations);
+        }
+    }
+
+    /// Forgets a call whose stream is gone.
+    pub(super) fn forget(&mut self, stream: StreamId) {
+        self.forget_unsent(stream);
+        self.close(stream);
+    }
+
+    /// Forgets a call, but not what it has left to send.
+    fn close(&mut self, stream: StreamId) -> Option<Box<Call>> {
+        let mut call = self.open.remove(&stream)?;
+        call.asking.release(&mut self.in_flight);
+        self.in_flight.ran(call.running_bytes);
+        call.deadline.into_iter().for_each(|at| _ = self.deadlines.remove(&(at, stream)));
+        if call.work.is_none() {
+            self.waiting.remove(&stream);
+            self.forget_upload(stream);
+        }
+        for listed in [&mut self.woken, &mut self.pulled] {
+            if CALLS_PER_TURN + 2 * self.open.len() < listed.len() {
+                listed.retain(|stream| self.open.contains_key(stream));
+            }
+        }
+        Some(call)
+    }
+
+    fn forget_unsent(&mut self, stream: StreamId) {
+        self.in_flight.answers.remove(stream);
+        if self.in_flight.responses.remove(stream) {
+            self.unclog_at = None;
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! The event loop of one HTTP/2 connection, over either a socket or a simulated byte stream.
+//!
+//! One task serves all calls of a connection. In each iteration, called a *turn*, it reads the available input, polls
+//! the calls that can make progress, and writes all their responses at once. The driver therefore receives the requests
+//! of one read as a batch.
+//!
+//! [`ListenerConfig`] configures a listener. `calls` manages the lifecycle of a call, `requests` and
+//! `responses` handle its two directions, `events` sends watch events from the fast path, `in_flight` enforces the
+//! limits, and `stalls` handles clients that hold memory without making progress. [`evenkeel_http2`] implements the
+//! protocol.
+
+mod calls;
+mod events;
+mod in_flight;
+mod listener_config;
+mod ready;
+mod requests;
+mod responses;
+mod stalls;
+#[cfg(all(test, not(madsim)))]
+mod tests;
+mod unsent;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{BufMut, BytesMut};
+use futures_core::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::watch;
+use tonic::codegen::http::Extensions;
+
+use super::Origin;
+use crate::util::poll_on_wake::PollOnWake;
+use calls::Calls;
+
+pub use listener_config::{ClientInfo, HttpHandler, ListenerConfig, Router, request_of};
+
+/// The time after a shutdown's GOAWAY at which a connection is closed forcibly.
+pub const GRACE: Duration = Duration::from_secs(5);
+/// How long the remote end has to read why its connection ends. Closing a socket with unread input resets it.
+const LINGER: Duration = Duration::from_secs(1);
+/// The maximum input that is read and discarded during `LINGER`.
+const LINGER_BYTES: u64 = 1 << 20;
+/// The minimum and maximum size of a read. The size adapts to recent reads.
+const READ_BYTES: (usize, usize) = (2 << 10, 128 << 10);
+/// While the member is overloaded, a turn reads about this much.
+const SHORT_READ_BYTES: usize = 8 << 10;
+/// The estimated memory of a connection, excluding its buffers: its task, header tables and TLS session.
+const CONNECTION_BYTES: usize = 16 << 10;
+
+/// Serves a connection until it ends. A graceful shutdown begins when `stop` becomes true or its sender is dropped.
+pub async fn serve(
+    io: impl AsyncRead + AsyncWrite + Send + Unpin,
+    origin: Origin,
+    listener: Arc<ListenerConfig>,
+    stop: watch::Receiver<bool>,
+) {
+    let mut known = Extensions::new();
+    known.insert(origin);
+    resume(io, BytesMut::new(), known, listener, stop).await;
+}
+
+/// Like [`serve`], for a connection from which `input` has already been read. The extensions in `known` are attached to
+/// each request.
+pub async fn resume(
+    io: impl AsyncRead + AsyncWrite + Send + Unpin,
+    input: BytesMut,
+    known: Extensions,
+    listener: Arc<ListenerConfig>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let calls = Calls::new(&listener, ClientInfo::new(known));
+    let stop = PollOnWake::new(async move { _ = stop.wait_for(|stop| *stop).await });
+    let mut serving = Serving { io, input, read_bytes: READ_BYTES.0, calls, listener, stop, cut_at: None, timer: None };
+    let end = loop {
+        let (mut place, mut is_first) = (serving.calls.queue_up().await, true);
+        let turns = poll_fn(|cx| {
+            let _place = place.take();
+            let must_queue = !std::mem::take(&mut is_first) && serving.calls.is_busy();
+            if must_queue { Poll::Ready(Ok(())) } else { serving.poll_turn(cx) }
+        });
+        match turns.await {
+            Ok(()) if serving.calls.is_busy() => {}
+            Ok(()) => tokio::task::yield_now().await,
+            Err(end) => break end,
+        }
+    };
+    serving.calls.forget_some();
+    while let Some(_place) = serving.calls.queue_up().await {
+        serving.calls.forget_some();
+    }
+    match end {
+        End::Lost => return,
+        End::Done => {}
+        End::Failed(error) => serving.listener.tell_closed(&serving.calls.client_info, &error),
+    }
+    serving.close().await;
+}
+
+struct Serving<Io> {
+    io: Io,
+    input: BytesMut,
+    read_bytes: usize,
+    calls: Calls,
+    listener: Arc<ListenerConfig>,
+    stop: PollOnWake<()>,
+    cut_at: Option<Duration>,
+    /// Replaced only when it has expired or an earlier deadline appears, because most deadlines are never reached.
+    timer: Option<(Duration, BoxFuture<'static, ()>)>,
+}
+
+enum End {
+    /// Nothing more can be sent.
+    Lost,
+    /// The connection was shut down gracefully.
+    Done,
+    /// The remote end violated the protocol, flooded the server, or stopped responding.
+    Failed(evenkeel_http2::Error),
+}
+
+impl<Io: AsyncRead + AsyncWrite + Unpin> Serving<Io> {
+    /// Runs one turn. Returns `Ready(Ok(()))` if work remains, which continues after other tasks have run.
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), End>> {
+        let now = self.listener.clock.monotonic();
+        if self.cut_at.is_none() && Pin::new(&mut self.stop).poll(cx).is_ready() {
+            self.cut_at = Some(now + GRACE);
+            self.calls.http2.go_away(now);
+        }
+        // Read before checking timers: after a pause of this process, a ping acknowledgement may be waiting.
+        let may_read = self.read(cx, now)?;
+        if self.cut_at.is_some_and(|at| at <= now) {
+            return Poll::Ready(Err(End::Lost));
+        }
+        self.calls.tick(now).map_err(End::Failed)?;
+        self.calls.advance();
+        let may_write = self.write(cx)?;
+        if self.calls.http2.is_done() {
+            return Poll::Ready(Err(End::Done));
+        }
+        let has_more = may_write || may_read && self.calls.wants_input();
+        if has_more || self.poll_timer(cx, now).is_ready() || self.calls.can_advance(cx.waker()) {
+            self.calls.streak += self.listener.clock.monotonic().saturating_sub(now);
+            return Poll::Ready(Ok(()));
+        }
+        self.calls.streak = Duration::ZERO;
+        Poll::Pending
+    }
+
+    /// Reads and processes input. Returns false if no input remains and the next bytes will wake this task.
+    fn read(&mut self, cx: &mut Context<'_>, now: Duration) -> Result<bool, End> {
+        let (mut read, has_rest) = (0, self.calls.has_inflated_enough());
+        (self.calls.read_bytes, self.calls.inflated_bytes) = (0, 0);
+        if has_rest {
+            self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
+        }
+        let most = if self.listener.is_overloaded() { SHORT_READ_BYTES } else { READ_BYTES.1 };
+        while read < most && self.calls.wants_input() && !self.calls.has_inflated_enough() {
+            if self.input.capacity() - self.input.len() < self.read_bytes / 2 {
+                self.input.reserve(self.read_bytes);
+            }
+            let mut room = (&mut self.input).limit(most);
+            let outcome = pin!(self.io.read_buf(&mut room)).poll(cx);
+            self.calls.receive(&mut self.input, now).map_err(End::Failed)?;
+            match outcome {
+                Poll::Pending => return Ok(self.calls.has_inflated_enough()),
+                Poll::Ready(Ok(0) | Err(_)) => return Err(End::Lost),
+                Poll::Ready(Ok(bytes)) => {
+                    read += bytes.max(READ_BYTES.0);
+                    self.calls.read_bytes += bytes;
+                    self.read_bytes = (4 * bytes).max(self.read_bytes / 2).clamp(READ_BYTES.0, most);
+                }
+            }
+        }
+        Ok(true)
+    }
+
+    /// Writes output. Returns true if output remains and the socket may accept more.
+    fn write(&mut self, cx: &mut Context<'_>) -> Result<bool, End> {
+        let output = self.calls.http2.output();
+        let written = match output.is_empty() {
+            true => 0,
+            false => match Pin::new(&mut self.io).poll_write(cx, output) {
+                Poll::Pending => 0,
+                Poll::Ready(Ok(0) | Err(_)) => return Err(End::Lost),
+                Poll::Ready(Ok(bytes)) => bytes,
+            },
+        };
+        let is_all = self.calls.sent(written, CONNECTION_BYTES + self.input.capacity());
+        if is_all && matches!(Pin::new(&mut self.io).poll_flush(cx), Poll::Ready(Err(_))) {
+            return Err(End::Lost);
+        }
+        Ok(0 < written && !is_all)
+    }
+
+    fn poll_timer(&mut self, cx: &mut Context<'_>, now: Duration) -> Poll<()> {
+        let Some(due) = self.calls.next_tick().into_iter().chain(self.cut_at).min() else { return Poll::Pending };
+        self.timer.take_if(|(at, _)| due < *at || *at < now);
+        let (_, timer) = self.timer.get_or_insert_with(|| (due, self.listener.clock.sleep(due.saturating_sub(now))));
+        timer.as_mut().poll(cx).map(|()| self.timer = None)
+    }
+
+    async fn close(self) {
+        let Serving { mut io, mut calls, listener, .. } = self;
+        let last_words = calls.http2.output().to_vec();
+        drop(calls);
+        let said = async {
+            io.write_all(&last_words).await?;
+            io.shutdown().await?;
+            tokio::io::copy(&mut io.take(LINGER_BYTES), &mut tokio::io::sink()).await
+        };
+        tokio::select! {
+            biased;
+            _ = said => {}
+            () = listener.clock.sleep(LINGER) => {}
+        }
+    }
+}

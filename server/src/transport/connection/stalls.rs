@@ -1,0 +1,127 @@
+//! Takes memory back from clients that have stopped reading or sending, but only while other calls need it.
+//!
+//! A connection that holds such memory is reviewed once a second. A stream has stalled if almost none of its bytes moved since the
+//! last review. It is ended if the member was short of the memory at both reviews, or if it has kept calls of its own connection
+//! waiting for [`CLOGGED_MAX`]. If the socket itself takes nothing, no status would arrive, so the connection is closed.
+
+use std::time::Duration;
+
+use evenkeel_http2::{Error, ErrorCode, StreamId};
+
+use super::calls::{CLOGGED_MAX, Calls};
+use super::in_flight::too_many_bytes;
+use super::responses;
+use crate::error::RequestError;
+use crate::member::budget::Pool;
+
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+/// A stream that moves fewer bytes between two reviews has stalled.
+const STREAM_PROGRESS_BYTES: usize = 16 << 10;
+/// The same threshold for a connection. While the connection makes progress, streams that only wait for their turn have
+/// not stalled.
+const CONNECTION_PROGRESS_BYTES: usize = 64 << 10;
+
+/// The bytes that a stream had left when it last made progress, and the time of that review.
+#[derive(Default)]
+pub(super) struct Progress(Option<(usize, Duration)>);
+
+impl Progress {
+    /// For how long the stream has stalled, given how many bytes it has `left` to move.
+    fn stalled_for(&mut self, left: usize, now: Duration) -> Duration {
+        self.0.take_if(|(before, _)| STREAM_PROGRESS_BYTES <= before.abs_diff(left));
+        now - self.0.get_or_insert((left, now)).1
+    }
+}
+
+/// The state of the connection's periodic review.
+#[derive(Default)]
+pub(super) struct Review {
+    pub(super) due: Option<Duration>,
+    /// Bytes that the socket has taken since the last review.
+    pub(super) written: usize,
+    /// The socket did not take all of the last write.
+    pub(super) is_blocked: bool,
+    lacked_for_responses: bool,
+    lacked_for_requests: bool,
+}
+
+impl Calls {
+    /// Plans the next review if the connection holds memory that it could lose, or waits for some.
+    pub(super) fn plan_review(&mut self) {
+        let is_worth_it = self.review.is_blocked
+            || 0 < self.in_flight.answers.len() + self.in_flight.responses.len()
+            || !self.uploads.is_empty()
+            || !self.waiting.is_empty()
+            || 0 < self.http2.unfinished_header_bytes();
+        if is_worth_it && self.review.due.is_none() {
+            self.review.due = Some(self.listener.clock.monotonic() + REVIEW_INTERVAL);
+            (self.review.written, self.review.lacked_for_responses) = (0, self.lacks_for_responses());
+            self.review.lacked_for_requests = self.lacks_for_requests();
+        }
+    }
+
+    fn lacks_for_responses(&self) -> bool {
+        let account = &self.client_info.call_info.allowance.account;
+        account.budget().is_crowded()
+            || [Pool::Rows, Pool::Small, Pool::Large].into_iter().any(|pool| account.contends_for(pool))
+    }
+
+    fn lacks_for_requests(&self) -> bool {
+        !self.uploads.is_empty() && self.client_info.call_info.allowance.account.contends_for(Pool::Requests)
+    }
+
+    pub(super) fn review_if_due(&mut self, now: Duration) -> Result<(), Error> {
+        if self.review.due.take_if(|due| *due <= now).is_none() {
+            return Ok(());
+        }
+        let is_slow = self.review.written < CONNECTION_PROGRESS_BYTES;
+        let is_short = self.lacks_for_responses();
+        let is_urgent = is_short && self.review.lacked_for_responses;
+        if is_urgent && is_slow && self.review.is_blocked {
+            return Err(self.http2.abort(Error::Stalled));
+        }
+        if is_short || 0 < self.client_info.call_info.allowance.waiting() {
+            self.end_unread(if is_urgent { REVIEW_INTERVAL } else { CLOGGED_MAX }, is_slow, now);
+        }
+        let is_urgent = self.review.lacked_for_requests && self.lacks_for_requests();
+        self.end_uploads(if is_urgent { Some(REVIEW_INTERVAL) } else { self.large.first().map(|_| CLOGGED_MAX) }, now);
+        Ok(())
+    }
+
+    fn end_unread(&mut self, timeout: Duration, is_slow: bool, now: Duration) {
+        let http2 = &self.http2;
+        let has_stalled = |(stream, progress): (StreamId, &mut Progress)| {
+            let stalled_for = progress.stalled_for(http2.queued(stream), now);
+            (timeout <= stalled_for && (is_slow || http2.is_window_exhausted(stream))).then_some(stream)
+        };
+        let answers = Vec::from_iter(self.in_flight.answers.progress().filter_map(has_stalled));
+        let responses = Vec::from_iter(self.in_flight.responses.progress().filter_map(has_stalled));
+        for stream in answers {
+            responses::cut(&mut self.http2, stream, &RequestError::NoMemoryForResponse.into());
+            self.in_flight.bytes_reached();
+            self.forget(stream);
+        }
+        for stream in responses {
+            self.reset_unread(stream);
+        }
+    }
+
+    /// Resets a stream that is not being read. etcd's clients resume their watches after `INTERNAL_ERROR`.
+    pub(super) fn reset_unread(&mut self, stream: StreamId) {
+        self.http2.reset(stream, ErrorCode::InternalError);
+        self.in_flight.bytes_reached();
+        self.forget(stream);
+    }
+
+    fn end_uploads(&mut self, timeout: Option<Duration>, now: Duration) {
+        let open = &self.open;
+        let stalled = self.uploads.iter_mut().filter_map(|(stream, progress)| {
+            let stalled_for = progress.stalled_for(open[stream].asking.missing(), now);
+            (timeout? <= stalled_for).then_some(*stream)
+        });
+        for stream in Vec::from_iter(stalled) {
+            self.in_flight.bytes_reached();
+            self.refuse(stream, &too_many_bytes());
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! Sockets, TLS, HTTP and gRPC framing. This module knows no service: a listener passes each call to its
+//! [`connection::Router`], and the handler responds through the types in [`call`].
+//!
+//! An incoming connection passes through `socket`, `handshake` (with `tls`) and `listen`, and is then served by
+//! [`connection`] (HTTP/2) or `http1`. `dial` opens outgoing connections. Simulator builds use only [`connection`], over
+//! simulated byte streams.
+
+pub mod call;
+mod call_info;
+pub mod connection;
+#[cfg(not(madsim))]
+pub mod dial;
+pub mod generated;
+#[cfg(not(madsim))]
+pub(crate) mod handshake;
+#[cfg(not(madsim))]
+mod http1;
+#[cfg(not(madsim))]
+pub mod listen;
+mod response_allowance;
+#[cfg(not(madsim))]
+pub mod socket;
+#[cfg(not(madsim))]
+pub mod tls;
+
+pub use call_info::{CallInfo, Origin};
+pub use response_allowance::ResponseAllowance;
