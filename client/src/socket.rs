@@ -15,19 +15,19 @@ use crate::options::ConnectOptions;
 const HEAD_START: Duration = Duration::from_millis(100);
 
 pub(crate) async fn connect(address: &Address<'_>, options: &ConnectOptions) -> io::Result<Box<dyn Duplex>> {
-    let socket: Box<dyn Duplex> = match address.is_unix {
+    let socket: Box<dyn Duplex> = match address.url.is_unix {
         #[cfg(unix)]
-        true => Box::new(tokio::net::UnixStream::connect(address.place).await?),
+        true => Box::new(tokio::net::UnixStream::connect(address.url.address).await?),
         #[cfg(not(unix))]
         true => return Err(io::ErrorKind::Unsupported.into()),
         false => {
-            let socket = reach(address.place).await?;
+            let socket = reach(address.url.address).await?;
             socket.set_nodelay(true)?;
             Box::new(socket)
         }
     };
     if address.has_tls {
-        options.tls.clone().unwrap_or_default().secure(socket, address.host()).await
+        options.tls.clone().unwrap_or_default().secure(socket, address.url.host()).await
     } else {
         Ok(socket)
     }

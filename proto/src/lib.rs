@@ -1,10 +1,13 @@
-//! Protobuf messages and gRPC services, generated from this crate's `.proto` files. The crate contains no logic.
+//! Protobuf messages and gRPC services, generated from this crate's `.proto` files.
+//! The only hand-written module is [`url`], which the client and the server share.
 //!
 //! The etcd packages use etcd's package names and field numbers, which define the protocol. A field whose name would be
 //! awkward in Rust (`peerURLs`) is renamed here and keeps etcd's name as its JSON name. All `bytes` fields are
 //! [`bytes::Bytes`], and all maps are `BTreeMap`s.
 //!
 //! [`peer`] and [`store`] are Evenkeel's own packages.
+
+pub mod url;
 
 macro_rules! package {
     ($(#[$doc:meta])* $name:ident, $package:literal) => {

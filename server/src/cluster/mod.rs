@@ -87,18 +87,9 @@ fn first_eight(digest: &[u8]) -> u64 {
     u64::from_be_bytes(digest[..8].try_into().expect("a digest has 20 bytes"))
 }
 
-/// Whether these are valid member URLs. There must be at least one, and each needs a scheme and either a host with a
-/// port or a socket path.
+/// Whether there is at least one URL, and all are valid member URLs.
 pub fn urls_are_valid(urls: &[String]) -> bool {
-    let valid = |url: &String| {
-        let Some((scheme @ ("http" | "https" | "unix" | "unixs"), address)) = url.split_once("://") else {
-            return false;
-        };
-        let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port);
-        let has_port = !address.contains('/') && port.is_some_and(|port| port.parse::<u16>().is_ok());
-        !address.contains(['?', '#', ' ']) && (scheme.starts_with("unix") || has_port)
-    };
-    !urls.is_empty() && urls.iter().all(valid)
+    !urls.is_empty() && urls.iter().all(|url| evenkeel_proto::url::is_valid_member_url(url))
 }
 
 /// Returns the URLs sorted, so that equal sets compare as equal.

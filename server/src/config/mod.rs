@@ -8,7 +8,6 @@ pub mod care;
 pub mod encoding;
 pub mod limits;
 pub mod tls;
-pub mod url;
 
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ pub struct Config {
     pub name: String,
     /// The path of the data directory, for messages. The files themselves are accessed through the `Disk` trait.
     pub data_dir: String,
-    /// URLs to listen on for clients; see [`url::Url`].
+    /// URLs to listen on for clients; see [`evenkeel_proto::url`].
     pub listen_client_urls: Vec<String>,
     /// URLs to listen on for HTTP only. If there are any, `listen_client_urls` serves only gRPC.
     pub listen_client_http_urls: Vec<String>,

@@ -7,8 +7,10 @@
 //! resolved while applying an entry, because all members must get the same result there.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
+
+use evenkeel_proto::url::{Address, Host};
 
 use crate::config::{Config, DEFAULT_PEER_URL};
 use crate::env::Env;
@@ -16,58 +18,9 @@ use crate::env::Env;
 /// The timeout for resolving a host name.
 const RESOLVER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Scheme, host and port of an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Place {
-    scheme: String,
-    host: Host,
-    port: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Host {
-    Number(IpAddr),
-    Name(String),
-}
-
-impl Place {
-    /// Returns `None` unless it is an HTTP or HTTPS URL. A Unix socket has a path instead of an address.
-    fn of(url: &str) -> Option<Place> {
-        let (scheme, rest) = url.trim().split_once("://")?;
-        let scheme = scheme.to_ascii_lowercase();
-        let usual_port = match scheme.as_str() {
-            "http" => "80",
-            "https" => "443",
-            _ => return None,
-        };
-        let place = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = match place.rsplit_once(':') {
-            // The last group of a bracketed IPv6 address is not a port.
-            Some((host, port)) if !port.ends_with(']') => (host, port),
-            _ => (place, usual_port),
-        };
-        let port = port.parse::<u16>().map_or_else(|_| port.to_owned(), |port| port.to_string());
-        let number = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-            Some(bare) => bare.parse::<Ipv6Addr>().ok().map(|number| number.to_canonical()),
-            None => host.parse::<IpAddr>().ok(),
-        };
-        let name = || Host::Name(host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase());
-        Some(Place { scheme, host: number.map_or_else(name, Host::Number), port })
-    }
-
-    fn text(&self) -> String {
-        let Place { scheme, host, port } = self;
-        match host {
-            Host::Number(IpAddr::V6(number)) => format!("{scheme}://[{number}]:{port}"),
-            Host::Number(number) => format!("{scheme}://{number}:{port}"),
-            Host::Name(name) => format!("{scheme}://{name}:{port}"),
-        }
-    }
-}
-
 /// The canonical form of a URL.
 pub fn canonical(url: &str) -> String {
-    Place::of(url).map_or_else(|| url.to_owned(), |place| place.text())
+    Address::of(url).map_or_else(|| url.to_owned(), |address| address.to_string())
 }
 
 /// The canonical forms of a member's URLs, sorted and without duplicates.
@@ -88,7 +41,7 @@ pub fn overlap(one: &[String], other: &[String]) -> bool {
 
 /// Whether every host is an IP address or a name that resolves.
 pub async fn are_known(env: &Env, urls: &[String]) -> bool {
-    places(env, urls).await.iter().all(|(_, numbers)| !numbers.is_empty())
+    resolve(env, urls).await.iter().all(|(_, ips)| !ips.is_empty())
 }
 
 /// The advertised peer URLs, or none if they are the default.
@@ -106,28 +59,28 @@ pub async fn lead_to_the_same(env: &Env, one: &[String], other: &[String]) -> bo
     if one.len() != other.len() {
         return false;
     }
-    let (one, other) = (places(env, &one).await, places(env, &other).await);
-    let meet = |a: &Reached, b: &Reached| a.0 == b.0 && !a.1.is_disjoint(&b.1);
+    let (one, other) = (resolve(env, &one).await, resolve(env, &other).await);
+    let meet = |a: &Resolved, b: &Resolved| a.0 == b.0 && !a.1.is_disjoint(&b.1);
     one.iter().all(|a| other.iter().any(|b| meet(a, b))) && other.iter().all(|b| one.iter().any(|a| meet(a, b)))
 }
 
 /// A scheme and port, and the IP addresses of the host.
-type Reached = ((String, String), BTreeSet<IpAddr>);
+type Resolved = ((String, String), BTreeSet<IpAddr>);
 
-async fn places(env: &Env, urls: &[String]) -> Vec<Reached> {
-    let mut places = Vec::new();
-    for Place { scheme, host, port } in urls.iter().filter_map(|url| Place::of(url)) {
-        let numbers = match host {
-            Host::Number(number) => vec![number],
+async fn resolve(env: &Env, urls: &[String]) -> Vec<Resolved> {
+    let mut resolved = Vec::new();
+    for Address { scheme, host, port } in urls.iter().filter_map(|url| Address::of(url)) {
+        let ips = match host {
+            Host::Ip(ip) => vec![ip],
             Host::Name(name) => tokio::select! {
                 biased;
-                numbers = env.network.resolve(name) => numbers,
+                ips = env.network.resolve(name) => ips,
                 () = env.clock.sleep(RESOLVER_TIMEOUT) => Vec::new(),
             },
         };
-        places.push(((scheme, port), numbers.into_iter().map(|number| number.to_canonical()).collect()));
+        resolved.push(((scheme, port), ips.into_iter().map(|ip| ip.to_canonical()).collect()));
     }
-    places
+    resolved
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use evenkeel::config::Config;
-use evenkeel::config::url::Url;
+use evenkeel_proto::url::Url;
 use rustix::mm::{MlockAllFlags, mlockall};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 

@@ -3,6 +3,7 @@
 use std::io;
 use std::task::{Context, Poll};
 
+use evenkeel_proto::url::Url;
 use futures_core::future::BoxFuture;
 use hyper::Uri;
 use hyper_util::rt::TokioIo;
@@ -11,13 +12,12 @@ use tonic::transport::{Channel, Endpoint, Error};
 
 use super::socket::Stream;
 use super::tls::Tls;
-use crate::config::url::Url;
 
 /// Connects to `url`, with the endpoint settings that `tune` applies. Never falls back to plaintext if the URL requires
 /// TLS.
 pub async fn dial(url: &str, tls: Option<&Tls>, tune: impl FnOnce(Endpoint) -> Endpoint) -> Result<Channel, Error> {
-    let Url { is_tls, is_unix, place } = Url::of(url);
-    let endpoint = tune(Endpoint::from_shared(format!("http://{}", if is_unix { "localhost" } else { place }))?);
+    let Url { is_tls, is_unix, address, .. } = Url::of(url);
+    let endpoint = tune(Endpoint::from_shared(format!("http://{}", if is_unix { "localhost" } else { address }))?);
     if is_tls || is_unix {
         endpoint.connect_with_connector(Connector { url: url.to_owned(), tls: tls.cloned() }).await
     } else {
@@ -35,9 +35,9 @@ impl Connector {
     async fn connect(self) -> io::Result<TokioIo<Stream>> {
         let url = Url::of(&self.url);
         let stream: Stream = if url.is_unix {
-            Box::new(UnixStream::connect(url.place).await?)
+            Box::new(UnixStream::connect(url.address).await?)
         } else {
-            let stream = TcpStream::connect(url.place).await?;
+            let stream = TcpStream::connect(url.address).await?;
             stream.set_nodelay(true)?;
             Box::new(stream)
         };

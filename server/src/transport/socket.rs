@@ -9,11 +9,11 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use evenkeel_client::Duplex;
+use evenkeel_proto::url::Url;
 use socket2::TcpKeepalive;
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
 use super::tls::Tls;
-use crate::config::url::Url;
 
 /// The length of the listen backlog.
 const BACKLOG: u32 = 4096;
@@ -49,13 +49,13 @@ impl Port {
         let mut ports: BTreeMap<(bool, &str), Port> = BTreeMap::new();
         for text in urls {
             let url = Url::of(text);
-            let port = match ports.entry((url.is_unix, url.place)) {
+            let port = match ports.entry((url.is_unix, url.address)) {
                 Entry::Occupied(taken) => taken.into_mut(),
                 Entry::Vacant(free) => {
                     let socket = if url.is_unix {
-                        bind_unix(url.place).map(Socket::Unix)
+                        bind_unix(url.address).map(Socket::Unix)
                     } else {
-                        bind_tcp(url.place, reuse_port).map(Socket::Tcp)
+                        bind_tcp(url.address, reuse_port).map(Socket::Tcp)
                     };
                     let socket = socket.map_err(|error| BindError::Socket { url: text.clone(), flag, error })?;
                     free.insert(Port { socket, takes_plain: false, tls: None })

@@ -7,13 +7,13 @@
 use std::time::Duration;
 
 use evenkeel::boot::member_id;
-use evenkeel::config::url::Url;
 use evenkeel::config::{ClusterState, Config};
 use evenkeel::transport::dial::dial;
 use evenkeel::transport::tls::Tls;
 use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
 use evenkeel_proto::etcdserverpb::kv_client::KvClient;
 use evenkeel_proto::etcdserverpb::{AuthenticateRequest, PutRequest, RangeRequest};
+use evenkeel_proto::url::Url;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use evenkeel::config::Config;
 use evenkeel::config::tls::{Allowed, KeyFiles, TlsConfig, TlsVersion};
-use evenkeel::config::url::Url;
+use evenkeel_proto::url::Url;
 
 use super::ConfigError;
 use super::values::{Source, Values};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use evenkeel::config::url::Url;
 use evenkeel::member::address::canonical;
+use evenkeel_proto::url::{Url, normalize};
 
 use super::ConfigError;
 
@@ -22,33 +22,8 @@ fn once(mut urls: Vec<String>) -> Vec<String> {
     urls
 }
 
-/// Validates one URL and lowercases its scheme, as Go does. A trailing slash does not count as a path.
 fn read(flag: &str, url: &str) -> Result<String, ConfigError> {
-    let wrong = |why: &str| Err(ConfigError::config(format!("--{flag}: {why} (in {url:?})")));
-    let socket = || url.split_once(':').filter(|(scheme, _)| matches!(*scheme, "unix" | "unixs"));
-    let Some((scheme, rest)) = url.split_once("://").or_else(socket) else {
-        return wrong("a URL must look like http://HOST:PORT");
-    };
-    let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.strip_suffix('/').unwrap_or(rest));
-    match scheme.as_str() {
-        "http" | "https" => {}
-        "unix" | "unixs" if rest.is_empty() => return wrong("the path of the socket is missing"),
-        "unix" | "unixs" => return Ok(format!("{scheme}://{rest}")),
-        _ => return wrong("URL scheme must be http, https, unix, or unixs"),
-    }
-    if rest.contains(['/', '?', '#']) {
-        return wrong("URL must not contain a path; end it after the port");
-    }
-    let Some((host, port)) = rest.rsplit_once(':') else {
-        return wrong("URL address does not have the form \"host:port\"; add the port");
-    };
-    if host.is_empty() {
-        return wrong("the host is missing; use an IP address, or 0.0.0.0 to listen on all interfaces");
-    }
-    if port.parse::<u16>().is_err() {
-        return wrong("the port must be a number from 0 to 65535");
-    }
-    Ok(format!("{scheme}://{rest}"))
+    normalize(url).map_err(|why| ConfigError::config(format!("--{flag}: {why} (in {url:?})")))
 }
 
 /// Checks that each listen URL has an IP address or `localhost`. A host name may resolve to several addresses, and they

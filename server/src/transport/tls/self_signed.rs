@@ -8,12 +8,12 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
 
+use evenkeel_proto::url::Url;
 use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
 use rustls::pki_types::UnixTime;
 
 use super::{certificate, identity};
 use crate::config::tls::KeyFiles;
-use crate::config::url::Url;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The validity period starts this much earlier, to allow for clocks that are behind.
