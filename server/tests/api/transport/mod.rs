@@ -7,9 +7,9 @@ mod accounts;
 mod budget;
 mod calls;
 mod connections;
-#[path = "../../../examples/load/real/frames.rs"]
+#[path = "../../../bench/src/frames.rs"]
 mod frames;
-#[path = "../../../examples/load/real/hogs.rs"]
+#[path = "../../../bench/src/misbehavior.rs"]
 mod hogs;
 mod lifetime;
 mod pages;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use evenkeel_proto::etcdserverpb as pb;
 
-use super::calls::{self, Operation};
 use super::cluster::Cluster;
-use super::link::{COMPACT, TXN};
+use super::connection::{COMPACT, TXN};
 use super::measure::{fill, measure, put_in_turn, worst_put};
 use super::results::{Figures, Goal, around_table};
+use super::workload::{self, Operation};
 use super::{Failure, Options, watchers};
 
 /// The number of keys in the small store.
@@ -103,7 +103,7 @@ impl Play<'_> {
         self.memory(&label("MiB when filled"), each(180.0))?;
         self.cpu(&label("µs a range of 10,000"), Goal::AtMost(5_000.0), Operation::Range, LISTERS, keys).await?;
         let (link, before) = (self.cluster.link(0).await?, self.cluster.cpu_micros()?);
-        calls::list(&link, 0, keys.min(1_000_000), 0).await?;
+        workload::list(&link, 0, keys.min(1_000_000), 0).await?;
         self.figures.note(&label("ms a list of a million"), Goal::None, (self.cluster.cpu_micros()? - before) / 1e3);
         self.memory(&label("MiB after lists"), each(250.0))?;
         self.figures.note(&label("MiB at the peak until then"), Goal::None, self.cluster.mebibytes("VmHWM")? as f64);
@@ -131,8 +131,8 @@ impl Play<'_> {
         let write = async |writer: u64| {
             let mut revision = 0;
             for first in (writer * TOGETHER..keys).step_by((WRITERS * TOGETHER) as usize) {
-                let puts = (first..keys.min(first + TOGETHER)).map(|at| calls::put(at * PRIME % keys));
-                let success = puts.map(|put| calls::op(pb::request_op::Request::RequestPut(put))).collect();
+                let puts = (first..keys.min(first + TOGETHER)).map(|at| workload::put(at * PRIME % keys));
+                let success = puts.map(|put| workload::op(pb::request_op::Request::RequestPut(put))).collect();
                 let answer: pb::TxnResponse = link.call(TXN, pb::TxnRequest { success, ..Default::default() }).await?;
                 revision = answer.header.unwrap_or_default().revision;
             }

@@ -17,10 +17,10 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Failure;
-use super::calls::VALUE_BYTES;
 use super::cluster::Cluster;
-use super::link::{Link, PUT, Watch};
+use super::connection::{Link, PUT, Watch};
 use super::measure::{CONNECTIONS_MAX, Meters, Sample, WARM_UP};
+use super::workload::VALUE_BYTES;
 
 const KEY: &str = "9watched";
 /// The timeout for an event to reach all watchers.

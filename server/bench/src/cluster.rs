@@ -14,7 +14,7 @@ use evenkeel_proto::{authpb, etcdserverpb as pb};
 use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::Channel;
 
-use super::link::{Link, RANGE};
+use super::connection::{Link, RANGE};
 use super::{Failure, Options};
 
 /// The timeout for a cluster to start serving.

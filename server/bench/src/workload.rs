@@ -6,7 +6,7 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 
 use super::Failure;
-use super::link::{Link, PUT, RANGE, TXN};
+use super::connection::{Link, PUT, RANGE, TXN};
 
 /// The size of a value. Keys are 8 bytes long.
 pub const VALUE_BYTES: usize = 256;

@@ -13,11 +13,11 @@ use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use tonic::transport::Endpoint;
 
-use super::calls::key;
 use super::cluster::Cluster;
-use super::link::{PUT, RANGE, Watch};
+use super::connection::{PUT, RANGE, Watch};
 use super::measure::CONNECTIONS_MAX;
 use super::watchers::create;
+use super::workload::key;
 use super::{Failure, Options};
 
 const PUTS_AT_ONCE: u64 = 100;

@@ -7,9 +7,9 @@ use evenkeel_proto::etcdserverpb as pb;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::cluster::Cluster;
-use super::link::{COMPACT, PUT};
+use super::connection::{COMPACT, PUT};
 use super::measure::put_in_turn;
-use super::{Failure, Options, calls};
+use super::{Failure, Options, workload};
 
 /// The store is compacted after every `HISTORY` puts, keeping that many revisions.
 const HISTORY: u64 = 100_000;
@@ -29,7 +29,7 @@ pub async fn bench(options: &Options, puts: u64) -> Result<(), Failure> {
     for line in 1..=LINES {
         for _ in 0..rounds {
             put_in_turn(&cluster, HISTORY - 1, options.keys, 1_000).await?;
-            let last: pb::PutResponse = link.call(PUT, calls::put(0)).await?;
+            let last: pb::PutResponse = link.call(PUT, workload::put(0)).await?;
             let revision = last.header.unwrap_or_default().revision - HISTORY as i64;
             link.call::<()>(COMPACT, pb::CompactionRequest { revision, physical: true }).await?;
         }

@@ -1,29 +1,29 @@
 //! The benchmark's command-line options, and the loop over rounds and servers.
 
 mod backup;
-mod calls;
 mod cluster;
-mod crowd;
+mod connection;
 mod floods;
 mod frames;
-mod hogs;
-mod link;
 mod measure;
 mod memory_pressure;
+mod misbehavior;
 mod results;
-mod standard;
-mod steady;
+mod scale;
+mod suite;
+mod sustained;
 mod table;
 mod watchers;
+mod workload;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use calls::{Operation, PAGE_KEYS};
 use cluster::Cluster;
 use measure::{fill, measure};
 use table::{Row, table};
+use workload::{Operation, PAGE_KEYS};
 
 const USAGE: &str = "\
 usage: load --ours PROGRAM [--reference PROGRAM|none] [--before PROGRAM] --data DIRECTORY
@@ -54,7 +54,7 @@ struct Options {
     /// The auth token type, if the clients authenticate as a user with a role.
     users: Option<String>,
     /// The parts of the standard table to measure instead of `operations`.
-    table: Vec<(&'static str, standard::Part)>,
+    table: Vec<(&'static str, suite::Part)>,
     /// The number of keys in the large store of the standard table.
     large: u64,
     /// The Markdown file whose table is replaced with the results.
@@ -65,7 +65,7 @@ struct Options {
     backup: Option<u64>,
     /// If set, measures how this many keys, watchers and leases affect an unrelated client instead.
     crowd: Option<u64>,
-    phases: Vec<(&'static str, crowd::Phase)>,
+    phases: Vec<(&'static str, scale::Phase)>,
     /// If not empty, measures how these kinds of misbehaving connections affect other clients instead.
     floods: Vec<(&'static str, floods::Kind)>,
     /// If not empty, measures how `connections` connections of each kind affect a member with `memory` MiB instead.
@@ -97,7 +97,7 @@ impl Options {
             users: None,
             backup: None,
             crowd: None,
-            phases: crowd::PHASES.to_vec(),
+            phases: scale::PHASES.to_vec(),
             floods: Vec::new(),
             siege: Vec::new(),
             connections: 200,
@@ -115,7 +115,7 @@ impl Options {
                 continue;
             }
             if name == "--table" && value.is_none() {
-                options.table = standard::PARTS.to_vec();
+                options.table = suite::PARTS.to_vec();
                 continue;
             }
             let value = value.ok_or_else(|| format!("{name} takes a value"))?;
@@ -124,8 +124,8 @@ impl Options {
                 "--ours" => ours = Some(value.into()),
                 "--reference" => reference = (value != "none").then(|| value.into()),
                 "--before" => before = Some(value.into()),
-                "--table" => options.table = chosen(&standard::PARTS, &value)?,
-                "--large" => options.large = value.parse::<u64>()?.max(calls::RANGE_KEYS),
+                "--table" => options.table = chosen(&suite::PARTS, &value)?,
+                "--large" => options.large = value.parse::<u64>()?.max(workload::RANGE_KEYS),
                 "--steady" => options.steady = Some(value.parse()?),
                 "--write" => options.write = Some(value.into()),
                 "--data" => data = Some(value.into()),
@@ -137,7 +137,7 @@ impl Options {
                 "--users" => options.users = Some(value),
                 "--backup" => options.backup = Some(value.parse()?),
                 "--crowd" => options.crowd = Some(value.parse()?),
-                "--phases" => options.phases = chosen(&crowd::PHASES, &value)?,
+                "--phases" => options.phases = chosen(&scale::PHASES, &value)?,
                 "--floods" => options.floods = chosen(&floods::KINDS, &value)?,
                 "--siege" => options.siege = chosen(&memory_pressure::rows(), &value)?,
                 "--connections" => options.connections = value.parse()?,
@@ -152,7 +152,7 @@ impl Options {
         if options.backup.is_some() && (reference.is_none() || before.is_some()) {
             return Err("--backup requires --reference and cannot be combined with --before".into());
         }
-        if options.write.is_some() && options.table.len() != standard::PARTS.len() {
+        if options.write.is_some() && options.table.len() != suite::PARTS.len() {
             return Err("--write requires --table with all of its parts".into());
         }
         let programs = [("evenkeel", Some(ours.ok_or("--ours is missing")?)), ("etcd", reference), ("before", before)];
@@ -192,7 +192,7 @@ const LOADS: [(&str, Load); 9] = [
 
 async fn bench(options: &Options) -> Result<(), Failure> {
     if let Some(count) = options.crowd {
-        return crowd::bench(options, count).await;
+        return scale::bench(options, count).await;
     }
     if let Some(versions) = options.backup {
         return backup::bench(options, versions).await;
@@ -204,10 +204,10 @@ async fn bench(options: &Options) -> Result<(), Failure> {
         return memory_pressure::bench(options).await;
     }
     if let Some(puts) = options.steady {
-        return steady::bench(options, puts).await;
+        return sustained::bench(options, puts).await;
     }
     if !options.table.is_empty() {
-        return standard::bench(options).await;
+        return suite::bench(options).await;
     }
     let mut rows = Vec::new();
     for &members in &options.members {

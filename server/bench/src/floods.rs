@@ -13,11 +13,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::calls::key;
 use super::cluster::Cluster;
 use super::frames::{self, ACK, DATA, END_STREAM, Flood, SETTINGS, WIDE, frame};
 use super::measure::fill;
 use super::watchers::{age, create, stamped};
+use super::workload::key;
 use super::{Failure, Options};
 
 const CONNECTIONS: usize = 10;

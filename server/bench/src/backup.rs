@@ -13,8 +13,8 @@ use futures_util::future::try_join_all;
 use pb::maintenance_client::MaintenanceClient;
 use tokio::process::Command;
 
-use super::calls::key;
 use super::cluster::Cluster;
+use super::workload::key;
 use super::{Failure, Options};
 
 const NAMES: [&str; 2] = ["evenkeel", "etcd"];

@@ -23,4 +23,5 @@ fn main() -> std::process::ExitCode {
 }
 
 #[cfg(not(madsim))]
+#[path = "mod.rs"]
 mod real;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
 use super::Failure;
-use super::calls::{Client, Operation, put};
 use super::cluster::{Cluster, TICK_MICROS, process_ticks};
-use super::link::{Link, PUT};
+use super::connection::{Link, PUT};
+use super::workload::{Client, Operation, put};
 
 /// The warm-up time before each measurement.
 pub const WARM_UP: Duration = Duration::from_secs(1);

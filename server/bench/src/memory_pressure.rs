@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use super::cluster::Cluster;
 use super::floods::{COMES_BACK_AFTER, TIMEOUT, flood, percentile, quantiles, stand_by};
 use super::frames::{self, Flood, WIDE};
-use super::hogs::{self, HOGS, Hog};
 use super::measure::fill;
+use super::misbehavior::{self, HOGS, Hog};
 use super::{Failure, Options};
 
 const STORE_MEGABYTES: usize = 40;
@@ -62,7 +62,7 @@ pub async fn bench(options: &Options) -> Result<(), Failure> {
             let cluster = Cluster::start(program, &data, 1, options).await?;
             fill(&cluster, 2).await?;
             let mut kv = cluster.kv().await?;
-            for put in hogs::store(STORE_MEGABYTES) {
+            for put in misbehavior::store(STORE_MEGABYTES) {
                 kv.put(put).await?;
             }
             let (waits, is_met) = match besiege(&cluster, kinds, options).await {
