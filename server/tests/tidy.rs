@@ -13,10 +13,12 @@ use std::path::{Path, PathBuf};
 const LINES_MAX: usize = 700;
 
 /// The files and directories that may use `std::fs`: the implementation of the disk interface, the code that runs
-/// before and around the server, the simulator's command line and its runs with real servers, and build scripts.
+/// before and around the server, the simulator's command line and its runs with real servers, the benchmark, and
+/// build scripts.
 const TOUCH_FILES: &[&str] = &[
     "client/src/tls.rs",
     "proto/build.rs",
+    "server/bench/",
     "server/src/env/real/jwt_keys.rs",
     "server/src/transport/socket.rs",
     "server/src/transport/tls/",

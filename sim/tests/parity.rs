@@ -55,8 +55,8 @@ const JOBS: &str = "4";
 fn server() -> PathBuf {
     let directory = Path::new(env!("CARGO_BIN_EXE_sim")).parent().expect("a program is in a directory");
     let mut cargo = Command::new(env!("CARGO"));
-    // With an example, for its sake: then libraries have the features that they have in tests, and are built already.
-    cargo.args(["build", "--quiet", "--package", "evenkeel", "--bin", "evenkeel", "--example", "clients"]);
+    // Selecting a test too gives the libraries the features that they have in tests, so they are already built.
+    cargo.args(["build", "--quiet", "--package", "evenkeel", "--bin", "evenkeel", "--test", "tidy"]);
     if directory.ends_with("release") {
         cargo.arg("--release");
     }

@@ -5,120 +5,113 @@
 //! restarted first, so that memory retained by its allocator from filling the store cannot hide new allocations.
 
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use evenkeel_proto::etcdserverpb as pb;
-use futures_util::future::try_join_all;
-use pb::maintenance_client::MaintenanceClient;
-use tokio::process::Command;
 
-use super::cluster::Cluster;
-use super::workload::key;
-use super::{Failure, Options};
+use crate::Error;
+use crate::cluster::Cluster;
+use crate::connection::PUT;
+use crate::measure::put_in_batches;
+use crate::options::{Options, Server};
+use crate::workload::{key, scatter};
 
-const NAMES: [&str; 2] = ["evenkeel", "etcd"];
 static VALUE: [u8; 512] = [b'v'; 512];
-const PUTS_AT_ONCE: u64 = 100;
-const WRITERS: u64 = 8;
-const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The time that an allocator gets to release the memory that was freed after startup.
-const SETTLING: Duration = Duration::from_secs(5);
+const SETTLE_TIME: Duration = Duration::from_secs(5);
 
-/// Multiplies by a prime, so that the write order is unrelated to the key order.
 fn put(number: u64, keys: u64) -> pb::PutRequest {
-    pb::PutRequest { key: key(number * 2_654_435_761 % keys), value: VALUE[..].into(), ..Default::default() }
+    pb::PutRequest { key: key(scatter(number, keys)), value: VALUE[..].into(), ..Default::default() }
 }
 
-pub async fn bench(options: &Options, versions: u64) -> Result<(), Failure> {
-    let (data, file) = (options.data.join("data"), options.data.join("backup.db"));
-    for (name, program) in NAMES.iter().zip(&options.programs) {
-        let _ = std::fs::remove_dir_all(&data);
-        eprintln!("{name}: filling with {versions} versions of {} keys", options.keys);
-        let expected = fill(&Cluster::start(program, &data, 1, options).await?, versions, options.keys).await?;
-        for writes in [false, true] {
-            println!(
-                "{name} saves {}",
-                save(&Cluster::start(program, &data, 1, options).await?, &file, writes, options).await?
-            );
+pub async fn run(options: &Options, versions: u64) -> Result<(), Error> {
+    let file = options.data.join("backup.db");
+    for source in options.servers() {
+        eprintln!("{}: writing {versions} versions of {} keys", source.name, options.keys);
+        let cluster = Cluster::bootstrap(source.program, 1, options).await?;
+        put_in_batches(&cluster, versions, |number| put(number, options.keys)).await?;
+        let expected = hash(&cluster, 0).await?;
+        drop(cluster);
+        for with_writes in [false, true] {
+            let cluster = Cluster::start(source.program, 1, options).await?;
+            println!("{} saved {}", source.name, measure_save(&cluster, &file, with_writes, options).await?);
         }
-        for (which, program) in options.programs.iter().enumerate() {
-            std::fs::remove_dir_all(&data)?;
-            let (began, peer) = (Instant::now(), format!("http://127.0.0.1:{}", options.port + 1));
-            let mut tool = Command::new(if which == 0 { program.clone() } else { program.with_file_name("etcdutl") });
-            tool.args((which == 0).then_some("util")).args(["snapshot", "restore"]).arg(&file);
-            tool.args(["--name=n0", &format!("--initial-cluster=n0={peer}"), "--initial-advertise-peer-urls", &peer]);
-            run(tool.arg("--data-dir").arg(data.join("n0"))).await?;
-            let restored = began.elapsed();
-            let cluster = Cluster::start(program, &data, 1, options).await?;
-            let serves = began.elapsed();
+        for target in options.servers() {
+            options.remove_cluster_directory()?;
+            let start = Instant::now();
+            let restored = restore(target, &file, &options.cluster_directory().join("n0"), options).await?;
+            let cluster = Cluster::start(target.program, 1, options).await?;
+            let (name, serving) = (target.name, start.elapsed());
             if hash(&cluster, expected.0).await? != expected {
-                return Err(
-                    format!("the HashKV of {} after the restore differs from that of {name}", NAMES[which]).into()
-                );
+                return Err(format!("after the restore, {name}'s HashKV differs from {}'s", source.name).into());
             }
-            println!(
-                "  {} restores it in {restored:.1?}, serves after {serves:.1?}, with an equal HashKV",
-                NAMES[which]
-            );
+            println!("  {name} restored the file in {restored:.1?} and served after {serving:.1?}; HashKV matches");
         }
     }
-    Ok(std::fs::remove_dir_all(&data).and(std::fs::remove_file(&file))?)
+    Ok(std::fs::remove_file(&file)?)
 }
 
-async fn fill(cluster: &Cluster, versions: u64, keys: u64) -> Result<(i64, u32), Failure> {
-    let writers = (0..WRITERS).map(async |writer| {
-        let mut kv = cluster.kv().await?;
-        for first in (writer * PUTS_AT_ONCE..versions).step_by((WRITERS * PUTS_AT_ONCE) as usize) {
-            let op = |number| pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put(number, keys))) };
-            kv.txn(pb::TxnRequest {
-                success: (first..versions.min(first + PUTS_AT_ONCE)).map(op).collect(),
-                ..Default::default()
-            })
-            .await?;
-        }
-        Ok::<_, Failure>(())
-    });
-    try_join_all(writers).await?;
-    hash(cluster, 0).await
+/// Saves a snapshot file with etcdctl, and returns how long that took.
+pub async fn save(cluster: &Cluster, file: &Path, options: &Options) -> Result<Duration, Error> {
+    let mut etcdctl = Command::new(options.etcd().ok_or("a backup requires --etcd")?.with_file_name("etcdctl"));
+    etcdctl.args(["--endpoints", cluster.address(0), "snapshot", "save"]).arg(file);
+    time(etcdctl).await
 }
 
-async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Failure> {
-    let answer =
-        MaintenanceClient::new(cluster.channel().await?).hash_kv(pb::HashKvRequest { revision }).await?.into_inner();
-    Ok((answer.hash_revision, answer.hash))
+/// Restores a snapshot file with the server's own tool, and returns how long that took.
+pub async fn restore(server: Server<'_>, file: &Path, data: &Path, options: &Options) -> Result<Duration, Error> {
+    let peer = format!("http://127.0.0.1:{}", options.port + 1);
+    let mut tool =
+        Command::new(if server.is_etcd { server.program.with_file_name("etcdutl") } else { server.program.into() });
+    tool.args((!server.is_etcd).then_some("util")).args(["snapshot", "restore"]).arg(file);
+    tool.args(["--name=n0", &format!("--initial-cluster=n0={peer}"), "--initial-advertise-peer-urls", &peer]);
+    tool.arg("--data-dir").arg(data);
+    time(tool).await
 }
 
-async fn save(cluster: &Cluster, file: &Path, writes: bool, options: &Options) -> Result<String, Failure> {
+async fn hash(cluster: &Cluster, revision: i64) -> Result<(i64, u32), Error> {
+    let (connection, request) = (cluster.connect(0).await?, pb::HashKvRequest { revision });
+    let response: pb::HashKvResponse = connection.call("/etcdserverpb.Maintenance/HashKV", request).await?;
+    Ok((response.hash_revision, response.hash))
+}
+
+async fn measure_save(cluster: &Cluster, file: &Path, with_writes: bool, options: &Options) -> Result<String, Error> {
     let _ = std::fs::remove_file(file);
-    tokio::time::sleep(SETTLING).await;
-    let (mut kv, before, began) = (cluster.kv().await?, cluster.mebibytes("RssAnon")?, Instant::now());
-    let (mut most, mut puts, mut slowest) = (before, 0, Duration::ZERO);
-    let meanwhile = async {
+    tokio::time::sleep(SETTLE_TIME).await;
+    let (connection, initial) = (cluster.connect(0).await?, cluster.mebibytes("RssAnon")?);
+    let (mut peak, mut puts, mut max_latency) = (initial, 0, Duration::ZERO);
+    let monitor = async {
         loop {
-            let asked = Instant::now();
-            if writes {
-                kv.put(put(puts, options.keys)).await?;
-                (puts, slowest) = (puts + 1, slowest.max(asked.elapsed()));
+            let sent = Instant::now();
+            if with_writes {
+                connection.call::<()>(PUT, put(puts, options.keys)).await?;
+                (puts, max_latency) = (puts + 1, max_latency.max(sent.elapsed()));
             } else {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+                tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
             }
-            most = most.max(cluster.mebibytes("RssAnon")?);
+            peak = peak.max(cluster.mebibytes("RssAnon")?);
         }
     };
-    let mut etcdctl = Command::new(options.programs[1].with_file_name("etcdctl"));
-    tokio::select! {
+    let duration = tokio::select! {
         biased;
-        saved = run(etcdctl.args(["--endpoints", &cluster.endpoints[0], "snapshot", "save"]).arg(file)) => saved?,
-        failed = meanwhile => return failed,
-    }
-    let (size, took, more) = (file.metadata()?.len() >> 20, began.elapsed(), most - before);
-    Ok(format!(
-        "{size} MiB in {took:.1?}, with {before} + {more} MiB of memory; {puts} puts meanwhile, the slowest {slowest:.0?}"
-    ))
+        saved = save(cluster, file, options) => saved?,
+        failed = monitor => return failed,
+    };
+    let (size, added) = (file.metadata()?.len() >> 20, peak - initial);
+    let writes = format!("; {puts} concurrent puts had a highest latency of {max_latency:.0?}");
+    let writes = if with_writes { writes.as_str() } else { "" };
+    Ok(format!("{size} MiB in {duration:.1?}, and its memory grew from {initial} MiB by {added} MiB{writes}"))
 }
 
-async fn run(command: &mut Command) -> Result<(), Failure> {
-    let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) }
+/// Runs a command to its end, and returns how long it took.
+async fn time(mut command: Command) -> Result<Duration, Error> {
+    let (start, program) = (Instant::now(), command.get_program().display().to_string());
+    let output = tokio::task::spawn_blocking(move || command.stdin(Stdio::null()).output()).await?;
+    let output = output.map_err(|error| format!("cannot run {program}: {error}"))?;
+    if !output.status.success() {
+        return Err(format!("{program} failed: {}", String::from_utf8_lossy(&output.stderr)).into());
+    }
+    Ok(start.elapsed())
 }

@@ -1,218 +1,275 @@
-//! Starts and monitors the server processes under test.
+//! Starts and monitors the server processes under test. All of them listen on loopback only.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use evenkeel::config::tls::{KeyFiles, TlsConfig};
-use evenkeel::ports::dial::dial;
-use evenkeel::ports::tls::Tls;
-use evenkeel_proto::etcdserverpb::RangeRequest;
-use evenkeel_proto::etcdserverpb::auth_client::AuthClient;
-use evenkeel_proto::etcdserverpb::kv_client::KvClient;
+use evenkeel_client::{ConnectOptions, TlsOptions};
 use evenkeel_proto::{authpb, etcdserverpb as pb};
-use tonic::service::interceptor::{InterceptedService, Interceptor};
-use tonic::transport::Channel;
+use tokio::time::{sleep, timeout};
+use tonic::transport::{Channel, Endpoint};
 
-use super::connection::{Link, RANGE};
-use super::{Failure, Options};
+use crate::Error;
+use crate::connection::{Connection, RANGE};
+use crate::environment::field;
+use crate::options::{Options, TokenType};
 
-/// The timeout for a cluster to start serving.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// The timeout for a member to start serving.
+const START_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The kernel's unit of process times, in microseconds.
 pub const TICK_MICROS: f64 = 10_000.0;
+const USER: &str = "app";
+const PASSWORD: &str = "benchmark";
 
-/// Running servers; killed when dropped.
+/// A server process, which is killed when dropped.
+struct Member {
+    process: Child,
+    command: Command,
+    /// The host and port for clients.
+    address: String,
+    log: PathBuf,
+}
+
+impl Member {
+    fn kill(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+impl Drop for Member {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+/// A running cluster. Member 0 is the one that was the leader after the start.
 pub struct Cluster {
-    pub children: Vec<Child>,
-    /// The commands that started the servers.
-    commands: Vec<Command>,
-    pub endpoints: Vec<String>,
-    pub tls: Option<Tls>,
-    pub token: Token,
+    members: Vec<Member>,
+    /// The members' self-signed certificate in PEM format, if they use TLS.
+    certificate: Option<String>,
+    has_auth: bool,
+    token: Option<String>,
 }
 
 impl Cluster {
-    pub async fn start(
-        program: &Path,
-        data: &Path,
-        size: usize,
-        &Options { port, tls, ref users, ref siege, memory, .. }: &Options,
-    ) -> Result<Cluster, Failure> {
-        std::fs::create_dir_all(data)?;
-        let scheme = if tls { "https" } else { "http" };
-        let file = |name: &str| data.join(name).display().to_string();
-        std::fs::write(file("jwt.pem"), rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256)?.serialize_pem())?;
-        let own = TlsConfig {
-            self_signed_years: Some(1),
-            ..TlsConfig::of(KeyFiles { cert: file("cert.pem"), key: file("key.pem") })
-        };
-        let own = tls.then(|| Tls::open(&own, &[])).transpose()?;
-        let url = |index: usize, peer: u16| format!("{scheme}://127.0.0.1:{}", port + 2 * index as u16 + peer);
-        let members: Vec<String> = (0..size).map(|index| format!("n{index}={}", url(index, 1))).collect();
-        let endpoints = (0..size).map(|index| url(index, 0)).collect();
-        let mut cluster =
-            Cluster { children: Vec::new(), commands: Vec::new(), endpoints, tls: own, token: Token(None) };
-        for index in 0..size {
-            let log = std::fs::File::create(data.join(format!("n{index}.log")))?;
-            let mut command = Command::new(program);
-            command.arg(format!("--name=n{index}"));
-            command.arg(format!("--data-dir={}", data.join(format!("n{index}")).display()));
-            for flag in ["listen-client-urls", "advertise-client-urls"] {
-                command.arg(format!("--{flag}={}", url(index, 0)));
-            }
-            for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
-                command.arg(format!("--{flag}={}", url(index, 1)));
-            }
-            command.arg(format!("--initial-cluster={}", members.join(","))).arg("--log-level=warn");
-            command.args([format!("--auto-tls={tls}"), format!("--peer-auto-tls={tls}")]);
-            command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
-            command.args(users.iter().map(|kind| match kind.as_str() {
-                "jwt" => format!("--auth-token=jwt,sign-method=RS256,priv-key={}", file("jwt.pem")),
-                kind => format!("--auth-token={kind}"),
-            }));
-            if !siege.is_empty() {
-                // The limits that a member derives from a cgroup with this memory limit. They are set as environment
-                // variables, because etcd ignores unknown variables.
-                command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((memory << 20) / 4).to_string());
-                command.env("ETCD_MAX_WATCH_STREAMS", (memory * 32).to_string());
-                command.env("ETCD_MAX_WATCHERS", (memory * 128).to_string());
-            }
-            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-            cluster.children.push(command.spawn().map_err(|error| format!("{}: {error}", program.display()))?);
-            cluster.commands.push(command);
-        }
-        let deadline = Instant::now() + TIMEOUT;
-        for endpoint in &cluster.endpoints {
-            while let Err(error) = ask_once(endpoint, cluster.tls.as_ref()).await {
-                if deadline < Instant::now() {
-                    return Err(format!(
-                        "{} did not start serving: {error}; logs are in {}",
-                        program.display(),
-                        data.display()
-                    )
-                    .into());
-                }
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-        if users.is_some() {
-            cluster.token = log_in(cluster.channel().await?).await?;
+    /// Starts a new cluster with an empty store.
+    pub async fn bootstrap(program: &Path, size: usize, options: &Options) -> Result<Cluster, Error> {
+        options.remove_cluster_directory()?;
+        let mut cluster = Cluster::start(program, size, options).await?;
+        if options.auth.is_some() {
+            enable_auth(&cluster.connect(0).await?).await?;
+            cluster.has_auth = true;
+            cluster.log_in().await?;
         }
         Ok(cluster)
     }
 
-    /// Kills and restarts the first member, and returns the time until it serves a linearizable read.
-    pub async fn restart(&mut self) -> Result<Duration, Failure> {
-        self.children[0].kill()?;
-        self.children[0].wait()?;
-        let began = Instant::now();
-        self.children[0] = self.commands[0].spawn()?;
-        let read = async || {
-            let request = RangeRequest { key: "0".into(), ..RangeRequest::default() };
-            // Probe the port directly, because the client library would back off between attempts.
-            tokio::net::TcpStream::connect(self.endpoints[0].rsplit('/').next().unwrap_or_default()).await?;
-            self.link(0).await?.call::<()>(RANGE, request).await
-        };
-        while let Err(error) = read().await {
-            if TIMEOUT < began.elapsed() {
-                return Err(format!("the member did not serve after its restart: {error}").into());
+    /// Starts a cluster on the existing data, and waits until every member serves.
+    pub async fn start(program: &Path, size: usize, options: &Options) -> Result<Cluster, Error> {
+        let directory = options.cluster_directory();
+        std::fs::create_dir_all(&directory)?;
+        let (security_flags, certificate) = create_keys(&directory, options)?;
+        let scheme = if options.tls { "https" } else { "http" };
+        let address = |index: usize, offset: u16| format!("127.0.0.1:{}", options.port + 2 * index as u16 + offset);
+        let peers = Vec::from_iter((0..size).map(|index| format!("n{index}={scheme}://{}", address(index, 1))));
+        // A server that already listens on one of the ports would otherwise receive the load.
+        for address in (0..size).flat_map(|index| [address(index, 0), address(index, 1)]) {
+            std::net::TcpListener::bind(&address)
+                .map_err(|error| format!("cannot listen on {address}: {error}; choose another --port"))?;
+        }
+        let mut cluster = Cluster { members: Vec::new(), certificate, has_auth: false, token: None };
+        for index in 0..size {
+            let log = directory.join(format!("n{index}.log"));
+            let mut command = Command::new(program);
+            command.arg(format!("--name=n{index}")).arg("--data-dir").arg(directory.join(format!("n{index}")));
+            for flag in ["listen-client-urls", "advertise-client-urls"] {
+                command.arg(format!("--{flag}={scheme}://{}", address(index, 0)));
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            for flag in ["listen-peer-urls", "initial-advertise-peer-urls"] {
+                command.arg(format!("--{flag}={scheme}://{}", address(index, 1)));
+            }
+            command.arg(format!("--initial-cluster={}", peers.join(","))).arg("--log-level=warn");
+            command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30)).args(&security_flags);
+            if options.memory_pressure.is_some() {
+                // The limits that a member derives from a cgroup with this memory limit. They are set as environment
+                // variables, because etcd ignores unknown variables.
+                command.env("ETCD_MAX_BYTES_IN_FLIGHT", ((options.memory << 20) / 4).to_string());
+                command.env("ETCD_MAX_WATCH_STREAMS", (options.memory * 32).to_string());
+                command.env("ETCD_MAX_WATCHERS", (options.memory * 128).to_string());
+            }
+            command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(std::fs::File::create(&log)?);
+            let process = command.spawn().map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+            cluster.members.push(Member { process, command, address: address(index, 0), log });
         }
-        Ok(began.elapsed())
-    }
-
-    pub async fn channel(&self) -> Result<Channel, Failure> {
-        Ok(dial(&self.endpoints[0], self.tls.as_ref(), |it| it).await?)
-    }
-
-    pub async fn kv(&self) -> Result<Kv, Failure> {
-        Ok(KvClient::with_interceptor(self.channel().await?, self.token.clone()))
-    }
-
-    pub async fn link(&self, member: usize) -> Result<Link, Failure> {
-        let token = self.token.0.as_ref().map(|token| token.to_str()).transpose()?;
-        Link::to(&self.endpoints[member], self.tls.as_ref(), token).await
-    }
-
-    /// Opens `connections` connections, assigned to the members round-robin, with at least one per member.
-    pub async fn links(&self, connections: usize) -> Result<Vec<Link>, Failure> {
-        let members = self.endpoints.len();
-        futures_util::future::try_join_all((0..connections.max(members)).map(|at| self.link(at % members))).await
-    }
-
-    /// Returns a memory statistic of the first member in MiB. `name` is a field of `/proc/PID/status`.
-    pub fn mebibytes(&self, name: &str) -> Result<u64, Failure> {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.children[0].id()))?;
-        let kibibytes = status.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().nth(1));
-        Ok(kibibytes.ok_or("the server has ended")?.parse::<u64>()? / 1024)
-    }
-
-    /// CPU time that the servers have used, in microseconds.
-    pub fn cpu_micros(&self) -> Result<f64, Failure> {
-        let mut ticks = 0;
-        for child in &self.children {
-            ticks += process_ticks(&child.id().to_string())?;
+        for member in 0..size {
+            cluster.wait_until_serving(member).await?;
         }
-        Ok(ticks as f64 * TICK_MICROS)
+        for member in 1..size {
+            let status = cluster.status(member).await?;
+            if status.header.is_some_and(|header| header.member_id == status.leader) {
+                cluster.members.swap(0, member);
+            }
+        }
+        Ok(cluster)
+    }
+
+    /// Kills and restarts member 0, and returns the time until it serves a linearizable read.
+    pub async fn restart(&mut self) -> Result<Duration, Error> {
+        let member = &mut self.members[0];
+        member.kill();
+        let start = Instant::now();
+        member.process = member.command.spawn()?;
+        self.wait_until_serving(0).await?;
+        Ok(start.elapsed())
+    }
+
+    pub fn kill(&mut self) {
+        self.members.iter_mut().for_each(Member::kill);
+    }
+
+    async fn wait_until_serving(&mut self, member: usize) -> Result<(), Error> {
+        let start = Instant::now();
+        loop {
+            let Err(error) = timeout(Duration::from_secs(1), self.read(member)).await.unwrap_or_else(|e| Err(e.into()))
+            else {
+                return Ok(());
+            };
+            let Member { process, log, .. } = &mut self.members[member];
+            if let Some(status) = process.try_wait()? {
+                return Err(format!("a member exited ({status}); see {}", log.display()).into());
+            }
+            if START_TIMEOUT < start.elapsed() {
+                return Err(format!("a member did not start serving: {error}; see {}", log.display()).into());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Sends a linearizable read, which succeeds once there is a leader.
+    async fn read(&mut self, member: usize) -> Result<(), Error> {
+        // Probe the port directly, because the client library would back off between attempts.
+        tokio::net::TcpStream::connect(self.address(member)).await?;
+        if self.has_auth {
+            // A restart may have invalidated the token.
+            self.log_in().await?;
+        }
+        self.connect(member).await?.call(RANGE, pb::RangeRequest { key: "0".into(), ..Default::default() }).await
+    }
+
+    async fn log_in(&mut self) -> Result<(), Error> {
+        self.token = None;
+        let request = pb::AuthenticateRequest { name: USER.into(), password: PASSWORD.into() };
+        let response: pb::AuthenticateResponse = self.connect(0).await?.call(&auth("Authenticate"), request).await?;
+        self.token = Some(response.token);
+        Ok(())
+    }
+
+    pub async fn status(&self, member: usize) -> Result<pb::StatusResponse, Error> {
+        self.connect(member).await?.call("/etcdserverpb.Maintenance/Status", pb::StatusRequest {}).await
+    }
+
+    pub fn size(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the host and port on which a member serves clients.
+    pub fn address(&self, member: usize) -> &str {
+        &self.members[member].address
+    }
+
+    /// Opens a tonic connection to member 0, without TLS or a token.
+    pub async fn channel(&self) -> Result<Channel, Error> {
+        Ok(Endpoint::from_shared(format!("http://{}", self.address(0)))?.connect().await?)
+    }
+
+    pub async fn connect(&self, member: usize) -> Result<Connection, Error> {
+        let (mut options, mut scheme) = (ConnectOptions::new(), "http");
+        if let Some(certificate) = &self.certificate {
+            (options, scheme) = (options.with_tls(TlsOptions::new().ca_certificate(certificate.as_str())), "https");
+        }
+        if let Some(token) = &self.token {
+            options = options.with_token(token);
+        }
+        Connection::open(&format!("{scheme}://{}", self.address(member)), options).await
+    }
+
+    /// Opens `count` connections, assigned to the members round-robin, with at least one per member.
+    pub async fn connect_all(&self, count: usize) -> Result<Vec<Connection>, Error> {
+        let size = self.size();
+        futures_util::future::try_join_all((0..count.max(size)).map(|index| self.connect(index % size))).await
+    }
+
+    /// Returns a memory statistic of member 0 in MiB. `name` is a field of `/proc/PID/status`.
+    pub fn mebibytes(&self, name: &str) -> Result<u64, Error> {
+        Ok(kibibytes(&self.members[0], name)? / 1024)
+    }
+
+    /// Returns the highest value of a memory statistic among all members, in MiB.
+    pub fn max_mebibytes(&self, name: &str) -> Result<f64, Error> {
+        self.members.iter().try_fold(0.0, |max: f64, member| Ok(max.max(kibibytes(member, name)? as f64 / 1024.0)))
+    }
+
+    /// Returns the CPU time that all members have used, in microseconds.
+    pub fn cpu_micros(&self) -> Result<f64, Error> {
+        let ticks = self.members.iter().map(|member| process_ticks(&member.process.id().to_string()));
+        Ok(ticks.sum::<Result<u64, _>>()? as f64 * TICK_MICROS)
     }
 }
 
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+fn kibibytes(member: &Member, name: &str) -> Result<u64, Error> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", member.process.id()))?;
+    Ok(field(&status, name).ok_or("the server has exited")?.trim_end_matches(" kB").parse()?)
 }
 
-/// Sends a linearizable read, which succeeds once there is a leader.
-async fn ask_once(endpoint: &str, tls: Option<&Tls>) -> Result<(), Failure> {
-    let channel = dial(endpoint, tls, |it| it.timeout(Duration::from_secs(1))).await?;
-    KvClient::new(channel).range(RangeRequest { key: "health".into(), ..RangeRequest::default() }).await?;
-    Ok(())
-}
-
-/// User and system time of a process, from its line in /proc.
-pub fn process_ticks(process: &str) -> Result<u64, Failure> {
+/// Returns the user and system time of a process, which is a process ID or `self`.
+pub fn process_ticks(process: &str) -> Result<u64, Error> {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
     // The second field is a name in parentheses and may contain anything.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    Ok(fields.get(11).ok_or("short")?.parse::<u64>()? + fields.get(12).ok_or("short")?.parse::<u64>()?)
+    let times = fields.get(11..13).ok_or_else(|| format!("/proc/{process}/stat has too few fields"))?;
+    Ok(times[0].parse::<u64>()? + times[1].parse::<u64>()?)
 }
 
-pub type Kv = KvClient<InterceptedService<Channel, Token>>;
-
-#[derive(Clone)]
-pub struct Token(Option<tonic::metadata::AsciiMetadataValue>);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        Ok(request)
+/// Writes the keys for `--tls` and `--auth`. Returns the servers' flags and the certificate that clients must trust.
+fn create_keys(directory: &Path, options: &Options) -> Result<(Vec<String>, Option<String>), Error> {
+    let write = |name: &str, pem: String| {
+        let path = directory.join(name);
+        std::fs::write(&path, pem).map(|()| path.display().to_string())
+    };
+    let (mut flags, mut certificate) = (Vec::new(), None);
+    if options.tls {
+        let key = rcgen::KeyPair::generate()?;
+        let pem = rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?.self_signed(&key)?.pem();
+        flags.push(format!("--cert-file={}", write("cert.pem", pem.clone())?));
+        flags.push(format!("--key-file={}", write("key.pem", key.serialize_pem())?));
+        flags.push("--peer-auto-tls".to_owned());
+        certificate = Some(pem);
     }
+    if options.auth == Some(TokenType::Jwt) {
+        let key = write("jwt.pem", rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256)?.serialize_pem())?;
+        flags.push(format!("--auth-token=jwt,sign-method=RS256,priv-key={key}"));
+    }
+    Ok((flags, certificate))
 }
 
-/// Enables authentication. Returns the token of a non-root user with access to the keys that start with a digit.
-async fn log_in(channel: Channel) -> Result<Token, Failure> {
-    let (mut auth, password) = (AuthClient::new(channel), "for measuring");
-    for name in ["root", "app"] {
-        auth.user_add(pb::AuthUserAddRequest { name: name.into(), password: password.into(), ..Default::default() })
-            .await?;
-        auth.role_add(pb::AuthRoleAddRequest { name: name.into() }).await?;
-        auth.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() }).await?;
+fn auth(method: &str) -> String {
+    format!("/etcdserverpb.Auth/{method}")
+}
+
+/// Enables authentication, with a non-root user that has access to the keys that start with a digit.
+async fn enable_auth(connection: &Connection) -> Result<(), Error> {
+    for name in ["root", USER] {
+        let user = pb::AuthUserAddRequest { name: name.into(), password: PASSWORD.into(), ..Default::default() };
+        connection.call::<()>(&auth("UserAdd"), user).await?;
+        connection.call::<()>(&auth("RoleAdd"), pb::AuthRoleAddRequest { name: name.into() }).await?;
+        let grant = pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() };
+        connection.call::<()>(&auth("UserGrantRole"), grant).await?;
     }
-    let perm = Some(authpb::Permission {
-        perm_type: authpb::permission::Type::Readwrite as i32,
-        key: "0".into(),
-        range_end: ":".into(),
-    });
-    auth.role_grant_permission(pb::AuthRoleGrantPermissionRequest { name: "app".into(), perm }).await?;
-    auth.auth_enable(pb::AuthEnableRequest {}).await?;
-    let login = auth.authenticate(pb::AuthenticateRequest { name: "app".into(), password: password.into() }).await?;
-    Ok(Token(Some(login.into_inner().token.parse()?)))
+    let perm_type = authpb::permission::Type::Readwrite as i32;
+    let perm = Some(authpb::Permission { perm_type, key: "0".into(), range_end: ":".into() });
+    let grant = pb::AuthRoleGrantPermissionRequest { name: USER.into(), perm };
+    connection.call::<()>(&auth("RoleGrantPermission"), grant).await?;
+    connection.call(&auth("AuthEnable"), pb::AuthEnableRequest {}).await
 }

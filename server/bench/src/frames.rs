@@ -1,5 +1,5 @@
 //! Builds raw HTTP/2 client frames, and floods of them. This module shares no code with the server and validates
-//! nothing. `server/tests/wire` also uses it.
+//! nothing. The server's tests also use it.
 
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
@@ -24,7 +24,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the client's connection preface, with `window` as the initial window of each stream.
-pub fn greeting(window: u32) -> Vec<u8> {
+pub fn preface(window: u32) -> Vec<u8> {
     let settings = frame(SETTINGS, 0, 0, &[&[0, 4][..], &window.to_be_bytes()].concat());
     [&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &settings, &frame(WINDOW_UPDATE, 0, 0, &WIDE.to_be_bytes())].concat()
 }

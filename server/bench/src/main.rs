@@ -1,27 +1,77 @@
-//! A benchmark that measures the cost of each operation in Evenkeel and in the reference etcd, in one run on one
-//! machine. Run it with `scripts/bench`.
+//! Benchmarks that compare Evenkeel with etcd on one Linux machine, and a load generator for a running cluster.
 //!
-//! The load is a closed loop: each client waits for a response before it sends its next request, and latency is
-//! measured from the time of sending. The primary metric is CPU time per operation (user and system, summed over all
-//! server processes), because it is the least affected by a noisy machine. The servers run one after the other, in
-//! alternating order. Results are medians over the rounds, shown with the range of the CPU time. `others` is the
-//! highest share of the machine that other processes used; repeat the run if it exceeds 5%.
-//!
-//! By default the store has 10,000 keys, and writes are synced to disk as in the default configuration. With `--keys
-//! 500000` a server cannot keep all values in its own memory. `--operations list` reads ranges of 500 keys. In the rows
-//! `streams` (1,000 watchers with one stream each) and `watchers` (10,000 watchers on 16 streams), an operation is one
-//! delivered event.
+//! Run the benchmarks with `scripts/bench`, and the load generator with `scripts/cluster load`. `docs/benchmarks.md`
+//! describes the method. The program reaches the servers only through their command line, their API and `/proc`, so it
+//! treats Evenkeel and etcd alike.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "measures real processes in real time")]
 
-#[cfg(madsim)]
-fn main() {}
+mod backup;
+mod cluster;
+mod connection;
+mod environment;
+mod floods;
+mod frames;
+mod load;
+mod measure;
+mod memory_pressure;
+mod misbehavior;
+mod options;
+mod page;
+mod probe;
+mod results;
+mod scale;
+mod suite;
+mod sustained;
+mod watchers;
+mod workload;
 
-#[cfg(not(madsim))]
-fn main() -> std::process::ExitCode {
-    real::main()
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser};
+
+use options::{Arguments, Options};
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+async fn run(options: &Options) -> Result<(), Error> {
+    let environment = environment::describe(options)?;
+    eprintln!("{environment}");
+    if let Some(count) = options.scale {
+        scale::run(options, count).await?;
+    } else if let Some(versions) = options.backup {
+        backup::run(options, versions).await?;
+    } else if let Some(kinds) = &options.floods {
+        floods::run(options, kinds).await?;
+    } else if let Some(cases) = &options.memory_pressure {
+        memory_pressure::run(options, cases).await?;
+    } else if let Some(puts) = options.sustained_puts {
+        sustained::run(options, puts).await?;
+    } else if let Some(parts) = &options.table {
+        suite::run_parts(options, parts, &environment).await?;
+    } else {
+        suite::run_operations(options).await?;
+    }
+    // After a failure the directory stays, because it contains the servers' logs.
+    Ok(options.remove_cluster_directory()?)
 }
 
-#[cfg(not(madsim))]
-#[path = "mod.rs"]
-mod real;
+fn main() -> ExitCode {
+    let Arguments { command, options } = Arguments::parse();
+    if let Some(Err(problem)) = options.as_ref().map(Options::validate) {
+        Arguments::command().error(clap::error::ErrorKind::ArgumentConflict, problem).exit();
+    }
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime can be built");
+    let result = match (command, options) {
+        (Some(options::Command::Load(options)), _) => runtime.block_on(load::run(options)),
+        (None, Some(options)) => runtime.block_on(run(&options)),
+        (None, None) => unreachable!("the parser requires either a command or the benchmark's options"),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("evenkeel-bench: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}

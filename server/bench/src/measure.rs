@@ -4,18 +4,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use evenkeel_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 
-use super::Failure;
-use super::cluster::{Cluster, TICK_MICROS, process_ticks};
-use super::connection::{Link, PUT};
-use super::workload::{Client, Operation, put};
+use crate::Error;
+use crate::cluster::{Cluster, TICK_MICROS, process_ticks};
+use crate::connection::{Connection, PUT, TXN};
+use crate::workload::{Client, Operation, batch, put};
 
-/// The warm-up time before each measurement.
-pub const WARM_UP: Duration = Duration::from_secs(1);
 /// The number of clients per connection, until [`CONNECTIONS_MAX`] is reached.
 const CLIENTS_PER_CONNECTION: usize = 16;
 pub const CONNECTIONS_MAX: usize = 16;
+
+/// Returns the warm-up time before a measurement of this duration.
+pub fn warm_up(duration: Duration) -> Duration {
+    (duration / 3).min(Duration::from_secs(1))
+}
 
 /// One measurement.
 #[derive(Clone, Copy)]
@@ -24,13 +28,14 @@ pub struct Sample {
     pub p50_millis: f64,
     pub p99_millis: f64,
     pub cpu_micros: f64,
-    pub others_percent: f64,
-    /// The average number of operations per response.
-    pub per_response: f64,
+    /// The share of the machine's CPU time that other processes used.
+    pub other_load_percent: f64,
+    /// The average number of events in a response, for a watch workload.
+    pub events_per_response: Option<f64>,
 }
 
 /// The CPU time counters of the servers, this program and the machine at one instant.
-pub struct Meters {
+pub struct CpuCounters {
     servers_micros: f64,
     own_ticks: u64,
     busy_ticks: u64,
@@ -38,15 +43,15 @@ pub struct Meters {
     at: Instant,
 }
 
-impl Meters {
-    pub fn read(cluster: &Cluster) -> Result<Meters, Failure> {
+impl CpuCounters {
+    pub fn read(cluster: &Cluster) -> Result<CpuCounters, Error> {
         let (servers_micros, own_ticks) = (cluster.cpu_micros()?, process_ticks("self")?);
         let (busy_ticks, all_ticks) = machine_ticks()?;
-        Ok(Meters { servers_micros, own_ticks, busy_ticks, all_ticks, at: Instant::now() })
+        Ok(CpuCounters { servers_micros, own_ticks, busy_ticks, all_ticks, at: Instant::now() })
     }
 
     /// Computes the sample for `count` operations since `before`. Latencies are in microseconds.
-    pub fn since(&self, before: &Meters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Failure> {
+    pub fn since(&self, before: &CpuCounters, count: usize, mut latencies: Vec<u32>) -> Result<Sample, Error> {
         latencies.sort_unstable();
         let last = latencies.len().checked_sub(1).ok_or("no response arrived during the measurement")?;
         let quantile = |q: f64| f64::from(latencies[(last as f64 * q) as usize]) / 1e3;
@@ -58,14 +63,14 @@ impl Meters {
             p50_millis: quantile(0.5),
             p99_millis: quantile(0.99),
             cpu_micros: cpu / count as f64,
-            others_percent: ((busy as f64 - known) / all as f64 * 100.0).max(0.0),
-            per_response: 1.0,
+            other_load_percent: ((busy as f64 - known) / all as f64 * 100.0).max(0.0),
+            events_per_response: None,
         })
     }
 }
 
 /// Returns the machine's busy and total CPU ticks.
-fn machine_ticks() -> Result<(u64, u64), Failure> {
+fn machine_ticks() -> Result<(u64, u64), Error> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let fields = stat.lines().next().unwrap_or_default().split_whitespace().skip(1).take(8);
     let fields = fields.map(str::parse).collect::<Result<Vec<u64>, _>>()?;
@@ -74,96 +79,114 @@ fn machine_ticks() -> Result<(u64, u64), Failure> {
 }
 
 /// Sends requests until `end`. Returns the arrival time and the latency in microseconds of each response.
-async fn client(mut client: Client, operation: Operation, end: Instant) -> Result<Vec<(Instant, u32)>, Failure> {
-    let mut answers = Vec::new();
+async fn client(mut client: Client, operation: Operation, end: Instant) -> Result<Vec<(Instant, u32)>, Error> {
+    let mut responses = Vec::new();
     loop {
-        let asked = Instant::now();
-        if end <= asked {
-            return Ok(answers);
+        let sent = Instant::now();
+        if end <= sent {
+            return Ok(responses);
         }
-        client.ask(operation).await?;
-        let answered = Instant::now();
-        answers.push((answered, answered.duration_since(asked).as_micros() as u32));
+        client.send(operation).await?;
+        let received = Instant::now();
+        responses.push((received, received.duration_since(sent).as_micros() as u32));
     }
 }
 
 /// Puts every key once.
-pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Failure> {
-    put_in_turn(cluster, keys, keys, 256).await
+pub async fn fill(cluster: &Cluster, keys: u64) -> Result<(), Error> {
+    put_round_robin(cluster, keys, keys, 256).await
 }
 
 /// Sends `puts` puts from `clients` concurrent clients, cycling through the keys.
-pub async fn put_in_turn(cluster: &Cluster, puts: u64, keys: u64, clients: usize) -> Result<(), Failure> {
-    let (links, mut running) = (connect(cluster, clients).await?, JoinSet::new());
+pub async fn put_round_robin(cluster: &Cluster, puts: u64, keys: u64, clients: usize) -> Result<(), Error> {
+    let (connections, mut tasks) = (connect(cluster, clients).await?, JoinSet::new());
     let next = Arc::new(AtomicU64::new(0));
-    for link in links.iter().cycle().take(clients) {
-        let (link, next) = (link.clone(), next.clone());
-        running.spawn(async move {
+    for connection in connections.iter().cycle().take(clients) {
+        let (connection, next) = (connection.clone(), next.clone());
+        tasks.spawn(async move {
             while let Some(number) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < puts) {
-                link.call::<()>(PUT, put(number % keys)).await?;
+                connection.call::<()>(PUT, put(number % keys)).await?;
             }
-            Ok::<_, Failure>(())
+            Ok::<_, Error>(())
         });
     }
-    running.join_all().await.into_iter().collect()
+    tasks.join_all().await.into_iter().collect()
 }
 
-async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Link>, Failure> {
-    cluster.links(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await
+/// Sends `count` puts in transactions of 100, which fills a store quickly. Returns the resulting revision.
+pub async fn put_in_batches(cluster: &Cluster, count: u64, put: impl Fn(u64) -> pb::PutRequest) -> Result<i64, Error> {
+    const BATCH: u64 = 100;
+    const WRITERS: u64 = 8;
+    let connection = cluster.connect(0).await?;
+    let write = async |writer: u64| {
+        let mut revision = 0;
+        for first in (writer * BATCH..count).step_by((WRITERS * BATCH) as usize) {
+            let response: pb::TxnResponse =
+                connection.call(TXN, batch((first..count.min(first + BATCH)).map(&put))).await?;
+            revision = response.header.unwrap_or_default().revision;
+        }
+        Ok::<_, Error>(revision)
+    };
+    Ok(futures_util::future::try_join_all((0..WRITERS).map(write)).await?.into_iter().max().unwrap_or(0))
+}
+
+async fn connect(cluster: &Cluster, clients: usize) -> Result<Vec<Connection>, Error> {
+    cluster.connect_all(clients.div_ceil(CLIENTS_PER_CONNECTION).min(CONNECTIONS_MAX)).await
 }
 
 /// Returns the highest put latency of 64 clients while `work` runs and for one second afterwards.
-pub async fn worst_put(
+pub async fn max_put_latency(
     cluster: &Cluster,
     keys: u64,
-    work: impl Future<Output = Result<(), Failure>>,
-) -> Result<Duration, Failure> {
+    work: impl Future<Output = Result<(), Error>>,
+) -> Result<Duration, Error> {
     const CLIENTS: usize = 64;
-    let (links, mut running) = (connect(cluster, CLIENTS).await?, JoinSet::new());
-    let (begin, is_over) = (Instant::now() + WARM_UP, Arc::new(AtomicBool::new(false)));
-    for (number, link) in links.iter().cycle().take(CLIENTS).enumerate() {
-        let (mut client, is_over) = (Client::new(link.clone(), number, CLIENTS, keys), is_over.clone());
-        running.spawn(async move {
-            let mut worst = Duration::ZERO;
-            while !is_over.load(Ordering::Relaxed) {
-                let asked = Instant::now();
-                client.ask(Operation::Put).await?;
-                worst = worst.max(asked.max(begin).elapsed());
+    let (connections, mut tasks) = (connect(cluster, CLIENTS).await?, JoinSet::new());
+    let (begin, is_done) = (Instant::now() + Duration::from_secs(1), Arc::new(AtomicBool::new(false)));
+    for (number, connection) in connections.iter().cycle().take(CLIENTS).enumerate() {
+        let (mut client, is_done) = (Client::new(connection.clone(), number, CLIENTS, keys), is_done.clone());
+        tasks.spawn(async move {
+            let mut max_latency = Duration::ZERO;
+            while !is_done.load(Ordering::Relaxed) {
+                let sent = Instant::now();
+                client.send(Operation::Put).await?;
+                max_latency = max_latency.max(sent.max(begin).elapsed());
             }
-            Ok::<_, Failure>(worst)
+            Ok::<_, Error>(max_latency)
         });
     }
     tokio::time::sleep_until(begin.into()).await;
     work.await?;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    is_over.store(true, Ordering::Relaxed);
-    running.join_all().await.into_iter().try_fold(Duration::ZERO, |worst, own| Ok(worst.max(own?)))
+    is_done.store(true, Ordering::Relaxed);
+    tasks.join_all().await.into_iter().try_fold(Duration::ZERO, |max_latency, latency| Ok(max_latency.max(latency?)))
 }
 
+/// Measures `clients` concurrent clients for `duration`, after a warm-up.
 pub async fn measure(
     cluster: &Cluster,
     operation: Operation,
     clients: usize,
     keys: u64,
     duration: Duration,
-) -> Result<Sample, Failure> {
+) -> Result<Sample, Error> {
     let connections = connect(cluster, clients).await?;
-    let begin = Instant::now() + WARM_UP;
+    let begin = Instant::now() + warm_up(duration);
     let end = begin + duration;
-    let mut running = JoinSet::new();
+    let mut tasks = JoinSet::new();
     for index in 0..clients {
-        let link = connections[index % connections.len()].clone();
-        running.spawn(client(Client::new(link, index, clients, keys), operation, end));
+        let connection = connections[index % connections.len()].clone();
+        tasks.spawn(client(Client::new(connection, index, clients, keys), operation, end));
     }
     tokio::time::sleep_until(begin.into()).await;
-    let before = Meters::read(cluster)?;
+    let before = CpuCounters::read(cluster)?;
     tokio::time::sleep_until(end.into()).await;
-    let after = Meters::read(cluster)?;
+    let after = CpuCounters::read(cluster)?;
 
     let mut latencies = Vec::new();
-    while let Some(answers) = running.join_next().await {
-        let answers = answers??.into_iter();
-        let inside = answers.filter(|(answered, _)| before.at <= *answered && *answered < after.at);
+    while let Some(responses) = tasks.join_next().await {
+        let responses = responses??.into_iter();
+        let inside = responses.filter(|(received, _)| before.at <= *received && *received < after.at);
         latencies.extend(inside.map(|(_, micros)| micros));
     }
     after.since(&before, latencies.len(), latencies)

@@ -1,4 +1,4 @@
-//! Connections that try to make a member hold memory, and the data set that they request. `server/tests/wire` also uses
+//! Connections that try to make a member hold memory, and the data set that they request. The server's tests also use
 //! this module.
 
 use std::io::Write;
@@ -53,7 +53,7 @@ pub fn gzipped(message: &impl Message) -> Vec<u8> {
 
 /// The behavior of a connection. None of these connections reads a response.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Hog {
+pub enum Misbehavior {
     /// Range requests for the whole store. Unlike the other kinds, it opens its windows wide, so its socket fills up.
     Lists,
     /// Range requests for 3 MB, whose responses are built in one buffer.
@@ -84,30 +84,30 @@ pub enum Hog {
     Watches,
 }
 
-pub const HOGS: [(&str, Hog); 16] = [
-    ("lists", Hog::Lists),
-    ("pages", Hog::Pages),
-    ("gets", Hog::Gets),
-    ("range-streams", Hog::RangeStreams),
-    ("sorted", Hog::Sorted),
-    ("sorted-by-value", Hog::SortedByValue),
-    ("expiring", Hog::Expiring),
-    ("transactions", Hog::Transactions),
-    ("writing-transactions", Hog::WritingTransactions),
-    ("nested-transactions", Hog::NestedTransactions),
-    ("gzip", Hog::Gzip),
-    ("gzip-bombs", Hog::GzipBombs),
-    ("headers", Hog::Headers),
-    ("uploads", Hog::Uploads),
-    ("snapshots", Hog::Snapshots),
-    ("watches", Hog::Watches),
+pub const MISBEHAVIORS: [(&str, Misbehavior); 16] = [
+    ("lists", Misbehavior::Lists),
+    ("pages", Misbehavior::Pages),
+    ("gets", Misbehavior::Gets),
+    ("range-streams", Misbehavior::RangeStreams),
+    ("sorted", Misbehavior::Sorted),
+    ("sorted-by-value", Misbehavior::SortedByValue),
+    ("expiring", Misbehavior::Expiring),
+    ("transactions", Misbehavior::Transactions),
+    ("writing-transactions", Misbehavior::WritingTransactions),
+    ("nested-transactions", Misbehavior::NestedTransactions),
+    ("gzip", Misbehavior::Gzip),
+    ("gzip-bombs", Misbehavior::GzipBombs),
+    ("headers", Misbehavior::Headers),
+    ("uploads", Misbehavior::Uploads),
+    ("snapshots", Misbehavior::Snapshots),
+    ("watches", Misbehavior::Watches),
 ];
 
-impl Hog {
+impl Misbehavior {
     /// Returns all bytes that the connection sends, starting with the preface.
     pub fn bytes(self) -> Vec<u8> {
-        let greeting = frames::greeting(if self == Hog::Lists { WIDE } else { 0 });
-        [greeting, frame(SETTINGS, ACK, 0, &[]), self.calls()].concat()
+        let preface = frames::preface(if self == Misbehavior::Lists { WIDE } else { 0 });
+        [preface, frame(SETTINGS, ACK, 0, &[]), self.calls()].concat()
     }
 
     fn calls(self) -> Vec<u8> {
@@ -115,43 +115,43 @@ impl Hog {
         let ranges = |count| vec![Request::RequestRange(page(100)); count];
         let (gzip, timeout) = (Some(("grpc-encoding", "gzip")), Some(("grpc-timeout", "300m")));
         let (name, field, count, request) = match self {
-            Hog::Lists => ("KV/Range", None, CALLS, frames::message(&all())),
-            Hog::Pages => ("KV/Range", None, CALLS, frames::message(&page(30))),
-            Hog::Gets => (
+            Misbehavior::Lists => ("KV/Range", None, CALLS, frames::message(&all())),
+            Misbehavior::Pages => ("KV/Range", None, CALLS, frames::message(&page(30))),
+            Misbehavior::Gets => (
                 "KV/Range",
                 None,
                 8 * CALLS,
                 frames::message(&pb::RangeRequest { key: key(0).into(), ..Default::default() }),
             ),
-            Hog::RangeStreams => ("KV/RangeStream", None, CALLS, frames::message(&all())),
-            Hog::Sorted => ("KV/Range", None, CALLS, frames::message(&sorted(SortTarget::Mod))),
-            Hog::SortedByValue => (
+            Misbehavior::RangeStreams => ("KV/RangeStream", None, CALLS, frames::message(&all())),
+            Misbehavior::Sorted => ("KV/Range", None, CALLS, frames::message(&sorted(SortTarget::Mod))),
+            Misbehavior::SortedByValue => (
                 "KV/Range",
                 None,
                 CALLS,
                 frames::message(&pb::RangeRequest { range_end: key(70).into(), ..sorted(SortTarget::Value) }),
             ),
-            Hog::Expiring => ("KV/Range", timeout, CALLS, frames::message(&sorted(SortTarget::Mod))),
-            Hog::Transactions => ("KV/Txn", None, 16, frames::message(&txn(ranges(128)))),
-            Hog::WritingTransactions => {
-                let put = Request::RequestPut(pb::PutRequest { key: "hog".into(), ..Default::default() });
+            Misbehavior::Expiring => ("KV/Range", timeout, CALLS, frames::message(&sorted(SortTarget::Mod))),
+            Misbehavior::Transactions => ("KV/Txn", None, 16, frames::message(&txn(ranges(128)))),
+            Misbehavior::WritingTransactions => {
+                let put = Request::RequestPut(pb::PutRequest { key: "put".into(), ..Default::default() });
                 ("KV/Txn", None, 16, frames::message(&txn(ranges(127).into_iter().chain([put]))))
             }
-            Hog::NestedTransactions => {
+            Misbehavior::NestedTransactions => {
                 let get = Request::RequestRange(pb::RangeRequest { key: "-".into(), ..Default::default() });
                 ("KV/Txn", None, 16, frames::message(&txn(vec![Request::RequestTxn(txn(vec![get; 64])); 64])))
             }
-            Hog::Gzip => ("KV/Range", gzip, CALLS, gzipped(&all())),
-            Hog::GzipBombs => {
+            Misbehavior::Gzip => ("KV/Range", gzip, CALLS, gzipped(&all())),
+            Misbehavior::GzipBombs => {
                 ("KV/Range", gzip, 16, gzipped(&pb::RangeRequest { range_end: vec![b'z'; 2_000_000].into(), ..all() }))
             }
-            Hog::Headers => {
+            Misbehavior::Headers => {
                 let piece = |kind| frame(kind, 0, 1, &[0; FRAME_BYTES]);
                 return [piece(HEADERS), piece(CONTINUATION).repeat((8 << 20) / FRAME_BYTES)].concat();
             }
-            Hog::Uploads => ("KV/Put", None, 32, frames::prefixed(0, &vec![0; 1_500_000])[..60_000].to_vec()),
-            Hog::Snapshots => ("Maintenance/Snapshot", None, CALLS, frames::message(&pb::SnapshotRequest {})),
-            Hog::Watches => {
+            Misbehavior::Uploads => ("KV/Put", None, 32, frames::prefixed(0, &vec![0; 1_500_000])[..60_000].to_vec()),
+            Misbehavior::Snapshots => ("Maintenance/Snapshot", None, CALLS, frames::message(&pb::SnapshotRequest {})),
+            Misbehavior::Watches => {
                 let pb::RangeRequest { key, range_end, .. } = all();
                 let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
                 let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
@@ -159,7 +159,7 @@ impl Hog {
                 return calls("Watch/Watch", None, 64, &frames::message(&pb::WatchRequest { request_union }), 0, 1_000);
             }
         };
-        calls(name, field, count, &request, if self == Hog::Uploads { 0 } else { END_STREAM }, 0)
+        calls(name, field, count, &request, if self == Misbehavior::Uploads { 0 } else { END_STREAM }, 0)
     }
 }
 

@@ -1,94 +1,153 @@
-//! Collects the results of several programs over several rounds, formats them as a Markdown table, and finds that
-//! table's position in a documentation page.
+//! Collects the samples of several servers over several rounds, and formats their medians as Markdown tables.
 
-use std::path::Path;
+use crate::measure::Sample;
 
-use super::Failure;
-
-/// The markers around the generated part of a page.
-const MARKS: [&str; 2] = ["<!-- scripts/bench --table -->\n", "<!-- end of the table -->\n"];
-
-/// The target for a result. Lower is better for all results that have a target.
+/// A table with one number for each row and server.
 #[derive(Clone, Copy)]
-pub enum Goal {
-    None,
-    AtMost(f64),
-    /// etcd's result must be at least this many times Evenkeel's.
-    Times(f64),
+pub enum ValueTable {
+    Memory,
+    LargeStore,
 }
 
-struct Row {
-    label: String,
-    goal: Goal,
-    /// The sorted samples of each program.
-    samples: Vec<Vec<f64>>,
+/// Rows in the order in which they were first recorded. Each has a label and the samples of each server.
+struct Rows<T>(Vec<(String, Vec<Vec<T>>)>);
+
+impl<T: Clone> Rows<T> {
+    fn push(&mut self, label: &str, server: usize, servers: usize, sample: T) {
+        let index = self.0.iter().position(|row| row.0 == label).unwrap_or_else(|| {
+            self.0.push((label.to_owned(), vec![Vec::new(); servers]));
+            self.0.len() - 1
+        });
+        self.0[index].1[server].push(sample);
+    }
 }
 
-pub struct Figures {
-    names: Vec<&'static str>,
-    rows: Vec<Row>,
-    /// The index of the program whose results are being recorded.
-    pub program: usize,
+pub struct Results {
+    servers: Vec<&'static str>,
+    requests: Rows<Sample>,
+    watches: Rows<Sample>,
+    memory: Rows<f64>,
+    large_store: Rows<f64>,
 }
 
-impl Figures {
-    pub fn new(names: &[&'static str]) -> Figures {
-        Figures { names: names.to_vec(), rows: Vec::new(), program: 0 }
+impl Results {
+    pub fn new(servers: Vec<&'static str>) -> Results {
+        let (requests, watches) = (Rows(Vec::new()), Rows(Vec::new()));
+        Results { servers, requests, watches, memory: Rows(Vec::new()), large_store: Rows(Vec::new()) }
     }
 
-    /// Records a sample. Rows appear in the order in which they were first recorded.
-    pub fn note(&mut self, label: &str, goal: Goal, figure: f64) {
-        eprintln!("  {label}: {}", rounded(figure));
-        let at = self.rows.iter().position(|row| row.label == label).unwrap_or(self.rows.len());
-        if at == self.rows.len() {
-            self.rows.push(Row { label: label.to_owned(), goal, samples: vec![Vec::new(); self.names.len()] });
+    /// Records the measurement of a workload, and prints it as progress.
+    pub fn record_sample(&mut self, server: usize, label: &str, sample: Sample) {
+        let [rate, p50, p99, cpu] =
+            [sample.operations_per_second, sample.p50_millis, sample.p99_millis, sample.cpu_micros].map(rounded);
+        eprintln!("  {label}: {rate} per second, p50 {p50} ms, p99 {p99} ms, {cpu} µs of CPU time each");
+        let rows = if sample.events_per_response.is_some() { &mut self.watches } else { &mut self.requests };
+        rows.push(label, server, self.servers.len(), sample);
+    }
+
+    /// Records a single number, and prints it as progress.
+    pub fn record_value(&mut self, server: usize, table: ValueTable, label: &str, value: f64) {
+        eprintln!("  {label}: {}", rounded(value));
+        let rows = match table {
+            ValueTable::Memory => &mut self.memory,
+            ValueTable::LargeStore => &mut self.large_store,
+        };
+        rows.push(label, server, self.servers.len(), value);
+    }
+
+    /// Returns the highest share of the machine's CPU time, in percent, that other processes used in any measurement.
+    pub fn other_load_percent(&self) -> f64 {
+        let samples = self.requests.0.iter().chain(&self.watches.0).flat_map(|row| row.1.iter().flatten());
+        samples.map(|sample| sample.other_load_percent).fold(0.0, f64::max)
+    }
+
+    /// Returns the name and the text of each generated section. A table without rows is empty.
+    pub fn sections(&self, environment: &str) -> [(&'static str, String); 5] {
+        [
+            ("environment", format!("{environment}\n")),
+            ("requests", self.sample_table(&self.requests, "Operations/s", "operation")),
+            ("watches", self.sample_table(&self.watches, "Events/s", "event")),
+            ("memory", self.value_table(&self.memory)),
+            ("large store", self.value_table(&self.large_store)),
+        ]
+    }
+
+    fn sample_table(&self, rows: &Rows<Sample>, rate: &str, unit: &str) -> String {
+        let Some((_, first)) = rows.0.first() else { return String::new() };
+        let has_events = first.iter().flatten().any(|sample| sample.events_per_response.is_some());
+        let (heading, alignment) = if has_events { (" Events per response |", "--:|") } else { ("", "") };
+        let mut table =
+            format!("| Workload | Server | {rate} | p50 (ms) | p99 (ms) | CPU per {unit} (µs) |{heading}\n");
+        table += &format!("|---|---|--:|--:|--:|--:|{alignment}\n");
+        for (label, samples) in &rows.0 {
+            for (index, (server, samples)) in self.servers.iter().zip(samples).enumerate() {
+                let column = |value: fn(&Sample) -> f64| Vec::from_iter(samples.iter().map(value));
+                let mut cells = vec![
+                    median_and_range(&column(|sample| sample.operations_per_second)),
+                    rounded(median(&column(|sample| sample.p50_millis))),
+                    rounded(median(&column(|sample| sample.p99_millis))),
+                    median_and_range(&column(|sample| sample.cpu_micros)),
+                ];
+                if has_events {
+                    cells.push(rounded(median(&column(|sample| sample.events_per_response.unwrap_or_default()))));
+                }
+                table += &format!("| {} | {server} | {} |\n", if index == 0 { label } else { "" }, cells.join(" | "));
+            }
         }
-        let samples = &mut self.rows[at].samples[self.program];
-        samples.insert(samples.partition_point(|less| *less < figure), figure);
+        table
     }
 
-    pub fn table(&self) -> String {
-        let has_etcd = self.names.get(1) == Some(&"etcd");
-        let names = self.names.join(" | ").replace("evenkeel", "Evenkeel");
-        let ratio = if has_etcd { " etcd's to ours |" } else { "" };
-        let columns = "--:|".repeat(self.names.len() + usize::from(has_etcd));
-        let mut table = format!("| | {names} |{ratio} Goal |\n|---|{columns}---|\n");
-        for Row { label, goal, samples } in &self.rows {
-            let times = has_etcd.then(|| median(&samples[1]) / median(&samples[0]));
-            let verdict = |is_met: bool| if is_met { "met" } else { "**missed**" };
-            let goal = match (*goal, times) {
-                (Goal::AtMost(most), _) => format!("≤ {most}, {}", verdict(median(&samples[0]) <= most)),
-                (Goal::Times(least), Some(times)) => format!("{least}x, {}", verdict(least <= times)),
-                _ => String::new(),
-            };
-            let figures = samples.iter().map(|samples| spread(samples)).chain(times.map(|times| format!("{times:.1}")));
-            table += &format!("| {label} | {} | {goal} |\n", Vec::from_iter(figures).join(" | "));
+    fn value_table(&self, rows: &Rows<f64>) -> String {
+        if rows.0.is_empty() {
+            return String::new();
+        }
+        let mut table =
+            format!("| Measurement | {} |\n|---|{}\n", self.servers.join(" | "), "--:|".repeat(self.servers.len()));
+        for (label, samples) in &rows.0 {
+            let cells = Vec::from_iter(samples.iter().map(|samples| median_and_range(samples)));
+            table += &format!("| {label} | {} |\n", cells.join(" | "));
         }
         table
     }
 }
 
-fn median(sorted: &[f64]) -> f64 {
-    sorted[sorted.len() / 2]
+fn median(values: &[f64]) -> f64 {
+    let mut sorted = values.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    sorted[(sorted.len() - 1) / 2].midpoint(sorted[sorted.len() / 2])
 }
 
-fn spread(sorted: &[f64]) -> String {
-    match sorted {
-        [least, .., most] => format!("{} ({}–{})", rounded(median(sorted)), rounded(*least), rounded(*most)),
-        _ => rounded(median(sorted)),
+fn median_and_range(values: &[f64]) -> String {
+    let [min, max] = [f64::min, f64::max].map(|pick| rounded(values.iter().copied().fold(values[0], pick)));
+    let median = rounded(median(values));
+    if values.len() == 1 { median } else { format!("{median} ({min}–{max})") }
+}
+
+/// Formats a number with two decimals below 10, with one below 100, and otherwise as an integer.
+fn rounded(value: f64) -> String {
+    match value {
+        ..9.995 => format!("{value:.2}"),
+        ..99.95 => format!("{value:.1}"),
+        _ => grouped(value.round() as u64),
     }
 }
 
-/// Formats a number with at most three digits, unless its integer part is longer.
-fn rounded(figure: f64) -> String {
-    let decimals = [99.95, 9.995].into_iter().filter(|step| figure < *step).count();
-    format!("{figure:.decimals$}")
+/// Formats an integer with thousands separators.
+pub fn grouped(number: u64) -> String {
+    if number < 1_000 { number.to_string() } else { format!("{},{:03}", grouped(number / 1_000), number % 1_000) }
 }
 
-/// The text of a page before and after its table.
-pub fn around_table(page: &Path) -> Result<[String; 2], Failure> {
-    let text = std::fs::read_to_string(page).map_err(|error| format!("{}: {error}", page.display()))?;
-    let parts = text.split_once(MARKS[0]).and_then(|(before, rest)| Some((before, rest.split_once(MARKS[1])?.1)));
-    let (before, after) = parts.ok_or_else(|| format!("{} lacks the lines {MARKS:?}", page.display()))?;
-    Ok([[before, MARKS[0]].concat(), [MARKS[1], after].concat()])
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_has_the_median_and_the_range_of_its_own_server() {
+        let mut results = Results::new(vec!["Evenkeel", "etcd"]);
+        for (server, value) in [(1, 1_002_003.0), (0, 30.0), (0, 1.234), (1, 999.6), (0, 10.06)] {
+            results.record_value(server, ValueTable::Memory, "Idle", value);
+        }
+        let row = "| Idle | 10.1 (1.23–30.0) | 501,501 (1,000–1,002,003) |\n";
+        assert_eq!(results.sections("")[3].1, format!("| Measurement | Evenkeel | etcd |\n|---|--:|--:|\n{row}"));
+    }
 }

@@ -1,165 +1,236 @@
-//! The standard table of `docs/figures.md`: CPU time per request, memory, restart time and compaction latency, each
-//! with its target.
+//! Compares the servers: either on the fixed workloads of `docs/benchmarks.md`, or on those of `--operations`.
 //!
-//! In every round, each program runs each part on a new data directory. The program that goes first changes from round
-//! to round.
+//! In every round, each server runs each part on a new data directory. The server that goes first changes from round
+//! to round. The default parts are sized to finish within eight minutes on two cores.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use clap::ValueEnum;
 use evenkeel_proto::etcdserverpb as pb;
 
-use super::cluster::Cluster;
-use super::connection::{COMPACT, TXN};
-use super::measure::{fill, measure, put_in_turn, worst_put};
-use super::results::{Figures, Goal, around_table};
-use super::workload::{self, Operation};
-use super::{Failure, Options, watchers};
+use crate::cluster::Cluster;
+use crate::connection::COMPACT;
+use crate::measure::{fill, max_put_latency, measure, put_in_batches, put_round_robin};
+use crate::options::Options;
+use crate::results::{Results, ValueTable, grouped};
+use crate::workload::{self, Load, Workload};
+use crate::{Error, backup, page, watchers};
 
 /// The number of keys in the small store.
 const KEYS: u64 = 10_000;
-const CLIENTS: usize = 1_000;
-/// The number of clients that send range requests.
-const LISTERS: usize = 8;
+const CLIENT_COUNTS: [usize; 3] = [1, 64, 1_000];
+const RANGE_CLIENTS: usize = 8;
+const KUBERNETES_CLIENTS: usize = 256;
+/// The number of puts before memory is measured. It is fixed, so that a faster server does not store more revisions.
+const MEMORY_PUTS: u64 = 20_000;
+const MEMORY_CLIENTS: usize = 1_000;
+/// The time without requests before idle memory is measured.
+const IDLE_TIME: Duration = Duration::from_millis(500);
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 pub enum Part {
+    /// Requests, watches and memory on one member
     Small,
+    /// Puts, gets and memory on three members
     Three,
+    /// Memory, ranges, restart, backup and restore of a large store
     Large,
+    /// A full range, puts, ranges of scattered values and a compaction in a large store; takes several minutes
+    Compaction,
 }
 
-pub const PARTS: [(&str, Part); 3] = [("small", Part::Small), ("three", Part::Three), ("large", Part::Large)];
+pub const DEFAULT_PARTS: [Part; 3] = [Part::Small, Part::Three, Part::Large];
 
-pub async fn bench(options: &Options) -> Result<(), Failure> {
-    // Check the page's markers now, instead of failing after the whole benchmark has run.
-    options.write.as_deref().map(around_table).transpose()?;
-    let (mut figures, data) = (Figures::new(&options.names), options.data.join("data"));
-    for round in 0..options.rounds {
-        for &(name, part) in &options.table {
-            for turn in 0..options.programs.len() {
-                figures.program = (round + turn) % options.programs.len();
-                eprintln!("round {} of {}, {name}: {}", round + 1, options.rounds, options.names[figures.program]);
-                let _ = std::fs::remove_dir_all(&data);
-                let members = if matches!(part, Part::Three) { 3 } else { 1 };
-                let cluster = Cluster::start(&options.programs[figures.program], &data, members, options).await?;
-                let mut play = Play { cluster, options, figures: &mut figures };
-                match part {
-                    Part::Small => play.small().await?,
-                    Part::Three => play.three().await?,
-                    Part::Large => play.large().await?,
-                }
-            }
-        }
+/// Measures the parts, prints the tables, and writes them to the page of `--write`.
+pub async fn run_parts(options: &Options, parts: &[Part], environment: &str) -> Result<(), Error> {
+    if let Some(path) = &options.write {
+        // Check the page's markers now, instead of failing after the whole benchmark has run.
+        page::updated(path, &Results::new(Vec::new()).sections(""))?;
     }
-    std::fs::remove_dir_all(data)?;
-    print!("{}", figures.table());
-    if let Some(page) = &options.write {
-        let [before, after] = around_table(page)?;
-        std::fs::write(page, format!("{before}\n{}\n{after}", figures.table()))?;
+    let members = |part| if part == Part::Three { 3 } else { 1 };
+    let steps = Vec::from_iter(parts.iter().map(|&part| (members(part), part)));
+    let results = run_rounds(options, &steps, async |mut run, part| match part {
+        Part::Small => run.small_store().await,
+        Part::Three => run.memory_gets_and_puts(&[]).await,
+        Part::Large => run.large_store().await,
+        Part::Compaction => run.compaction().await,
+    })
+    .await?;
+    let sections = results.sections(&format!("{environment}\n{}", describe_settings(options, &results)));
+    print(&sections);
+    if let Some(path) = &options.write {
+        std::fs::write(path, page::updated(path, &sections)?)?;
+        eprintln!("updated {}", path.display());
     }
     Ok(())
 }
 
-/// One program's run of one part.
-struct Play<'a> {
-    cluster: Cluster,
-    options: &'a Options,
-    figures: &'a mut Figures,
+/// Measures each workload of `--operations` with each number of members and clients, and prints the tables.
+pub async fn run_operations(options: &Options) -> Result<(), Error> {
+    let steps = Vec::from_iter(options.members.iter().map(|&members| (members, ())));
+    let results = run_rounds(options, &steps, async |mut run, ()| {
+        fill(&run.cluster, options.keys).await?;
+        for &workload in &options.operations {
+            run.workload(workload, &options.clients, options.keys).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    print(&results.sections(&describe_settings(options, &results)));
+    Ok(())
 }
 
-impl Play<'_> {
-    async fn small(&mut self) -> Result<(), Failure> {
-        put_in_turn(&self.cluster, 80_000, KEYS, CLIENTS).await?;
-        self.memory("MiB after 80,000 puts", Goal::AtMost(60.0))?;
-        self.cpu("µs a put", Goal::Times(5.0), Operation::Put, CLIENTS, KEYS).await?;
-        self.cpu("µs a get", Goal::Times(6.0), Operation::Get, CLIENTS, KEYS).await?;
-        self.cpu("µs a page of 500 out of 5,000", Goal::AtMost(400.0), Operation::Page, LISTERS, KEYS).await?;
-        self.cpu("µs a range of 10,000", Goal::AtMost(5_000.0), Operation::Range, LISTERS, KEYS).await?;
-        self.cpu("µs a call of Kubernetes' mix", Goal::AtMost(40.0), Operation::Kubernetes, 256, KEYS).await?;
-        for (who, times, watching) in [
-            ("1,000 streams of one watcher", 6.0, (1_000, 1_000)),
-            ("10,000 watchers on 16 streams", 5.0, (10_000, 16)),
-        ] {
-            let sample = watchers::measure(&self.cluster, watching, self.options.ahead, self.duration()).await?;
-            self.figures.note(&format!("µs an event, {who}"), Goal::Times(times), sample.cpu_micros);
-            self.figures.note(&format!("events in a response, {who}"), Goal::None, sample.per_response);
+/// Calls `measure` with a new cluster for each round, step and server. A step is a cluster size and an argument.
+async fn run_rounds<T: Copy>(
+    options: &Options,
+    steps: &[(usize, T)],
+    measure: impl AsyncFn(Run<'_>, T) -> Result<(), Error>,
+) -> Result<Results, Error> {
+    let (servers, start) = (options.servers(), Instant::now());
+    let mut results = Results::new(servers.iter().map(|server| server.name).collect());
+    for round in 0..options.rounds {
+        for (step, &(members, argument)) in steps.iter().enumerate() {
+            for server in (0..servers.len()).map(|offset| (round + offset) % servers.len()) {
+                let (seconds, name) = (start.elapsed().as_secs(), servers[server].name);
+                let position =
+                    format!("round {} of {}, part {} of {}", round + 1, options.rounds, step + 1, steps.len());
+                eprintln!("[{}:{:02}] {position}: {name}", seconds / 60, seconds % 60);
+                let cluster = Cluster::bootstrap(servers[server].program, members, options).await?;
+                measure(Run { cluster, options, server, results: &mut results }, argument).await?;
+            }
+        }
+    }
+    Ok(results)
+}
+
+fn describe_settings(options: &Options, results: &Results) -> String {
+    format!(
+        "The run had {} with {} s per workload{}{}. Other processes used at most {:.0}% of the CPU time in any measurement.",
+        counted(options.rounds, "round"),
+        options.duration().as_secs_f64(),
+        if options.tls { ", with TLS" } else { "" },
+        if options.auth.is_some() { ", with authentication" } else { "" },
+        results.other_load_percent(),
+    )
+}
+
+fn print(sections: &[(&str, String)]) {
+    sections.iter().filter(|(_, text)| !text.is_empty()).for_each(|(_, text)| println!("{text}"));
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{} {noun}{}", grouped(count as u64), if count == 1 { "" } else { "s" })
+}
+
+/// One server's run of one part.
+struct Run<'a> {
+    cluster: Cluster,
+    options: &'a Options,
+    /// The server's index in [`Options::servers`].
+    server: usize,
+    results: &'a mut Results,
+}
+
+impl Run<'_> {
+    async fn small_store(&mut self) -> Result<(), Error> {
+        self.memory_gets_and_puts(&[Workload::List, Workload::Range]).await?;
+        self.workload(Workload::Kubernetes, &[KUBERNETES_CLIENTS], KEYS).await?;
+        self.workload(Workload::Streams, &[], KEYS).await?;
+        self.workload(Workload::Watchers, &[], KEYS).await
+    }
+
+    /// Measures the reads before the puts, so that all servers read from stores with the same history.
+    async fn memory_gets_and_puts(&mut self, ranges: &[Workload]) -> Result<(), Error> {
+        let members = counted(self.cluster.size(), "member");
+        tokio::time::sleep(IDLE_TIME).await;
+        self.memory(ValueTable::Memory, &format!("Idle and empty, {members} (MiB)"), "VmRSS")?;
+        put_round_robin(&self.cluster, MEMORY_PUTS, KEYS, MEMORY_CLIENTS).await?;
+        let load = format!("{} puts from {}", grouped(MEMORY_PUTS), counted(MEMORY_CLIENTS, "client"));
+        self.memory(ValueTable::Memory, &format!("Peak during {load}, {members} (MiB)"), "VmHWM")?;
+        self.workload(Workload::Get, &CLIENT_COUNTS, KEYS).await?;
+        for &range in ranges {
+            self.workload(range, &[RANGE_CLIENTS], KEYS).await?;
+        }
+        self.workload(Workload::Put, &CLIENT_COUNTS, KEYS).await
+    }
+
+    async fn large_store(&mut self) -> Result<(), Error> {
+        let (options, keys) = (self.options, self.options.large_keys);
+        let label = |text| format!("{} keys: {text}", grouped(keys));
+        put_in_batches(&self.cluster, keys, workload::put).await?;
+        self.memory(ValueTable::LargeStore, &label("memory after writing the keys (MiB)"), "VmRSS")?;
+        self.workload(Workload::Range, &[RANGE_CLIENTS], keys).await?;
+        let restart = self.cluster.restart().await?;
+        self.large_value(&label("time from restart to first read (s)"), restart.as_secs_f64());
+        self.memory(ValueTable::LargeStore, &label("memory after the restart (MiB)"), "VmRSS")?;
+
+        // etcdctl saves the snapshot file. It is installed with etcd, and has no credentials for a secured cluster.
+        if options.etcd().is_some() && !options.tls && options.auth.is_none() {
+            let directory = options.cluster_directory();
+            let file = directory.join("backup.db");
+            let save = backup::save(&self.cluster, &file, options).await?;
+            self.large_value(&label("time to save a snapshot file (s)"), save.as_secs_f64());
+            self.cluster.kill();
+            let server = options.servers()[self.server];
+            let restore = backup::restore(server, &file, &directory.join("restored"), options).await?;
+            self.large_value(&label("time to restore that file (s)"), restore.as_secs_f64());
         }
         Ok(())
     }
 
-    async fn three(&mut self) -> Result<(), Failure> {
-        fill(&self.cluster, KEYS).await?;
-        self.cpu("Three members: µs a put", Goal::Times(5.0), Operation::Put, CLIENTS, KEYS).await?;
-        self.cpu("Three members: µs a get", Goal::None, Operation::Get, CLIENTS, KEYS).await
-    }
+    async fn compaction(&mut self) -> Result<(), Error> {
+        let keys = self.options.large_keys;
+        let label = |text: &str| format!("{} keys: {text}", grouped(keys));
+        put_in_batches(&self.cluster, keys, workload::put).await?;
+        let (connection, cpu_before) = (self.cluster.connect(0).await?, self.cluster.cpu_micros()?);
+        let range_keys = keys.min(1_000_000);
+        workload::range(&connection, 0, range_keys, 0).await?;
+        let cpu_millis = (self.cluster.cpu_micros()? - cpu_before) / 1e3;
+        self.large_value(&label(&format!("CPU time of a range of {} keys (ms)", grouped(range_keys))), cpu_millis);
+        self.memory(ValueTable::LargeStore, &label("peak memory during that range (MiB)"), "VmHWM")?;
+        self.workload(Workload::Put, &[1_000], keys).await?;
 
-    async fn large(&mut self) -> Result<(), Failure> {
-        let keys = self.options.large;
-        // Goals for time and memory grow with the store.
-        let millions = keys as f64 / 1e6;
-        let (label, each) =
-            (|what: &str| format!("{millions} M keys: {what}"), |goal: f64| Goal::AtMost(goal * millions));
-        fill(&self.cluster, keys).await?;
-        self.memory(&label("MiB when filled"), each(180.0))?;
-        self.cpu(&label("µs a range of 10,000"), Goal::AtMost(5_000.0), Operation::Range, LISTERS, keys).await?;
-        let (link, before) = (self.cluster.link(0).await?, self.cluster.cpu_micros()?);
-        workload::list(&link, 0, keys.min(1_000_000), 0).await?;
-        self.figures.note(&label("ms a list of a million"), Goal::None, (self.cluster.cpu_micros()? - before) / 1e3);
-        self.memory(&label("MiB after lists"), each(250.0))?;
-        self.figures.note(&label("MiB at the peak until then"), Goal::None, self.cluster.mebibytes("VmHWM")? as f64);
-        let restart = self.cluster.restart().await?;
-        self.figures.note(&label("s from restart to first read"), each(0.5), restart.as_secs_f64());
-        self.cpu(&label("µs a put"), Goal::Times(5.0), Operation::Put, CLIENTS, keys).await?;
-
-        let revision = self.overwrite(keys).await?;
-        self.cpu(&label("µs a range of 10,000 scattered values"), Goal::None, Operation::Range, LISTERS, keys).await?;
-        let link = self.cluster.link(0).await?;
-        let usual = worst_put(&self.cluster, keys, async { Ok(()) }).await?;
-        self.figures.note(&label("ms the worst put of a second"), Goal::None, usual.as_secs_f64() * 1e3);
-        let compaction = link.call(COMPACT, pb::CompactionRequest { revision, physical: true });
-        let stall = worst_put(&self.cluster, keys, compaction).await?;
-        self.figures.note(&label("ms the worst put in a compaction"), Goal::AtMost(50.0), stall.as_secs_f64() * 1e3);
+        let scattered_put = |number| workload::put(workload::scatter(number, keys));
+        let revision = put_in_batches(&self.cluster, keys, scattered_put).await?;
+        let sample =
+            measure(&self.cluster, workload::Operation::Range, RANGE_CLIENTS, keys, self.options.duration()).await?;
+        self.large_value(&label("CPU time of a range of 10,000 scattered values (µs)"), sample.cpu_micros);
+        let latency = max_put_latency(&self.cluster, keys, async { Ok(()) }).await?;
+        self.large_value(&label("highest put latency in one second (ms)"), latency.as_secs_f64() * 1e3);
+        let compaction = connection.call(COMPACT, pb::CompactionRequest { revision, physical: true });
+        let latency = max_put_latency(&self.cluster, keys, compaction).await?;
+        self.large_value(&label("highest put latency during a compaction (ms)"), latency.as_secs_f64() * 1e3);
         Ok(())
     }
 
-    /// Overwrites every key in an order that scatters adjacent keys. Returns the resulting revision.
-    async fn overwrite(&self, keys: u64) -> Result<i64, Failure> {
-        const PRIME: u64 = 2_654_435_761;
-        const TOGETHER: u64 = 100;
-        const WRITERS: u64 = 8;
-        let link = &self.cluster.link(0).await?;
-        let write = async |writer: u64| {
-            let mut revision = 0;
-            for first in (writer * TOGETHER..keys).step_by((WRITERS * TOGETHER) as usize) {
-                let puts = (first..keys.min(first + TOGETHER)).map(|at| workload::put(at * PRIME % keys));
-                let success = puts.map(|put| workload::op(pb::request_op::Request::RequestPut(put))).collect();
-                let answer: pb::TxnResponse = link.call(TXN, pb::TxnRequest { success, ..Default::default() }).await?;
-                revision = answer.header.unwrap_or_default().revision;
+    /// Measures a request workload once for each number of clients, or a watch workload once.
+    async fn workload(&mut self, workload: Workload, client_counts: &[usize], keys: u64) -> Result<(), Error> {
+        let (members, duration) = (counted(self.cluster.size(), "member"), self.options.duration());
+        match workload.load() {
+            Load::Requests(operation) => {
+                let store = if keys == KEYS { String::new() } else { format!(", store of {} keys", grouped(keys)) };
+                for &clients in client_counts {
+                    let sample = measure(&self.cluster, operation, clients, keys, duration).await?;
+                    let label = format!("{}, {members}, {}{store}", operation.label(), counted(clients, "client"));
+                    self.results.record_sample(self.server, &label, sample);
+                }
             }
-            Ok::<_, Failure>(revision)
-        };
-        Ok(futures_util::future::try_join_all((0..WRITERS).map(write)).await?.into_iter().max().unwrap_or(0))
-    }
-
-    fn duration(&self) -> Duration {
-        Duration::from_secs(self.options.seconds)
-    }
-
-    async fn cpu(
-        &mut self,
-        label: &str,
-        goal: Goal,
-        call: Operation,
-        clients: usize,
-        keys: u64,
-    ) -> Result<(), Failure> {
-        let sample = measure(&self.cluster, call, clients, keys, self.duration()).await?;
-        self.figures.note(label, goal, sample.cpu_micros);
+            Load::Events { watchers, streams } => {
+                let max_lag = self.options.max_watch_lag;
+                let sample = watchers::measure(&self.cluster, (watchers, streams), max_lag, duration).await?;
+                let label = format!("{} on {}, {members}", counted(watchers, "watcher"), counted(streams, "stream"));
+                self.results.record_sample(self.server, &label, sample);
+            }
+        }
         Ok(())
     }
 
-    fn memory(&mut self, label: &str, goal: Goal) -> Result<(), Failure> {
-        self.figures.note(label, goal, self.cluster.mebibytes("VmRSS")? as f64);
+    fn memory(&mut self, table: ValueTable, label: &str, field: &str) -> Result<(), Error> {
+        self.results.record_value(self.server, table, label, self.cluster.max_mebibytes(field)?);
         Ok(())
+    }
+
+    fn large_value(&mut self, label: &str, value: f64) {
+        self.results.record_value(self.server, ValueTable::LargeStore, label, value);
     }
 }

@@ -1,12 +1,12 @@
-//! The requests that the benchmark's clients send.
+//! The workloads, and the requests that their clients send.
 
 use bytes::Bytes;
 use evenkeel_proto::etcdserverpb as pb;
 use pb::request_op::Request;
 use pb::response_op::Response;
 
-use super::Failure;
-use super::connection::{Link, PUT, RANGE, TXN};
+use crate::Error;
+use crate::connection::{Connection, PUT, RANGE, TXN};
 
 /// The size of a value. Keys are 8 bytes long.
 pub const VALUE_BYTES: usize = 256;
@@ -18,6 +18,52 @@ const KIND_KEYS: u64 = 5_000;
 pub const RANGE_KEYS: u64 = 10_000;
 
 static VALUE: [u8; VALUE_BYTES] = [b'v'; VALUE_BYTES];
+
+/// A value of `--operations`.
+#[derive(Clone, Copy, clap::ValueEnum)]
+pub enum Workload {
+    /// Puts
+    Put,
+    /// Linearizable gets
+    Get,
+    /// Ranges of 500 keys
+    List,
+    /// The first 500 keys of a range of 5,000 keys
+    Page,
+    /// Ranges of 10,000 keys
+    Range,
+    /// A Kubernetes-like mix of transactions, gets, ranges and puts
+    #[value(name = "k8s")]
+    Kubernetes,
+    /// 1,000 watchers with one stream each
+    Streams,
+    /// 10,000 watchers on 16 streams
+    Watchers,
+    /// 100,000 watchers on 160 streams
+    Watchers10x,
+}
+
+/// What a workload measures.
+pub enum Load {
+    Requests(Operation),
+    Events { watchers: usize, streams: usize },
+}
+
+impl Workload {
+    pub fn load(self) -> Load {
+        match self {
+            Workload::Put => Load::Requests(Operation::Put),
+            Workload::Get => Load::Requests(Operation::Get),
+            Workload::List => Load::Requests(Operation::List),
+            Workload::Page => Load::Requests(Operation::Page),
+            Workload::Range => Load::Requests(Operation::Range),
+            Workload::Kubernetes => Load::Requests(Operation::Kubernetes),
+            Workload::Streams => Load::Events { watchers: 1_000, streams: 1_000 },
+            Workload::Watchers => Load::Events { watchers: 10_000, streams: 16 },
+            Workload::Watchers10x => Load::Events { watchers: 100_000, streams: 160 },
+        }
+    }
+}
 
 #[derive(Clone, Copy)]
 pub enum Operation {
@@ -33,6 +79,24 @@ pub enum Operation {
     Kubernetes,
 }
 
+impl Operation {
+    pub fn label(self) -> &'static str {
+        match self {
+            Operation::Put => "Put",
+            Operation::Get => "Linearizable get",
+            Operation::List => "Range of 500 keys",
+            Operation::Page => "First 500 of 5,000 keys",
+            Operation::Range => "Range of 10,000 keys",
+            Operation::Kubernetes => "Kubernetes-like mix",
+        }
+    }
+}
+
+/// Maps consecutive numbers to distant key numbers, by multiplying with a prime.
+pub fn scatter(number: u64, keys: u64) -> u64 {
+    number % keys * 2_654_435_761 % keys
+}
+
 pub fn key(number: u64) -> Bytes {
     format!("{number:08}").into()
 }
@@ -41,8 +105,13 @@ pub fn put(number: u64) -> pb::PutRequest {
     pb::PutRequest { key: key(number), value: Bytes::from_static(&VALUE), ..Default::default() }
 }
 
-pub fn op(request: Request) -> pb::RequestOp {
+fn op(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
+}
+
+/// Returns a transaction that consists of these puts.
+pub fn batch(puts: impl Iterator<Item = pb::PutRequest>) -> pb::TxnRequest {
+    pb::TxnRequest { success: puts.map(|put| op(Request::RequestPut(put))).collect(), ..Default::default() }
 }
 
 fn get(number: u64) -> pb::RangeRequest {
@@ -51,7 +120,7 @@ fn get(number: u64) -> pb::RangeRequest {
 
 /// A range response that is decoded without the contents of its key-value pairs, to save CPU time.
 #[derive(prost::Message)]
-struct Counted {
+struct CountedRange {
     #[prost(message, repeated, tag = "2")]
     rows: Vec<()>,
     #[prost(int64, tag = "4")]
@@ -59,22 +128,24 @@ struct Counted {
 }
 
 /// Reads `keys` keys from `first` on, or the first `limit` of them.
-pub async fn list(link: &Link, first: u64, keys: u64, limit: u64) -> Result<(), Failure> {
+pub async fn range(connection: &Connection, first: u64, keys: u64, limit: u64) -> Result<(), Error> {
     let request = pb::RangeRequest { range_end: key(first + keys), limit: limit as i64, ..get(first) };
-    read(link, request, if limit == 0 { keys } else { limit }, keys).await
+    read(connection, request, if limit == 0 { keys } else { limit }, keys).await
 }
 
-async fn read(link: &Link, request: pb::RangeRequest, rows: u64, count: u64) -> Result<(), Failure> {
-    let answer: Counted = link.call(RANGE, request).await?;
-    match (answer.rows.len() as u64, answer.count as u64) {
+async fn read(connection: &Connection, request: pb::RangeRequest, rows: u64, count: u64) -> Result<(), Error> {
+    let response: CountedRange = connection.call(RANGE, request).await?;
+    match (response.rows.len() as u64, response.count as u64) {
         found if found == (rows, count) => Ok(()),
-        found => Err(format!("rows and count are {found:?}, not {:?}", (rows, count)).into()),
+        found => {
+            Err(format!("a range response has {found:?} as its (keys, count), expected {:?}", (rows, count)).into())
+        }
     }
 }
 
 /// One of the `clients` concurrent clients.
 pub struct Client {
-    link: Link,
+    connection: Connection,
     number: u64,
     clients: u64,
     keys: u64,
@@ -84,10 +155,10 @@ pub struct Client {
 }
 
 impl Client {
-    pub fn new(link: Link, number: usize, clients: usize, keys: u64) -> Client {
+    pub fn new(connection: Connection, number: usize, clients: usize, keys: u64) -> Client {
         let (number, clients) = (number as u64, clients as u64);
         let revisions = vec![0; (KIND_KEYS.min(keys) / clients).max(1) as usize];
-        Client { link, number, clients, keys, random: number, revisions }
+        Client { connection, number, clients, keys, random: number, revisions }
     }
 
     /// A linear congruential generator (Knuth) is random enough to choose a key.
@@ -96,34 +167,37 @@ impl Client {
         (self.random >> 33) % end
     }
 
-    pub async fn ask(&mut self, operation: Operation) -> Result<(), Failure> {
+    pub async fn send(&mut self, operation: Operation) -> Result<(), Error> {
         let (number, kind) = (self.below(self.keys), KIND_KEYS.min(self.keys));
         match operation {
-            Operation::Put => self.link.call(PUT, put(number)).await,
-            Operation::Get => read(&self.link, get(number), 1, 1).await,
-            Operation::List => self.list(PAGE_KEYS, 0).await,
-            Operation::Page => self.list(KIND_KEYS, PAGE_KEYS).await,
-            Operation::Range => self.list(RANGE_KEYS, 0).await,
+            Operation::Put => self.connection.call(PUT, put(number)).await,
+            Operation::Get => read(&self.connection, get(number), 1, 1).await,
+            Operation::List => self.range(PAGE_KEYS, 0).await,
+            Operation::Page => self.range(KIND_KEYS, PAGE_KEYS).await,
+            Operation::Range => self.range(RANGE_KEYS, 0).await,
             Operation::Kubernetes => match self.below(100) {
                 0..45 => self.update().await,
-                45..80 => read(&self.link, get(number % kind), 1, 1).await,
-                80..85 => read(&self.link, pb::RangeRequest { serializable: true, ..get(number % kind) }, 1, 1).await,
-                85..90 => list(&self.link, 0, kind, PAGE_KEYS).await,
-                _ => self.link.call(PUT, put((kind + number % kind) % self.keys)).await,
+                45..80 => read(&self.connection, get(number % kind), 1, 1).await,
+                80..85 => {
+                    read(&self.connection, pb::RangeRequest { serializable: true, ..get(number % kind) }, 1, 1).await
+                }
+                85..90 => range(&self.connection, 0, kind, PAGE_KEYS).await,
+                _ => self.connection.call(PUT, put((kind + number % kind) % self.keys)).await,
             },
         }
     }
 
-    async fn list(&mut self, keys: u64, limit: u64) -> Result<(), Failure> {
+    async fn range(&mut self, keys: u64, limit: u64) -> Result<(), Error> {
         let keys = keys.min(self.keys);
         let first = self.below(self.keys - keys + 1);
-        list(&self.link, first, keys, limit).await
+        range(&self.connection, first, keys, limit).await
     }
 
     /// Updates an object as Kubernetes does: puts it if its mod revision is unchanged, and otherwise reads it.
-    async fn update(&mut self) -> Result<(), Failure> {
-        let own = self.below(self.revisions.len() as u64);
-        let (number, revision) = ((own * self.clients + self.number) % self.keys, &mut self.revisions[own as usize]);
+    async fn update(&mut self) -> Result<(), Error> {
+        let index = self.below(self.revisions.len() as u64);
+        let (number, revision) =
+            ((index * self.clients + self.number) % self.keys, &mut self.revisions[index as usize]);
         let compare = pb::Compare {
             key: key(number),
             target: pb::compare::CompareTarget::Mod.into(),
@@ -135,12 +209,12 @@ impl Client {
             success: vec![op(Request::RequestPut(put(number)))],
             failure: vec![op(Request::RequestRange(get(number)))],
         };
-        let answer: pb::TxnResponse = self.link.call(TXN, request).await?;
-        *revision = match answer.responses.first().and_then(|op| op.response.as_ref()) {
+        let response: pb::TxnResponse = self.connection.call(TXN, request).await?;
+        *revision = match response.responses.first().and_then(|op| op.response.as_ref()) {
             Some(Response::ResponseRange(found)) => {
                 found.kvs.first().ok_or("the key to update does not exist")?.mod_revision
             }
-            _ => answer.header.unwrap_or_default().revision,
+            _ => response.header.unwrap_or_default().revision,
         };
         Ok(())
     }

@@ -10,7 +10,7 @@ use pb::range_request::SortTarget;
 use pb::request_op::Request;
 
 use super::frames::{self, DATA, END_STREAM, HEADERS, frame, message};
-use super::hogs::{self, HOGS, Hog, all, sorted, txn};
+use super::misbehavior::{self, MISBEHAVIORS, Misbehavior, all, sorted, txn};
 use super::pages::once;
 use super::pressure::{comes_to_rest, peak_mebibytes};
 use super::raw::{Client, Socket, path, put, request};
@@ -22,7 +22,8 @@ const NEVER_FITS: &str = "200 8 evenkeel: the request needs more memory than --m
 
 fn fill(cluster: &Cluster, megabytes: usize) {
     let mut client = Client::to(cluster);
-    hogs::store(megabytes).for_each(|put| assert_eq!(client.call("KV/Put", &[], &message(&put)).status(), "200 0"));
+    misbehavior::store(megabytes)
+        .for_each(|put| assert_eq!(client.call("KV/Put", &[], &message(&put)).status(), "200 0"));
     client.ok("KV/Put", "key: 'small'");
 }
 
@@ -47,19 +48,19 @@ fn until(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// The member may close them while they still write.
-fn connections(cluster: &Cluster, hog: Hog, count: usize) -> Vec<TcpStream> {
-    let (bytes, sockets) = (hog.bytes(), (0..count).map(|_| tcp(&cluster.nodes[0].endpoint)));
+fn connections(cluster: &Cluster, kind: Misbehavior, count: usize) -> Vec<TcpStream> {
+    let (bytes, sockets) = (kind.bytes(), (0..count).map(|_| tcp(&cluster.nodes[0].endpoint)));
     sockets.inspect(|socket| _ = (&mut &*socket).write_all(&bytes)).collect()
 }
 
 /// One member meets these kinds in turn. Without a budget, each of them takes several times the allowed growth.
-fn stay_within_the_budget(kinds: impl Iterator<Item = (&'static str, Hog)>) {
+fn stay_within_the_budget(kinds: impl Iterator<Item = (&'static str, Misbehavior)>) {
     /// The budget, the cache of values, the free buffers, and what the allocator keeps.
     const GROWTH_MEBIBYTES_MAX: usize = 130;
     let cluster = filled(10);
     let before = peak_mebibytes(&cluster);
-    for (name, hog) in kinds {
-        let sockets = connections(&cluster, hog, if hog == Hog::Headers { 32 } else { 12 });
+    for (name, kind) in kinds {
+        let sockets = connections(&cluster, kind, if kind == Misbehavior::Headers { 32 } else { 12 });
         comes_to_rest(&cluster);
         let mut bystander = Client::to(&cluster);
         bystander.ok("KV/Put", "key: 'small'");
@@ -73,12 +74,12 @@ fn stay_within_the_budget(kinds: impl Iterator<Item = (&'static str, Hog)>) {
 
 #[test]
 fn unread_ranges_of_every_kind_stay_within_the_budget() {
-    stay_within_the_budget(HOGS.into_iter().take_while(|(_, hog)| *hog != Hog::Transactions));
+    stay_within_the_budget(MISBEHAVIORS.into_iter().take_while(|(_, kind)| *kind != Misbehavior::Transactions));
 }
 
 #[test]
 fn transactions_gzip_headers_uploads_snapshots_and_watches_stay_within_the_budget() {
-    stay_within_the_budget(HOGS.into_iter().skip_while(|(_, hog)| *hog != Hog::Transactions));
+    stay_within_the_budget(MISBEHAVIORS.into_iter().skip_while(|(_, kind)| *kind != Misbehavior::Transactions));
 }
 
 #[test]
@@ -91,8 +92,13 @@ fn responses_larger_than_the_budget_are_sent_whole() {
         answer.message::<pb::RangeResponse>().unwrap().0.kvs
     };
     let mut listed = range(&[], &message(&all()));
-    assert!(listed.iter().map(|kv| &kv.value[..]).eq(Vec::from_iter(hogs::store(40)).iter().map(|put| &put.value[..])));
-    assert!(range(&[("grpc-encoding", "gzip")], &hogs::gzipped(&all())) == listed);
+    assert!(
+        listed
+            .iter()
+            .map(|kv| &kv.value[..])
+            .eq(Vec::from_iter(misbehavior::store(40)).iter().map(|put| &put.value[..]))
+    );
+    assert!(range(&[("grpc-encoding", "gzip")], &misbehavior::gzipped(&all())) == listed);
     listed.reverse();
     assert!(range(&[], &message(&sorted(SortTarget::Mod))) == listed);
     listed.reverse();
@@ -121,7 +127,7 @@ fn an_unread_deletion_with_prev_kv_holds_two_parts_of_its_response() {
     let cluster = filled(20);
     let (before, mut deaf) = (peak_mebibytes(&cluster), Socket::to(&cluster, 0));
     let delete = request("KV/DeleteRange", "key: 'big/' range_end: 'big0' prev_kv: true");
-    deaf.send(&hogs::calls("KV/DeleteRange", None, 1, &delete, END_STREAM, 0));
+    deaf.send(&misbehavior::calls("KV/DeleteRange", None, 1, &delete, END_STREAM, 0));
     deaf.until(HEADERS);
     comes_to_rest(&cluster);
     assert!(metric(&cluster, "evenkeel_limit_used") < 3 << 20 && peak_mebibytes(&cluster) - before < 15);
@@ -198,8 +204,15 @@ fn smaller_responses_pass_the_unread_ones_of_a_shared_connection() {
 fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() {
     let cluster = filled(10);
     let mut stalled = Socket::to(&cluster, 0);
-    stalled.send(&hogs::calls("KV/Range", None, 4, &message(&pb::RangeRequest { limit: 30, ..all() }), END_STREAM, 0));
-    let _uploads = connections(&cluster, Hog::Uploads, 1);
+    stalled.send(&misbehavior::calls(
+        "KV/Range",
+        None,
+        4,
+        &message(&pb::RangeRequest { limit: 30, ..all() }),
+        END_STREAM,
+        0,
+    ));
+    let _uploads = connections(&cluster, Misbehavior::Uploads, 1);
     until("the pools are full", || 2 <= metric(&cluster, "evenkeel_limit_reached_total"));
     let mut client = Client::to(&cluster);
     assert_eq!(client.call("KV/Put", &[], &put(1 << 20)).status(), "200 0");
@@ -211,7 +224,7 @@ fn clients_that_stall_lose_their_memory_to_one_that_needs_it_and_are_told_why() 
 #[test]
 fn a_smaller_call_does_not_wait_for_large_ones_that_fill_its_pool() {
     let cluster = filled(10);
-    let _hogs = [Hog::Pages, Hog::Uploads].map(|hog| connections(&cluster, hog, 40));
+    let _misbehaving = [Misbehavior::Pages, Misbehavior::Uploads].map(|kind| connections(&cluster, kind, 40));
     until("calls wait for both pools", || 80 <= metric(&cluster, "evenkeel_limit_reached_total"));
     // Each stalled call is ended after a second or more, so waiting behind all of them would take minutes.
     let mut client = Client::to(&cluster);
@@ -253,7 +266,7 @@ fn watchers_of_one_huge_revision_stay_within_the_budget() {
     client.ok("Lease/LeaseRevoke", "ID: 7");
     let watch = request("Watch/Watch", "create_request { key: 'many/' range_end: 'many0' start_revision: 403 }");
     let before = peak_mebibytes(&cluster);
-    let sockets = unread(&cluster, 30, &hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    let sockets = unread(&cluster, 30, &misbehavior::calls("Watch/Watch", None, 1, &watch, 0, 0));
     until("watchers wait for memory", || 20 <= metric(&cluster, "evenkeel_limit_reached_total"));
     comes_to_rest(&cluster);
     let growth = peak_mebibytes(&cluster) - before;
@@ -261,7 +274,7 @@ fn watchers_of_one_huge_revision_stay_within_the_budget() {
     drop(sockets);
 
     let mut reader = Socket::to(&cluster, frames::WIDE);
-    reader.send(&hogs::calls("Watch/Watch", None, 1, &watch, 0, 0));
+    reader.send(&misbehavior::calls("Watch/Watch", None, 1, &watch, 0, 0));
     assert!(reader.find(|frame| frame.payload.windows(10).any(|key| key == b"many/39999")).is_some());
 }
 
@@ -275,7 +288,7 @@ fn unread_lists_of_a_lease_s_keys_and_of_permissions_stay_within_the_budget() {
     }
     let before = peak_mebibytes(&cluster);
     for (name, text) in [("Lease/LeaseTimeToLive", "ID: 7 keys: true"), ("Auth/RoleGet", "role: 'r'")] {
-        let sockets = unread(&cluster, 4, &hogs::calls(name, None, 40, &request(name, text), END_STREAM, 0));
+        let sockets = unread(&cluster, 4, &misbehavior::calls(name, None, 40, &request(name, text), END_STREAM, 0));
         comes_to_rest(&cluster);
         let growth = peak_mebibytes(&cluster) - before;
         assert!(growth < 100, "{name}: {growth} MiB");
@@ -350,10 +363,10 @@ fn memory_returns_after_a_burst_on_a_large_machine_also_when_it_is_locked() {
     assert!(status_figure(&cluster, "Threads:") < 40, "the number of workers has a cap");
     let before = status_figure(&cluster, "RssAnon:");
     let get = |bytes| Request::RequestRange(pb::RangeRequest { key: vec![b'k'; bytes].into(), ..Default::default() });
-    let calls = hogs::calls("KV/Txn", None, 24, &message(&txn((1..2_000).step_by(40).map(get))), END_STREAM, 0);
+    let calls = misbehavior::calls("KV/Txn", None, 24, &message(&txn((1..2_000).step_by(40).map(get))), END_STREAM, 0);
     let mut sockets = Vec::from_iter((0..32).map(|_| Socket::to(&cluster, frames::WIDE)));
     sockets.iter_mut().for_each(|socket| socket.send(&calls));
-    let headers = connections(&cluster, Hog::Headers, 4);
+    let headers = connections(&cluster, Misbehavior::Headers, 4);
     sockets.iter_mut().for_each(|socket| (0..24).for_each(|_| _ = socket.until(DATA)));
     until("the burst has taken memory", || before + 2 * KEPT_KIB_MAX < status_figure(&cluster, "VmHWM:"));
     drop((sockets, headers));

@@ -9,9 +9,9 @@ mod calls;
 mod connections;
 #[path = "../../../bench/src/frames.rs"]
 mod frames;
-#[path = "../../../bench/src/misbehavior.rs"]
-mod hogs;
 mod lifetime;
+#[path = "../../../bench/src/misbehavior.rs"]
+mod misbehavior;
 mod pages;
 mod pressure;
 mod raw;

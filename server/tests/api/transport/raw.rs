@@ -184,7 +184,7 @@ pub struct Socket(pub TcpStream);
 impl Socket {
     pub fn to(cluster: &Cluster, window: u32) -> Socket {
         let mut socket = Socket(tcp(&cluster.nodes[0].endpoint));
-        socket.send(&frames::greeting(window));
+        socket.send(&frames::preface(window));
         socket.until(SETTINGS);
         socket.send(&frame(SETTINGS, ACK, 0, &[]));
         socket

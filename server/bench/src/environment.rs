@@ -1,0 +1,47 @@
+//! Describes the machine, the date and the versions that a benchmark run used.
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::Command;
+
+use crate::Error;
+use crate::options::Options;
+
+/// Returns one sentence. Fails if a server binary cannot be run.
+pub fn describe(options: &Options) -> Result<String, Error> {
+    std::fs::create_dir_all(&options.data)?;
+    let commit = last_line("git", ["describe", "--always", "--dirty", "--exclude=*"]);
+    let mut versions = format!("Evenkeel {} (commit {commit})", version(&options.evenkeel, "Evenkeel Version")?);
+    if let Some(etcd) = options.etcd() {
+        versions += &format!(" and etcd {}", version(etcd, "etcd Version")?);
+    }
+    let (cpus, memory) = (std::fs::read_to_string("/proc/cpuinfo")?, std::fs::read_to_string("/proc/meminfo")?);
+    let kibibytes: f64 = field(&memory, "MemTotal").unwrap_or_default().trim_end_matches(" kB").parse()?;
+    Ok(format!(
+        "Measured on {} with {versions}, on {} cores ({}) with {:.0} GiB of memory, {} and {}.",
+        last_line("date", ["-u", "+%F"]),
+        std::thread::available_parallelism()?,
+        field(&cpus, "model name").unwrap_or("unknown model"),
+        kibibytes / f64::from(1 << 20),
+        last_line("uname", ["-sr"]),
+        last_line("df", [OsStr::new("--output=fstype"), options.data.as_os_str()]),
+    ))
+}
+
+/// Returns the value of the first line of the form `name: value`.
+pub fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().filter_map(|line| line.split_once(':')).find(|(key, _)| key.trim() == name).map(|line| line.1.trim())
+}
+
+fn version(program: &Path, name: &str) -> Result<String, Error> {
+    let output = Command::new(program).arg("--version").output();
+    let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;
+    Ok(field(&String::from_utf8_lossy(&output.stdout), name).unwrap_or("of an unknown version").to_owned())
+}
+
+/// Returns the last line of a command's output, or `unknown` if the command fails.
+fn last_line(program: &str, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> String {
+    let output = Command::new(program).args(arguments).output().ok().filter(|output| output.status.success());
+    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    text.lines().last().unwrap_or("unknown").trim().to_owned()
+}
