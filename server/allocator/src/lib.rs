@@ -12,7 +12,11 @@ use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
 use std::ptr::{self, NonNull};
 
-use mimalloc::MiMalloc;
+// Miri cannot run C code, so it checks the lists on top of the system allocator.
+#[cfg(not(miri))]
+use mimalloc::MiMalloc as Backing;
+#[cfg(miri)]
+use std::alloc::System as Backing;
 
 /// Sizes are rounded up to this, and all blocks are aligned to it.
 const STEP_BYTES: usize = 16;
@@ -67,7 +71,7 @@ fn empty(room: impl Fn(usize, usize) -> usize) {
             while let Some(block) = list.pop() {
                 // SAFETY: mimalloc allocated the block with this list's rounded layout, and the list was its only
                 // owner.
-                unsafe { MiMalloc.dealloc(block.as_ptr(), Layout::from_size_align_unchecked(bytes, STEP_BYTES)) }
+                unsafe { Backing.dealloc(block.as_ptr(), Layout::from_size_align_unchecked(bytes, STEP_BYTES)) }
             }
             list.room.set(room(bytes, list.room.get()));
         }
@@ -88,7 +92,7 @@ impl List {
     ///
     /// # Safety
     ///
-    /// The block must have this list's size and must no longer be in use.
+    /// The block must have this list's size and must no longer be in use. The pointer must be valid for all of it.
     #[inline]
     unsafe fn push(&self, block: *mut u8) -> bool {
         let Some(room) = self.room.get().checked_sub(1) else { return false };
@@ -114,6 +118,20 @@ fn rounded(layout: Layout) -> Layout {
         .map_or(layout, |list| unsafe { Layout::from_size_align_unchecked((list + 1) * STEP_BYTES, STEP_BYTES) })
 }
 
+/// Exposes the provenance of a new block, so that [`whole`] can recover it. Compiles to nothing.
+#[inline]
+fn exposed(block: *mut u8) -> *mut u8 {
+    block.expose_provenance();
+    block
+}
+
+/// Returns a pointer that is valid for the whole block. A caller's pointer may be valid only for the bytes that it
+/// requested, which can be fewer than the list's link or the block's next owner needs. Compiles to nothing.
+#[inline]
+fn whole(block: *mut u8) -> *mut u8 {
+    ptr::with_exposed_provenance_mut(block.addr())
+}
+
 // SAFETY: every block comes from mimalloc with the `rounded` layout, and has one owner at a time: the caller or a list.
 // mimalloc allows any thread to free a block that another thread allocated.
 unsafe impl GlobalAlloc for Allocator {
@@ -121,15 +139,16 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let recycled = list_of(layout).and_then(|list| LISTS.with(|lists| lists[list].pop()));
         // SAFETY: the rounded size is not zero, because the caller's size is not.
-        recycled.map_or_else(|| unsafe { MiMalloc.alloc(rounded(layout)) }, NonNull::as_ptr)
+        recycled.map_or_else(|| exposed(unsafe { Backing.alloc(rounded(layout)) }), NonNull::as_ptr)
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        let block = whole(block);
         // SAFETY: the caller allocated the block with this layout and no longer uses it.
         unsafe {
             if !list_of(layout).is_some_and(|list| LISTS.with(|lists| lists[list].push(block))) {
-                MiMalloc.dealloc(block, rounded(layout));
+                Backing.dealloc(block, rounded(layout));
             }
         }
     }
@@ -137,15 +156,16 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: as for `alloc`. mimalloc knows which pages are zero already.
-        unsafe { MiMalloc.alloc_zeroed(rounded(layout)) }
+        exposed(unsafe { Backing.alloc_zeroed(rounded(layout)) })
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        let block = whole(block);
         // SAFETY: the caller guarantees that the block and both sizes are valid. A new block overlaps no other.
         unsafe {
             let new_layout = Layout::from_size_align_unchecked(new_size, layout.align());
             match (list_of(layout), list_of(new_layout)) {
-                (None, None) => MiMalloc.realloc(block, layout, new_size),
+                (None, None) => exposed(Backing.realloc(block, layout, new_size)),
                 (old, new) if old == new => block,
                 _ => {
                     let moved = self.alloc(new_layout);
@@ -165,9 +185,12 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    // Under Miri, the tests call the allocator directly.
+    #[cfg(not(miri))]
     #[global_allocator]
     static ALLOCATOR: Allocator = Allocator;
 
+    #[cfg(not(miri))]
     fn kept_bytes() -> usize {
         // SAFETY: as in `pop`.
         let next = |block: &NonNull<u8>| unsafe { block.cast::<Option<NonNull<u8>>>().read() };
@@ -175,6 +198,23 @@ mod tests {
         LISTS.with(|lists| lists.iter().zip(1..).map(|(list, steps)| blocks(list) * steps * STEP_BYTES).sum())
     }
 
+    /// Under Miri, this also checks that no access goes through the pointer that is valid for only one byte.
+    #[test]
+    fn a_block_freed_through_a_narrow_pointer_is_reused_in_full() {
+        recycle();
+        let (byte, full) = (Layout::new::<u8>(), Layout::new::<[u8; STEP_BYTES]>());
+        // SAFETY: each block is accessed only within its layout, and only until it is freed.
+        unsafe {
+            let first = Allocator.alloc_zeroed(byte);
+            Allocator.dealloc(ptr::from_mut(first.as_mut().unwrap()), byte);
+            let second = Allocator.alloc(full);
+            assert_eq!(second.addr(), first.addr());
+            second.write_bytes(1, STEP_BYTES);
+            Allocator.dealloc(second, full);
+        }
+    }
+
+    #[cfg(not(miri))]
     #[test]
     fn the_block_freed_last_is_the_next_and_a_thread_keeps_few_until_it_gives_them_back() {
         let churn = || drop(Vec::from_iter((1..5_000).flat_map(|bytes| [(); 8].map(|()| vec![1_u8; bytes]))));
