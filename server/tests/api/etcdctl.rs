@@ -1,7 +1,7 @@
 //! Tests the unmodified reference `etcdctl` against three real members.
 //!
 //! `scripts/oracle` builds `etcdctl`, or `EVENKEEL_ETCDCTL` gives the path of another binary. If neither is available,
-//! the test prints a notice and passes. It fails instead if the environment variable `CI` is set and Go is installed.
+//! the test is skipped, or fails if the environment variable `CI` is set.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -367,10 +367,6 @@ fn everybody(ctl: &Ctl) -> (usize, Vec<String>) {
 /// Debian's, for clusters that are older than their tools: `scripts/oracle debian`.
 #[test]
 fn etcdctl_of_3_4_works() {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oracle/debian/etcdctl");
-    if program.exists() {
-        everything(&program, false, &[]);
-    } else {
-        eprintln!("not tested: there is no {}; run scripts/oracle debian", program.display());
-    }
+    let Some(program) = support::oracle_program("debian", "etcdctl") else { return };
+    everything(&program, false, &[]);
 }

@@ -94,17 +94,31 @@ pub fn library(name: &str, directory: &Path) -> PathBuf {
     library
 }
 
-/// A program of etcd, as `scripts/oracle` builds it. Without it there is nothing to compare with: a test says so and passes,
-/// unless the variable `CI` is set, where Go would have been there to build it.
+/// Reports that the current test cannot run, or can run only in part.
+///
+/// # Panics
+///
+/// Panics if the environment variable `CI` is set, because CI must run every test.
+pub fn skip(reason: &str) {
+    assert!(std::env::var_os("CI").is_none(), "CI must not skip tests: {reason}");
+    // The test harness would hide the output of `eprintln!`, because the test passes.
+    let line = format!("SKIPPED {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).expect("stderr is open");
+}
+
+/// Returns the path of a program of the reference etcd, or calls [`skip`] if it is missing.
 pub fn reference(name: &str) -> Option<PathBuf> {
-    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oracle/3.7.3").join(name);
-    if program.exists() {
-        return Some(program);
+    oracle_program("3.7.3", name)
+}
+
+/// Returns the path of a program that `scripts/oracle VERSION` provides, or calls [`skip`] if it is missing.
+pub fn oracle_program(version: &str, name: &str) -> Option<PathBuf> {
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oracle").join(version).join(name);
+    if !program.exists() {
+        skip(&format!("{name} is missing; run scripts/oracle {version}"));
+        return None;
     }
-    eprintln!("not tested: there is no {}; run scripts/oracle", program.display());
-    let go = Command::new("go").arg("version").output().is_ok();
-    assert!(std::env::var_os("CI").is_none() || !go, "CI has Go, but scripts/oracle was not run");
-    None
+    Some(program)
 }
 
 /// Runs a command to its end.

@@ -7,7 +7,7 @@ use futures_util::stream;
 use super::{NO_NAME, cluster, logged_in, password, with_users};
 use crate::support::rpc::{Rpc, parsed};
 use crate::support::small_disk::SmallDisk;
-use crate::support::{Cluster, READY, page, until};
+use crate::support::{Cluster, READY, page, skip, until};
 
 const OUTDATED: &str = "Unavailable: etcdserver: request timed out, waiting for the applied index took too long";
 
@@ -120,7 +120,7 @@ async fn a_full_member_serves_users_until_they_change_and_remembers_that_without
 #[tokio::test]
 async fn old_and_new_builds_together_let_nobody_in() {
     let Some(old) = std::env::var_os("EVENKEEL_TEST_OLD").map(PathBuf::from) else {
-        return eprintln!("not tested: scripts/check-long runs this with an old build");
+        return skip("set EVENKEEL_TEST_OLD to the path that scripts/last-release prints");
     };
     for is_full_member_old in [true, false] {
         let (disk, mut cluster) = with_small_disk();

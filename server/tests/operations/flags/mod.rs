@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use crate::support::rpc::Rpc;
-use crate::support::{Cluster, Node, run};
+use crate::support::{Cluster, Node, run, skip};
 
 /// Starts a member that must give up, with `words` in its last line.
 #[track_caller]
@@ -83,7 +83,7 @@ fn is_apart() -> bool {
             std::env::var_os("EVENKEEL_TEST_NO_NAMESPACES").is_some(),
             "{NEEDS}; EVENKEEL_TEST_NO_NAMESPACES=1 leaves it out"
         );
-        eprintln!("not tested: {NEEDS}");
+        skip(NEEDS);
     }
     false
 }
