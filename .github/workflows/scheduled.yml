@@ -1,0 +1,95 @@
+name: Scheduled checks
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  check-long:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # Debian 12 packages etcdctl 3.4.
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - name: Install the tools of the other clients
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get -qq update
+          apt-get -qq install --no-install-recommends default-jdk-headless maven npm procps python3-venv
+      - run: scripts/check-long
+
+  parser-fuzzing:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: scripts/fuzz
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: fuzzing
+          path: |
+            target/fuzz
+            !target/fuzz/*/corpus
+
+  packaging:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - name: Install the tools
+        run: |
+          rustup toolchain install 1.95.0 --profile minimal
+          rustup default 1.95.0
+          sudo apt-get -qq update
+          sudo apt-get -qq install crun debian-archive-keyring debootstrap lintian podman systemd-container
+      # The package is tested on Debian 12, so the server must be linked against that release's C library.
+      - name: Build the server
+        run: >
+          docker run --rm --volume "$PWD:/source:ro" --volume "$RUNNER_TEMP/target:/target" --workdir /source
+          rust:1.95-bookworm cargo build --locked --release -p evenkeel --bin evenkeel --target-dir /target
+      - run: scripts/package-build amd64 "$RUNNER_TEMP/target/release/evenkeel"
+      - run: scripts/package amd64
+      - run: sudo scripts/package-test amd64 deb image
+
+  miri:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    env:
+      # The allocator uses exposed provenance, and proptest reads files and the environment.
+      MIRIFLAGS: -Zmiri-permissive-provenance -Zmiri-disable-isolation
+      PROPTEST_CASES: "8"
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install nightly --profile minimal --component miri,rust-src
+      - run: cargo +nightly miri test -p evenkeel-allocator
+
+  dependency-audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: cargo install --locked cargo-audit
+      - run: cargo audit
