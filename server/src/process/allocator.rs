@@ -26,8 +26,9 @@ const WAKE_HOLD: Duration = Duration::from_millis(1);
 /// Free pages that have not been reused for this many milliseconds are returned. With mimalloc's default of one second,
 /// the buffers of a write burst add a third to a small member's memory. With 0, the kernel would zero pages constantly.
 const PURGE_DELAY_MILLIS: std::ffi::c_long = 100;
-/// The number of mimalloc's purge delay option, for which the bindings have no constant.
-const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+/// The smallest free range that is returned. By default, mimalloc keeps ranges below 2 MiB so as not to split huge
+/// pages, but a member disables those.
+const PURGE_KIB_MIN: std::ffi::c_long = 4;
 
 static ROUND: AtomicU64 = AtomicU64::new(0);
 /// The number of threads that have collected in this round.
@@ -38,10 +39,18 @@ thread_local! {
     static LOOKED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Shortens mimalloc's purge delay. The environment variable `MIMALLOC_PURGE_DELAY` takes precedence.
+/// Makes mimalloc return free pages sooner than it does by default. Its environment variables, such as
+/// `MIMALLOC_PURGE_DELAY`, take precedence.
 pub fn give_back_soon() {
-    // SAFETY: an option is a number that is read when pages are freed; any is legal at any time.
-    unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, PURGE_DELAY_MILLIS) }
+    for (option, value) in [
+        (libmimalloc_sys::mi_option_purge_delay, PURGE_DELAY_MILLIS),
+        // By default, arenas wait four times as long.
+        (libmimalloc_sys::mi_option_arena_purge_mult, 1),
+        (libmimalloc_sys::mi_option_arena_purge_min_size, PURGE_KIB_MIN),
+    ] {
+        // SAFETY: these options are numbers that are read when pages are freed, and they may change at any time.
+        unsafe { libmimalloc_sys::mi_option_set_default(option, value) }
+    }
 }
 
 /// Collects this thread's free memory, at most once per round. Called when the thread is about to park.
@@ -98,14 +107,5 @@ unsafe extern "C" fn madvise(address: *mut c_void, len: usize, advice: c_int) ->
             libc::syscall(libc::SYS_mlock2, address, len, libc::MLOCK_ONFAULT);
         }
         result
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_option_is_the_one_that_is_meant() {
-        // SAFETY: it reads a number.
-        assert_eq!(unsafe { libmimalloc_sys::mi_option_get(super::PURGE_DELAY) }, 1_000, "mimalloc's own delay");
     }
 }
