@@ -20,6 +20,7 @@ pub mod limits;
 mod peers;
 #[cfg(not(madsim))]
 mod process;
+mod renamed;
 mod requests;
 mod rpc;
 mod scrape;
@@ -152,7 +153,7 @@ families! {
         alarms: IntGaugeVec = gauges("etcd_debugging_server_alarms", &["server_id", "alarm_type"]);
     "Promotions that this member refused as the leader."
         learner_refusals: IntCounterVec = counters("etcd_server_learner_promote_failures", &["Reason"]);
-    "1 while this member knows that its data is corrupt. 0 otherwise." damaged: IntGauge = gauge("evenkeel_damaged");
+    "1 while this member knows that its data is corrupt. 0 otherwise." damaged: IntGauge = gauge("evenkeel_data_corrupt");
     "The total number of corruption checks of this member's data, by type of check and result."
         corruption_checks: IntCounterVec = counters("evenkeel_corruption_checks_total", &["check", "result"]);
     "The total number of times that this member has repaired its data from other members."
@@ -197,11 +198,11 @@ families! {
     "Total number of ranges seen by this member." ranges: IntCounter = counter("etcd_mvcc_range_total");
     "Size of the WAL on disk in bytes, including values. Garbage collection keeps it below about twice the live data \
      plus four segments."
-        log_disk_bytes: IntGauge = gauge("evenkeel_log_disk_bytes");
+        log_disk_bytes: IntGauge = gauge("evenkeel_wal_disk_bytes");
     "1 while this member's disk is full, which makes it avoid leadership. 0 otherwise."
         disk_full: IntGauge = gauge("evenkeel_disk_full");
     "1 while this member's WAL accepts no more entries because its disk is full. 0 otherwise."
-        log_full: IntGauge = gauge("evenkeel_log_full");
+        log_full: IntGauge = gauge("evenkeel_wal_full");
     "Total size of the database in bytes, as compared with the quota."
         db_total_bytes: IntGauge = gauge("etcd_mvcc_db_total_size_in_bytes");
     "Total size of the underlying database logically in use in bytes."

@@ -60,7 +60,7 @@ impl Metrics {
         if let Some(version) = &facts.cluster_version {
             self.cluster_version.with_label_values(&[minor(version)]).set(1);
         }
-        let families = self.registry.gather();
+        let families = super::renamed::with_old_names(self.registry.gather());
         self.limits.calls_per_connection.used.set(0);
         self.limits.bytes_per_connection.used.set(0);
         TextEncoder::new().encode_to_string(&families).unwrap_or_default()
