@@ -3,6 +3,10 @@
 
 use std::process::ExitCode;
 
+#[cfg(not(madsim))]
+use evenkeel_sim::run::real::WORLD;
+#[cfg(madsim)]
+use evenkeel_sim::run::simulated::WORLD;
 use include_dir::{Dir, include_dir};
 
 /// The scenarios are embedded here and not in the library, so that editing one does not recompile the library.
@@ -13,14 +17,8 @@ static SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../scenarios");
 #[global_allocator]
 static ALLOCATOR: evenkeel_allocator::Allocator = evenkeel_allocator::Allocator;
 
-#[cfg(madsim)]
 fn main() -> ExitCode {
     evenkeel_sim::runner::input::bundle(&SCENARIOS);
-    evenkeel_sim::cli::main(&evenkeel_sim::run::simulated::WORLD)
-}
-
-#[cfg(not(madsim))]
-fn main() -> ExitCode {
-    evenkeel_sim::runner::input::bundle(&SCENARIOS);
-    evenkeel_sim::cli::main(&evenkeel_sim::run::real::WORLD)
+    evenkeel_sim::cli::args::set_commit(evenkeel_commit::commit!());
+    evenkeel_sim::cli::main(&WORLD)
 }

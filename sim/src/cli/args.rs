@@ -2,9 +2,11 @@
 //! arguments in its own module.
 
 use std::ops::Range;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use evenkeel::release::EVENKEEL;
 
 use super::commands::bench::BenchArgs;
 use super::commands::determinism::CheckArgs;
@@ -22,10 +24,21 @@ use crate::runner::plan::CellChoice;
 const EXIT_CODES: &str =
     "Exit codes: 0 success; 1 a check failed; 2 usage error, invalid file, or the simulator could not run.";
 
+static VERSION: OnceLock<String> = OnceLock::new();
+
+/// Sets the commit that `--version` shows. Only the binary knows it, so that a commit does not recompile the library.
+pub fn set_commit(commit: &str) {
+    VERSION.get_or_init(|| format!("{EVENKEEL} (commit {commit})"));
+}
+
+fn version() -> &'static str {
+    VERSION.get().map_or(EVENKEEL, String::as_str)
+}
+
 /// Evenkeel's deterministic simulator. It runs whole clusters with injected network, disk and clock faults, and a seed
 /// determines each run.
 #[derive(Debug, Parser)]
-#[command(bin_name = SIM.as_str(), after_help = EXIT_CODES, disable_version_flag = true)]
+#[command(bin_name = SIM.as_str(), name = "sim", version = version(), after_help = EXIT_CODES)]
 pub struct Cli {
     /// The subcommand.
     #[command(subcommand)]
@@ -46,6 +59,7 @@ pub enum Command {
     /// Export a run for Perfetto or ShiViz, or as JSON lines
     Export(ExportArgs),
     /// Write the results of a fuzzing run as an HTML report
+    #[command(name = "fuzz-report", alias = "campaign")]
     Campaign(CampaignArgs),
     /// Print the scenario that `fuzz` generates for a seed
     Generate(GenerateArgs),
@@ -74,7 +88,8 @@ pub enum Command {
         /// Name of the scenario, such as steady-load
         name: String,
     },
-    /// List the failpoints that a scenario can refer to as fp(POINT)
+    /// List the failpoints that a scenario can refer to as fp(NAME)
+    #[command(name = "failpoints", alias = "points")]
     Points,
     /// List the limits that a scenario can set in `limits`, with their default and minimum values
     Limits,
@@ -206,6 +221,22 @@ mod tests {
         assert_eq!((run.parallel.jobs(), run.format, run.trace), (4, Format::Json, Some("t.json".into())));
         let Ok(Command::Run(run)) = read("run --seed 7") else { panic!() };
         assert_eq!(run.selection.seeds(), Some(7..8));
+    }
+
+    #[test]
+    fn old_command_and_option_names_are_aliases() {
+        for (old, current) in [
+            ("points", "failpoints"),
+            ("campaign a --report r --gallery g", "fuzz-report a --report r --mutant-results g"),
+        ] {
+            assert_eq!(format!("{:?}", read(old).unwrap()), format!("{:?}", read(current).unwrap()));
+        }
+    }
+
+    #[test]
+    fn version_shows_the_release_and_the_commit() {
+        set_commit("0123456789ab");
+        assert_eq!(read("--version").unwrap_err(), format!("sim {EVENKEEL} (commit 0123456789ab)\n"));
     }
 
     #[test]

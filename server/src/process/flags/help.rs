@@ -39,7 +39,8 @@ pub(super) fn help() -> String {
     text
 }
 
-/// The four lines that etcd prints, which tools parse, and a fifth with Evenkeel's version.
+/// The four lines that etcd prints, which tools parse, and a fifth with Evenkeel's version. `Git SHA` is the commit
+/// of Evenkeel.
 pub(super) fn version(release: Release) -> String {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
@@ -47,10 +48,10 @@ pub(super) fn version(release: Release) -> String {
         other => other,
     };
     format!(
-        "etcd Version: {}\nGit SHA: evenkeel-{own}\nGo Version: none\nGo OS/Arch: {}/{architecture}\n\
-         Evenkeel Version: {own}\n",
+        "etcd Version: {}\nGit SHA: {commit}\nGo Version: none\nGo OS/Arch: {}/{architecture}\n\
+         Evenkeel Version: {EVENKEEL}\n",
         release.server(),
         std::env::consts::OS,
-        own = EVENKEEL,
+        commit = evenkeel_commit::commit!(),
     )
 }

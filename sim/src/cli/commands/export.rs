@@ -1,4 +1,4 @@
-//! `sim export` converts a run for other tools, and `sim campaign` renders the results of a fuzzing run as HTML.
+//! `sim export` converts a run for other tools, and `sim fuzz-report` renders the results of a fuzzing run as HTML.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, BufWriter, Write};
@@ -86,7 +86,7 @@ fn play(args: &ExportArgs, path: &Path, world: &World) -> Result<(), Error> {
     cut.map_or(Ok(()), |message| Err(Error::Usage(format!("the run did not finish: {message}"))))
 }
 
-/// Arguments of `sim campaign`.
+/// Arguments of `sim fuzz-report`.
 #[derive(clap::Args, Debug)]
 pub struct CampaignArgs {
     /// Result files written by `fuzz --out`
@@ -96,7 +96,7 @@ pub struct CampaignArgs {
     #[arg(long, value_name = "FILE")]
     report: PathBuf,
     /// Include the mutation test results in this file, written by `mutants --format json`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long = "mutant-results", alias = "gallery", value_name = "FILE")]
     gallery: Option<PathBuf>,
 }
 

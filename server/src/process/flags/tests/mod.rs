@@ -283,6 +283,9 @@ fn help_and_version_are_printed() {
     assert_eq!(lines[0], "etcd Version: 3.7.3");
     assert!(lines[1].starts_with("Git SHA: ") && lines[2].starts_with("Go Version: "), "{text}");
     assert!(lines[3].starts_with("Go OS/Arch: linux/"), "{text}");
+    let commit = &lines[1]["Git SHA: ".len()..];
+    assert!(commit == "unknown" || commit.len() == 12 && u64::from_str_radix(commit, 16).is_ok(), "{text}");
+    assert_eq!(lines[4], concat!("Evenkeel Version: ", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
