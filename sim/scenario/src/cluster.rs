@@ -271,7 +271,7 @@ pub(crate) fn check_limits(cx: &mut Cx<'_>, reader: &mut Reader<'_>, spec: &Clus
         {
             cx.problem(
                 entry.value.span.clone(),
-                format!("{key} = {value} is out of range: it must be between {low} and {high}"),
+                format!("{} = {value} is out of range: it must be between {low} and {high}", entry.key),
             );
         }
     };

@@ -9,6 +9,7 @@ use crate::decision::Decisions;
 use crate::matrix::Cell;
 use crate::problem::unknown;
 use crate::read::Cx;
+use crate::renamed::KEYWORDS;
 use crate::tree::{Node, Tree};
 use serde_json::{Value, json};
 use std::fmt::Debug;
@@ -267,9 +268,16 @@ pub trait Word: Copy + Debug + PartialEq + 'static {
 
     /// Looks up a keyword. The error suggests the closest valid one.
     fn find(text: &str) -> Result<Self, String> {
-        let found = Self::ALL.iter().find(|(name, _)| *name == text);
-        found.map(|(_, word)| *word).ok_or_else(|| unknown(Self::WHAT, text, Self::ALL.iter().map(|(name, _)| *name)))
+        let found = Self::ALL.iter().find(|(name, _)| *name == KEYWORDS.old(text));
+        let names = Self::ALL.iter().map(|(name, _)| KEYWORDS.current(name));
+        found.map(|(_, word)| *word).ok_or_else(|| unknown(Self::WHAT, text, names))
     }
+}
+
+/// Returns all keywords of a type in their current spelling, followed by the old spellings.
+pub(crate) fn spellings<W: Word>() -> Vec<&'static str> {
+    let names = || W::ALL.iter().map(|(name, _)| *name);
+    names().map(|name| KEYWORDS.current(name)).chain(names().filter(|name| KEYWORDS.current(name) != *name)).collect()
 }
 
 /// Declares an enum of keywords and implements `Field` for it.
@@ -284,9 +292,9 @@ macro_rules! words {
         }
         impl $crate::field::Scalar for $name {
             const KIND: &'static str = concat!("one of", $(" \"", $text, "\""),*);
-            fn single() -> serde_json::Value { serde_json::json!({ "enum": [$($text),*] }) }
+            fn single() -> serde_json::Value { serde_json::json!({ "enum": $crate::field::spellings::<$name>() }) }
             fn read_one(cx: &mut $crate::read::Cx<'_>, node: &$crate::tree::Node) -> Option<Self> {
-                let text = cx.text(node, <Self as $crate::field::Scalar>::KIND)?;
+                let text = cx.text(node, &<Self as $crate::field::Field>::kind())?;
                 <Self as $crate::field::Word>::find(text).map_err(|message| cx.problem(node.span.clone(), message)).ok()
             }
             fn toml(&self) -> String { $crate::field::quote($crate::field::Word::name(*self)) }
@@ -299,7 +307,7 @@ macro_rules! word_field {
         impl $crate::field::Field for $name {
             type Open = $crate::field::Setting<$name>;
             fn kind() -> String {
-                <$name as $crate::field::Scalar>::KIND.to_owned()
+                $crate::renamed::respell(<$name as $crate::field::Scalar>::KIND, &$crate::renamed::KEYWORDS)
             }
             fn schema() -> serde_json::Value {
                 $crate::field::setting_schema::<$name>()

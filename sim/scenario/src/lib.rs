@@ -30,6 +30,7 @@ mod problem;
 mod read;
 pub mod reference;
 pub mod registry;
+pub mod renamed;
 mod resolve;
 mod scalar;
 mod scenario;

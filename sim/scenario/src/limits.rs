@@ -5,8 +5,10 @@
 use crate::field::{Plain, Scalar, plain_fields};
 use crate::problem::{Problem, Source, unknown};
 use crate::read::Cx;
+use crate::renamed::LIMITS;
+use crate::schema::deprecated;
 use crate::tree::{Node, Tree};
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use std::ops::Range;
 
 /// One limit with its value.
@@ -28,7 +30,7 @@ impl PartialEq for Limited {
 pub struct Limits(Vec<Limited>);
 
 impl Limits {
-    /// Returns the names and values.
+    /// Returns the names and values. A renamed limit has its old name, which is the name of the server's field.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
         self.0.iter().map(|limit| (limit.name.as_str(), limit.value))
     }
@@ -45,10 +47,10 @@ impl Limits {
 
     /// Returns an error for each limit that is unknown or below its minimum. `known` lists the names and minimums.
     pub fn check(&self, source: &Source, known: &[(&str, u64)]) -> Vec<Problem> {
-        let wrong = |limit: &Limited| match known.iter().find(|(name, _)| *name == limit.name) {
-            None => Some(unknown("limit", &limit.name, known.iter().map(|(name, _)| *name))),
+        let wrong = |limit: &Limited| match known.iter().find(|(name, _)| LIMITS.old(name) == limit.name) {
+            None => Some(unknown("limit", &limit.name, known.iter().map(|(name, _)| LIMITS.current(name)))),
             Some((name, least)) if limit.value < *least => {
-                Some(format!("{name} = {} is below the minimum of {least}", limit.value))
+                Some(format!("{} = {} is below the minimum of {least}", LIMITS.current(name), limit.value))
             }
             Some(_) => None,
         };
@@ -59,13 +61,18 @@ impl Limits {
 impl Plain for Limits {
     const KIND: &'static str = "a table of limits such as { parked = 1 } (see `cargo sim limits`)";
     fn plain_schema() -> Value {
-        json!({ "type": "object", "additionalProperties": u64::single() })
+        let old = LIMITS.pairs.iter().map(|(old, current)| ((*old).to_owned(), deprecated(current, u64::single())));
+        json!({ "type": "object", "properties": Map::from_iter(old), "additionalProperties": u64::single() })
     }
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Limits> {
         let Tree::Table(entries) = &node.tree else { return cx.wrong_type(node, Self::KIND) };
         let limits = entries.iter().map(|entry| {
             let value = u64::read_one(cx, &entry.value)?;
-            Some(Limited { name: entry.key.clone(), value, span: entry.key_span.clone() })
+            let current = LIMITS.current(&entry.key);
+            if current != entry.key && entries.iter().any(|other| other.key == current) {
+                cx.problem(entry.key_span.clone(), LIMITS.given_twice(current));
+            }
+            Some(Limited { name: LIMITS.old(&entry.key).to_owned(), value, span: entry.key_span.clone() })
         });
         limits.collect::<Vec<_>>().into_iter().collect::<Option<_>>().map(Limits)
     }

@@ -6,6 +6,7 @@ use crate::expr::CONSTANTS;
 use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::read::{Cx, Reader, is_ident};
 use crate::registry::{Kind, find_function, find_probe};
+use crate::renamed::KEYS;
 use crate::select::is_reserved;
 use crate::time::Nanos;
 use crate::tree::{Entry, Node, Tree};
@@ -111,9 +112,12 @@ pub(crate) fn read(cx: &mut Cx<'_>, node: &Node, cluster_node: &Node, base: &Clu
             complete = false;
             continue;
         }
-        let is_setting = cluster_keys.contains(&name);
+        let is_setting = cluster_keys.contains(&KEYS.old(name));
+        if is_setting && matrix.overlays.keys().any(|other| KEYS.old(other) == KEYS.old(name)) {
+            cx.problem(entry.key_span.clone(), KEYS.given_twice(name));
+        }
         if let Tree::Table(entries) = &cluster_node.tree
-            && entries.iter().any(|entry| entry.key == name)
+            && entries.iter().any(|entry| KEYS.old(&entry.key) == KEYS.old(name))
         {
             cx.problem(entry.key_span.clone(), format!("{name} is also set in [cluster]: remove one of the two"));
         }
@@ -191,7 +195,8 @@ fn read_setting_value(
         cx.problem(item.span.clone(), "a matrix value must be fixed, not a range");
         return None;
     }
-    let literal = drawn.literals().into_iter().find(|(key, _)| *key == entry.key).and_then(|(_, literal)| literal)?;
+    let literal =
+        drawn.literals().into_iter().find(|(key, _)| *key == KEYS.old(&entry.key)).and_then(|(_, literal)| literal)?;
     let value = match &item.tree {
         Tree::Bool(value) => Value::Bool(*value),
         Tree::Integer(value) => Value::Number(*value as f64),

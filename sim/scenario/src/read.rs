@@ -6,6 +6,7 @@
 
 use crate::matrix::Param;
 use crate::problem::{Problem, Source, unknown};
+use crate::renamed::KEYS;
 use crate::select::Bound;
 use crate::tree::{Entry, Node, Tree};
 use crate::value::Value;
@@ -124,11 +125,13 @@ impl<'n> Reader<'n> {
         self.entry(key).map(|entry| &entry.value)
     }
 
+    /// Returns the entry of `key`, in either of its spellings, and records the key as known.
     pub fn entry(&mut self, key: &str) -> Option<&'n Entry> {
+        let key = KEYS.current(key);
         if !self.asked.iter().any(|asked| asked == key) {
             self.asked.push(key.to_owned());
         }
-        self.entries.iter().find(|entry| entry.key == key)
+        self.entries.iter().find(|entry| KEYS.current(&entry.key) == key)
     }
 
     /// Like `get`, but reports an error if the key is missing.
@@ -147,10 +150,15 @@ impl<'n> Reader<'n> {
         rest
     }
 
-    /// Reports every key that was never requested as unknown.
+    /// Reports every key that was never requested as unknown, and every key that is set in both of its spellings.
     pub fn finish(self, cx: &mut Cx<'_>) {
-        for entry in self.entries {
-            if !self.asked.contains(&entry.key) {
+        for entry in self.entries.iter().filter(|entry| !self.asked.contains(&entry.key)) {
+            let current = KEYS.current(&entry.key);
+            if self.asked.iter().any(|asked| asked == current) {
+                if self.entries.iter().any(|other| other.key == current) {
+                    cx.problem(entry.key_span.clone(), KEYS.given_twice(current));
+                }
+            } else {
                 let message =
                     unknown(&format!("key in {}", self.what), &entry.key, self.asked.iter().map(String::as_str));
                 cx.problem(entry.key_span.clone(), message);

@@ -4,6 +4,7 @@ use crate::client::ClientKnobs;
 use crate::cluster::{Clock, Cluster, Disk, Net};
 use crate::defaults::{DEFAULTS, WHITE_BOX};
 use crate::registry::{ArgKind, EVENTS, FUNCTIONS, PROBES};
+use crate::renamed;
 use crate::section::KeyDoc;
 use crate::swarm::Swarm;
 use crate::verb;
@@ -96,6 +97,20 @@ comparison between cells, a label in each function selects the cells by their va
 `mark` step with `for`.
 ";
 
+/// The introduction to the table of renamed names.
+const OLD_NAMES: &str = "
+## Old names
+
+Releases 0.1.0 and 0.2.0 used the names below. They still work and give the same runs, but a table must not set both the
+old and the current name of a key.
+
+The event log, the labels of random decisions and the signatures of failures keep the old names, so that recorded runs
+keep their hashes. In particular, a failed durability check is reported as `ledger`, and an expectation needs that ID to
+replace the check.
+
+| Kind | Old name | Current name |
+|---|---|---|";
+
 /// Returns the reference as Markdown: all sections, actions, probes, events, functions and default expectations.
 pub fn markdown() -> String {
     let mut out = HEAD.to_owned();
@@ -127,12 +142,12 @@ pub fn markdown() -> String {
         let args = if args.is_empty() { String::new() } else { format!("({})", args.join(", ")) };
         let values: Vec<String> = probe.values.iter().map(|value| format!("`'{value}'`")).collect();
         let gives = if values.is_empty() { probe.kind.words().to_owned() } else { values.join(" ") };
-        put(&mut out, &format!("| `{}{args}` | {gives} | {} |", probe.name, probe.doc));
+        put(&mut out, &format!("| `{}{args}` | {gives} | {} |", renamed::PROBES.current(probe.name), probe.doc));
     }
     put(&mut out, "\n## Events\n\n| Event | Meaning |\n|---|---|");
     for event in EVENTS {
         let step = if event.of_step { "STEP." } else { "" };
-        put(&mut out, &format!("| `{step}{}` | {} |", event.name, event.doc));
+        put(&mut out, &format!("| `{step}{}` | {} |", renamed::EVENTS.current(event.name), event.doc));
     }
     put(&mut out, "\n## Functions\n\n| Function | Meaning |\n|---|---|");
     for (name, _, doc) in FUNCTIONS {
@@ -140,10 +155,14 @@ pub fn markdown() -> String {
     }
     put(&mut out, "\n## Default expectations\n\n| Name | Expectation | Meaning |\n|---|---|---|");
     for default in DEFAULTS {
-        put(&mut out, &format!("| `{}` | {} `{}` | {} |", default.name, default.kind, default.text, default.doc));
+        let [name, text] = [default.name, default.text].map(|name| renamed::PROBES.current(name));
+        put(&mut out, &format!("| `{name}` | {} `{text}` | {} |", default.kind, default.doc));
     }
-    let inside: Vec<String> =
-        DEFAULTS.iter().filter(|default| default.inside).map(|default| format!("`{}`", default.name)).collect();
+    let inside: Vec<String> = DEFAULTS
+        .iter()
+        .filter(|default| default.inside)
+        .map(|default| format!("`{}`", renamed::PROBES.current(default.name)))
+        .collect();
     put(
         &mut out,
         &format!(
@@ -151,6 +170,12 @@ pub fn markdown() -> String {
             inside.join(", ")
         ),
     );
+    put(&mut out, OLD_NAMES);
+    for names in renamed::ALL {
+        for (old, current) in names.pairs {
+            put(&mut out, &format!("| {} | `{old}` | `{current}` |", names.kind));
+        }
+    }
     out
 }
 
@@ -165,12 +190,13 @@ fn argument(kind: &ArgKind) -> &'static str {
 fn key_table(out: &mut String, keys: &[KeyDoc]) {
     put(out, "\n| Key | Value | Default | Meaning |\n|---|---|---|---|");
     for key in keys {
-        let default = match (key.needed, key.default.as_str()) {
+        let (name, default) = renamed::current_entry(key.key, &key.default);
+        let default = match (key.needed, default.as_str()) {
             (true, _) => "*required*".to_owned(),
             (false, "") => String::new(),
             (false, default) => format!("`{default}`"),
         };
-        put(out, &format!("| `{}` | {} | {default} | {} |", key.key, key.kind, key.doc));
+        put(out, &format!("| `{name}` | {} | {default} | {} |", key.kind, key.doc));
     }
 }
 

@@ -370,7 +370,7 @@ pub const EVENTS: &[EventDoc] = &[
     },
     EventDoc {
         positional: Some(("point", Kind::Text)),
-        ..event(POINT, true, "A member reached the given failpoint (see `cargo sim points`).")
+        ..event(POINT, true, "A member reached the given failpoint (see `cargo sim failpoints`).")
     },
     EventDoc {
         positional: Some(("n", Kind::Number)),

@@ -12,6 +12,7 @@ use crate::expect::{Expect, ExpectKindSpec};
 use crate::expr::{EventFilter, Expr, ExprNode, STEP_EVENT};
 use crate::field::{Field, ResolveContext, Scalar, quote};
 use crate::matrix::Cell;
+use crate::renamed::{KEYS, PROBES, current_line};
 use crate::scenario::{Scenario, VERSION, constants};
 use crate::step::{Step, Trigger};
 use crate::swarm::Swarm;
@@ -286,15 +287,15 @@ impl Resolved {
         line(&format!("name = {}", quote(&self.name)));
         line(&format!("about = {}", quote(&self.about)));
         if !self.opt_out.is_empty() {
-            let names: Vec<String> = self.opt_out.iter().map(|name| quote(name)).collect();
+            let names: Vec<String> = self.opt_out.iter().map(|name| quote(PROBES.current(name))).collect();
             line(&format!("opt_out = [{}]", names.join(", ")));
         }
         line("\n[cluster]");
         for (key, value) in self.cluster.literals() {
             if let Some(value) = value
-                && self.cell.get(key).is_none()
+                && self.cell.get(key).or(self.cell.get(KEYS.current(key))).is_none()
             {
-                line(&format!("{key} = {value}"));
+                line(&current_line(key, &value));
             }
         }
         if !self.cell.0.is_empty() {
@@ -313,14 +314,14 @@ impl Resolved {
         if let Some(swarm) = &self.swarm {
             line("\n[swarm]");
             for (key, value) in swarm.literals() {
-                line(&format!("{key} = {}", value.unwrap_or_default()));
+                line(&current_line(key, &value.unwrap_or_default()));
             }
         }
         for client in &self.clients {
             line(&format!("\n[[client]]\nid = {}", quote(&client.id)));
             for (key, value) in client.knobs.literals() {
                 if let Some(value) = value {
-                    line(&format!("{key} = {value}"));
+                    line(&current_line(key, &value));
                 }
             }
         }
@@ -356,7 +357,7 @@ fn step_toml(step: &Step) -> String {
         key("repeat", &repeat.literal().expect("a repeat has keys"));
     }
     key("do", &quote(step.action.verb()));
-    for (name, value) in step.action.literals() {
+    for (name, value) in step.action.current_literals() {
         key(&name, &value);
     }
     out.truncate(out.trim_end().len());

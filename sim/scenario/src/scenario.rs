@@ -10,6 +10,7 @@ use crate::field::{Field, ResolveContext, Scalar, Setting};
 use crate::matrix::{self, Cell, Matrix, Param};
 use crate::problem::{Problem, Source, unknown};
 use crate::read::{Cx, Names, Reader};
+use crate::renamed::{FAILPOINTS, PROBES};
 use crate::select::{Bound, Selector, is_reserved};
 use crate::step::{self, StepSpec, TriggerSpec, check_unique};
 use crate::swarm::SwarmSpec;
@@ -124,7 +125,8 @@ impl Scenario {
 
     /// Returns an error for each failpoint name or pattern that matches none of the `known` failpoints.
     pub fn check_failpoints(&self, known: &[&str]) -> Vec<Problem> {
-        let is_known = |name: &str| known.iter().any(|point| covers(name, point));
+        let is_known =
+            |name: &str| known.iter().any(|point| covers(FAILPOINTS.current(name), FAILPOINTS.current(point)));
         let strangers = self.points.iter().filter(|(name, _)| !is_known(name));
         strangers
             .map(|(name, span)| {
@@ -301,12 +303,12 @@ fn read_version(cx: &mut Cx<'_>, root: &mut Reader<'_>) {
 fn read_opt_out(cx: &mut Cx<'_>, node: &Node) -> Option<Vec<String>> {
     let names = cx.texts(node, "a list of default expectations")?;
     for (name, node) in &names {
-        if !opt_outs().any(|known| known == *name) {
-            let message = unknown("default expectation", name, opt_outs());
+        if !opt_outs().any(|known| known == PROBES.old(name)) {
+            let message = unknown("default expectation", name, opt_outs().map(|known| PROBES.current(known)));
             cx.problem(node.span.clone(), message);
         }
     }
-    Some(names.into_iter().map(|(name, _)| name.to_owned()).collect())
+    Some(names.into_iter().map(|(name, _)| PROBES.old(name).to_owned()).collect())
 }
 
 fn read_cluster(cx: &mut Cx<'_>, node: &Node) -> Option<ClusterSpec> {

@@ -14,6 +14,7 @@ use crate::defaults::opt_outs;
 use crate::expect::KINDS;
 use crate::field::{Bytes, Field, Share, Spread};
 use crate::problem::Source;
+use crate::renamed::{KEYS, PROBES, current_entry};
 use crate::scenario::VERSION;
 use crate::section::KeyDoc;
 use crate::select::{Link, Messages, Selector};
@@ -79,7 +80,8 @@ fn root() -> Value {
         ("name", "The scenario's name: the file name without `.toml`.", name()),
         ("about", "What the scenario does and checks.", json!({ "type": "string" })),
         ("opt_out", "Default expectations to disable.", {
-            let word = json!({ "enum": opt_outs().collect::<Vec<_>>() });
+            let old = PROBES.pairs.iter().map(|(old, _)| *old);
+            let word = json!({ "enum": opt_outs().map(|name| PROBES.current(name)).chain(old).collect::<Vec<_>>() });
             json!({ "anyOf": [word, { "type": "array", "items": word }] })
         }),
         ("cluster", "The members' configuration and their simulated network, disks and clocks.", Cluster::schema()),
@@ -145,7 +147,7 @@ fn step() -> Value {
     let names: Vec<&str> = common.iter().map(|(name, ..)| *name).collect();
     let mut step = table(common.to_vec());
     for key in verbs.iter().filter(|verb| verb.verb != BIND).flat_map(|verb| &verb.keys) {
-        let known = &mut step["properties"][key.key];
+        let known = &mut step["properties"][KEYS.current(key.key)];
         if known.is_null() {
             *known = json!({ "anyOf": [] });
         }
@@ -175,7 +177,9 @@ fn arguments(verb: &VerbDoc, common: &[&str]) -> Value {
         let keys = own.as_object_mut().expect("it is an object");
         keys.remove("additionalProperties");
         keys.remove("type");
-        let names: Vec<&str> = common.iter().copied().chain(verb.keys.iter().map(|key| key.key)).collect();
+        let mut names: Vec<&str> = common.to_vec();
+        names.extend(verb.keys.iter().flat_map(|key| [KEYS.current(key.key), key.key]));
+        names.dedup();
         own["propertyNames"] = json!({ "enum": names });
         own["description"] = json!(verb.doc);
         own
@@ -265,18 +269,40 @@ fn described(doc: &str, schema: Value) -> Value {
     json!({ "description": doc, "allOf": [schema] })
 }
 
-/// Returns the schema of a table that allows only these keys.
+/// Returns the schema of the old spelling of the key `current`.
+pub(crate) fn deprecated(current: &str, schema: Value) -> Value {
+    let mut schema = described(&format!("Deprecated: the old name of `{current}`."), schema);
+    schema["deprecated"] = json!(true);
+    schema
+}
+
+/// Returns the schema of a table that allows only these keys. A renamed key may have either spelling, but not both.
 pub(crate) fn object(keys: &[KeyDoc]) -> Value {
     let properties = keys.iter().map(|key| {
         let mut schema = described(&key.doc, key.schema.clone());
-        if let Some(default) = literal(&key.default) {
+        if let Some(default) = literal(&current_entry(key.key, &key.default).1) {
             schema["default"] = default;
         }
-        (key.key.to_owned(), schema)
+        (KEYS.current(key.key).to_owned(), schema)
     });
     let properties = Map::from_iter(properties);
     let mut object = json!({ "type": "object", "properties": properties, "additionalProperties": false });
-    let needed: Vec<&str> = keys.iter().filter(|key| key.needed).map(|key| key.key).collect();
+    let (mut needed, mut spellings) = (Vec::new(), Vec::new());
+    for key in keys {
+        let (old, current) = (key.key, KEYS.current(key.key));
+        if old == current {
+            needed.extend(key.needed.then_some(old));
+            continue;
+        }
+        object["properties"][old] = deprecated(current, key.schema.clone());
+        spellings.push(match key.needed {
+            true => json!({ "oneOf": [{ "required": [current] }, { "required": [old] }] }),
+            false => json!({ "not": { "required": [current, old] } }),
+        });
+    }
+    if !spellings.is_empty() {
+        object["allOf"] = json!(spellings);
+    }
     if !needed.is_empty() {
         object["required"] = json!(needed);
     }

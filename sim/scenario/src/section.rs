@@ -4,7 +4,7 @@
 /// The reference entry of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyDoc {
-    /// The key.
+    /// The key. For a renamed key, this is the old spelling (see [`crate::renamed`]).
     pub key: &'static str,
     /// A description of the key's type.
     pub kind: String,
@@ -50,7 +50,7 @@ macro_rules! section {
                     None => {
                         let default: Option<$ty> = $default;
                         if default.is_none() {
-                            cx.problem(reader.span(), format!("{} needs the key `{}`", reader.what(), $crate::section::key!($name $(, $key)?)));
+                            cx.problem(reader.span(), format!("{} needs the key `{}`", reader.what(), $crate::renamed::KEYS.current($crate::section::key!($name $(, $key)?))));
                         }
                         default.map(<$ty as $crate::field::Field>::open)
                     }
@@ -68,7 +68,7 @@ macro_rules! section {
 
             /// Copies the value of one key from `other`. Returns false if there is no such key.
             pub fn copy_key(&mut self, key: &str, other: &$open) -> bool {
-                $(if key == $crate::section::key!($name $(, $key)?) {
+                $(if $crate::renamed::KEYS.old(key) == $crate::section::key!($name $(, $key)?) {
                     self.$name = other.$name.clone();
                     return true;
                 })*

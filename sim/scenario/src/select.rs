@@ -322,7 +322,7 @@ pub struct Messages(pub Vec<MessageKind>);
 impl Plain for Messages {
     const KIND: &'static str = "message types such as \"raft.heartbeat, raft.append\"";
     fn plain_schema() -> Value {
-        let words: Vec<&str> = MessageKind::ALL.iter().map(|(word, _)| *word).collect();
+        let words = crate::field::spellings::<MessageKind>();
         let word = words.join("|").replace('.', r"\.");
         let several = json!({ "type": "string", "pattern": format!(r"^\s*({word})(\s*,\s*({word}))*\s*$") });
         json!({ "anyOf": [{ "enum": words }, several, { "type": "array", "items": several, "minItems": 1 }] })

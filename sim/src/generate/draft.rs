@@ -2,10 +2,13 @@
 //!
 //! The generator fills a draft, mutations modify it, and its text is an ordinary scenario file. The values are already
 //! TOML, so a draft needs no model of the scenario language. `Scenario::parse` validates the result.
+//!
+//! A draft keeps the old spelling of renamed keys, as saved corpus files do. Its text has the current spelling.
 
 use std::fmt::{Display, Write};
 
 use evenkeel_scenario::quote;
+use evenkeel_scenario::renamed::current_line;
 use serde::{Deserialize, Serialize};
 
 /// Keys with their values as TOML, in the order in which they are written.
@@ -98,7 +101,7 @@ impl Draft {
         let expects = self.expects.iter().map(|table| ("[[expect]]", table));
         for (head, table) in single.chain(clients).chain(steps).chain(expects) {
             line(&format!("\n{head}"));
-            table.entries().for_each(|(key, value)| line(&format!("{key} = {value}")));
+            table.entries().for_each(|(key, value)| line(&current_line(key, value)));
         }
         out
     }

@@ -229,7 +229,7 @@ pub struct Repro {
     #[serde(default)]
     pub today: Today,
     /// The timeline of the run, as `sim explain` prints it.
-    #[serde(default)]
+    #[serde(default, rename = "timeline", alias = "story")]
     pub story: Vec<String>,
     /// Where and how the failure occurred.
     pub failure: Failure,
@@ -296,7 +296,12 @@ impl Repro {
 
     /// Parses and validates a repro file.
     pub fn parse(text: &str) -> Result<Repro, String> {
-        let repro: Repro = toml::from_str(text).map_err(|error| error.to_string())?;
+        let repro: Repro = toml::from_str(text).map_err(|error| match error.message() {
+            "duplicate field `timeline`" => {
+                "`story` is the old name of `timeline`, and both are set: remove one of them".to_owned()
+            }
+            _ => error.to_string(),
+        })?;
         if repro.repro != VERSION {
             return Err(format!("the repro file format version is unknown: {}", repro.repro));
         }
@@ -359,6 +364,10 @@ mod tests {
         assert!(Repro::is_repro(&text));
         assert!(!Repro::is_repro("scn = 1\nname = \"x\"\n"));
         assert_eq!(Repro::parse(&text).unwrap(), repro, "{text}");
+        assert!(text.contains("\ntimeline = "), "{text}");
+        assert_eq!(Repro::parse(&text.replace("\ntimeline = ", "\nstory = ")).unwrap(), repro);
+        let both = Repro::parse(&format!("story = []\n{text}")).unwrap_err();
+        assert!(both.contains("`story` is the old name of `timeline`"), "{both}");
         let mut decisions = repro.decisions().unwrap();
         let drawn: Vec<u64> = (0..4).map(|_| decisions.draw("net/n1>n2")).collect();
         assert_eq!(drawn[3], u64::MAX);

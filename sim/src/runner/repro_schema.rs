@@ -10,6 +10,12 @@ use super::repro_file::Repro;
 pub fn text() -> String {
     let mut schema = SchemaSettings::draft07().into_generator().into_root_schema_for::<Repro>();
     schema.insert("title".to_owned(), "Evenkeel simulator repro file".into());
+    schema.get_mut("properties").expect("a repro file is a table")["story"] = serde_json::json!({
+        "description": "Deprecated: the old name of `timeline`.",
+        "type": "array",
+        "deprecated": true,
+        "items": { "type": "string" },
+    });
     let mut text = serde_json::to_string_pretty(&schema).expect("a schema is JSON");
     text.push('\n');
     text

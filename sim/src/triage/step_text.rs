@@ -1,6 +1,7 @@
 //! Describes a scenario step in words, with each selector replaced by the members that it resolved to in the run.
 
 use evenkeel_scenario::Nanos;
+use evenkeel_scenario::renamed::{FAILPOINTS, current_entry};
 
 use super::explain::duration;
 
@@ -21,7 +22,7 @@ struct Arguments<'a> {
 pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String {
     let given = Arguments { text: arguments, chosen };
     let hold = given.told("for", " for ");
-    let kinds = given.of("match").map_or_else(String::new, |kinds| format!(" ({kinds})"));
+    let kinds = given.of("match").map_or_else(String::new, |kinds| format!(" ({})", current_entry("match", kinds).1));
     let link = || given.link();
     let (node, are) = given.members("node");
     let s = if are { "" } else { "s" };
@@ -43,7 +44,7 @@ pub fn in_words(verb: &str, arguments: &str, chosen: &[(&str, &str)]) -> String 
         "pause" => format!("{node} {} paused{hold}", if are { "are" } else { "is" }),
         "stop" => format!("{node} stop{s} until all faults end"),
         "stall" => {
-            let point = given.of("point").unwrap_or("a failpoint");
+            let point = FAILPOINTS.current(given.of("point").unwrap_or("a failpoint"));
             format!("tasks on {node} are delayed{} at `{point}`{hold}", given.told("by", " by "))
         }
         "disk" if given.of("wiped") == Some("true") => format!("{node} lose{s} all data on disk"),

@@ -80,7 +80,7 @@ impl Item {
         match self {
             Item::Step(place) => {
                 let step = &resolved.steps[place];
-                format!("Step {} ({} {})", step.id, step.action.verb(), step.action.arguments())
+                format!("Step {} ({} {})", step.id, step.action.verb(), step.action.display_arguments())
             }
             Item::Operation(group, place) => {
                 format!("The operation \"{}\"", resolved.clients[group].knobs.ops.0[place])

@@ -9,6 +9,7 @@ use crate::registry::{
     ArgKind, EVENTS, EventDoc, FUNCTIONS, Function, Kind, POINT, PROBES, find_event, find_function, find_probe,
     property_values,
 };
+use crate::renamed;
 use crate::select::Selector;
 use crate::value::Value;
 use crate::verb;
@@ -81,15 +82,19 @@ impl Parser<'_> {
             let ty = Ty { event: true, windowed: true, ..Ty::one(Kind::Bool) };
             return Ok((Expr { node: ExprNode::Event(event), at: self.since(start) }, ty));
         }
-        if find_event(name).is_some() {
+        // The current name of a renamed probe is tried last, because an older file may use it for a step or a member.
+        if find_probe(renamed::PROBES.old(name)).is_some() {
+            return self.probe(name);
+        }
+        if find_event(renamed::EVENTS.old(name)).is_some() {
             return self.fail(of_step(name));
         }
         self.fail(unknown("probe, event or function", name, self.valid_names().iter().map(String::as_str)))
     }
 
     fn valid_names(&self) -> Vec<String> {
-        let mut names: Vec<&str> = PROBES.iter().map(|probe| probe.name).collect();
-        names.extend(EVENTS.iter().map(|event| event.name));
+        let mut names: Vec<&str> = PROBES.iter().map(|probe| renamed::PROBES.current(probe.name)).collect();
+        names.extend(EVENTS.iter().map(|event| renamed::EVENTS.current(event.name)));
         names.extend(FUNCTIONS.iter().map(|(name, ..)| *name));
         verb::names().for_each(|name| names.push(name));
         names.extend(CONSTANTS.iter().map(|(name, _)| *name));
@@ -107,7 +112,7 @@ impl Parser<'_> {
     /// Looks up an event of a step, such as `down.swapped`.
     fn step_event<'n>(&self, name: &'n str) -> Option<(&'n str, &'static EventDoc)> {
         let (step, event) = name.split_once('.')?;
-        let event = find_event(event).filter(|event| event.of_step)?;
+        let event = find_event(renamed::EVENTS.old(event)).filter(|event| event.of_step)?;
         self.names.steps.iter().any(|known| known == step).then_some((step, event))
     }
 
@@ -182,7 +187,7 @@ impl Parser<'_> {
 
     fn probe(&mut self, name: &str) -> Result<Typed, Fail> {
         let start = self.at();
-        let doc = find_probe(name).expect("checked by the caller");
+        let doc = find_probe(renamed::PROBES.old(name)).expect("checked by the caller");
         self.next();
         let mut args = Vec::new();
         let mut tests = Vec::new();
@@ -314,10 +319,10 @@ impl Parser<'_> {
                 return Err((at, format!("no step has the action \"{name}\", so this event can never occur")));
             }
             (EventFilter::named(name.clone()), None)
-        } else if find_event(&name).is_some() {
+        } else if find_event(renamed::EVENTS.old(&name)).is_some() {
             return Err((at, of_step(&name)));
         } else {
-            let mut known: Vec<&str> = EVENTS.iter().map(|event| event.name).collect();
+            let mut known: Vec<&str> = EVENTS.iter().map(|event| renamed::EVENTS.current(event.name)).collect();
             verb::names().for_each(|name| known.push(name));
             known.extend(self.names.steps.iter().map(String::as_str));
             return Err((at, unknown("event or step", &name, known)));
@@ -363,6 +368,11 @@ impl Parser<'_> {
                 return self.fail(format!("{name} does not accept this argument"));
             }
             first = false;
+        }
+        for test in event.tests.iter_mut().filter(|_| name == POINT) {
+            if let Value::Text(point) = &mut test.value {
+                *point = renamed::FAILPOINTS.current(point).to_owned();
+            }
         }
         Ok(())
     }

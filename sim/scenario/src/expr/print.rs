@@ -1,6 +1,7 @@
 //! Prints expressions, with only the necessary parentheses.
 
 use super::{Arg, EventFilter, Expr, ExprNode, Op, ProbeCall, STEP_EVENT, Test, Window};
+use crate::renamed;
 use crate::time::Nanos;
 use std::fmt;
 
@@ -147,7 +148,7 @@ fn parenthesised(f: &mut fmt::Formatter<'_>, parts: &[String]) -> fmt::Result {
 
 impl fmt::Display for ProbeCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)?;
+        f.write_str(renamed::PROBES.current(self.name))?;
         let args = self.args.iter().map(Arg::to_string);
         parenthesised(f, &args.chain(self.tests.iter().map(Test::to_string)).collect::<Vec<_>>())
     }
@@ -157,7 +158,7 @@ impl fmt::Display for EventFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.step {
             Some(step) if self.name == STEP_EVENT => f.write_str(step)?,
-            Some(step) => write!(f, "{step}.{}", self.name)?,
+            Some(step) => write!(f, "{step}.{}", renamed::EVENTS.current(&self.name))?,
             None => f.write_str(&self.name)?,
         }
         parenthesised(f, &self.tests.iter().map(Test::to_string).collect::<Vec<_>>())?;

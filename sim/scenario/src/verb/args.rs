@@ -149,14 +149,14 @@ pub fn covers(name: &str, point: &str) -> bool {
 }
 
 impl Plain for Failpoint {
-    const KIND: &'static str = "a failpoint (see `cargo sim points`) or a pattern such as `wal.*`";
+    const KIND: &'static str = "a failpoint (see `cargo sim failpoints`) or a pattern such as `wal.*`";
     fn plain_schema() -> Value {
         json!({ "type": "string", "minLength": 1 })
     }
     fn read_plain(cx: &mut Cx<'_>, node: &Node) -> Option<Failpoint> {
         let name = cx.text(node, Self::KIND)?;
         cx.points.push((name.to_owned(), node.span.clone()));
-        Some(Failpoint(name.to_owned()))
+        Some(Failpoint(crate::renamed::FAILPOINTS.current(name).to_owned()))
     }
     fn toml_plain(&self) -> Option<String> {
         Some(quote(&self.0))
@@ -245,7 +245,7 @@ section! {
     CutClientsSpec => CutClients, "the step `cut_clients`" {
         /// The affected members.
         node: Selector = needed(),
-        /// The blocked direction (`answers` means responses). No new connection can be established while either
+        /// The blocked direction. No new connection can be established while either
         /// direction is blocked.
         way: Way = Some(Way::Both),
         /// Duration of the fault. By default, it lasts until `quiesce`.
@@ -257,7 +257,7 @@ section! {
     SlowClientsSpec => SlowClients, "the step `slow_clients`" {
         /// The affected members.
         node: Selector = needed(),
-        /// The delayed direction (`answers` means responses).
+        /// The delayed direction.
         way: Way = Some(Way::Both),
         /// Added latency, sampled for each write to a connection.
         add: Spread<Nanos> = needed(),
@@ -346,7 +346,7 @@ section! {
         damaged: Option<u64> = unset(),
         /// Whether to copy the disk in its current state, like a volume snapshot.
         copied: Option<bool> = unset(),
-        /// Whether the member is killed and restarts from the copy that an earlier step made with `copied`.
+        /// Whether the member is killed and restarts from the copy that an earlier step made with `save_copy`.
         put_back: Option<bool> = unset(),
         /// Kills the member, corrupts the newest durable write of its WAL, and restarts it. `flip` flips one bit,
         /// `zero` zeroes the first block, and `delete` deletes the segment file. If the member refuses to start, the

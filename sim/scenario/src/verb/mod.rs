@@ -4,8 +4,10 @@
 
 mod args;
 
+use crate::field::quote;
 use crate::problem::unknown;
 use crate::read::{Cx, Reader};
+use crate::renamed::{FAILPOINTS, current_entry};
 use crate::section::KeyDoc;
 use crate::select::Selector;
 use crate::time::Nanos;
@@ -201,8 +203,8 @@ fn check(cx: &mut Cx<'_>, node: &Node, reader: &mut Reader<'_>, action: &ActionS
             if !effects {
                 cx.problem(
                     span,
-                    "this step has no effect: set at least one of fsync, read, names, error, torn, lose_unsynced, \
-                     wiped, rot, damaged, copied, put_back, corrupt_tail",
+                    "this step has no effect: set at least one of fsync, read, metadata, error, torn, lose_unsynced, \
+                     wiped, bit_rot, corrupt_bytes, save_copy, restore_copy, corrupt_tail",
                 );
             }
         }
@@ -304,10 +306,33 @@ impl Action {
         self.lasts_until_quiesce()
     }
 
-    /// Returns the arguments as comma-separated TOML key-value pairs.
+    /// Returns the arguments as comma-separated TOML key-value pairs, for the event log. Renamed keys and values have
+    /// their old spelling, because the hash of a run covers this text.
     pub fn arguments(&self) -> String {
-        let given = self.literals().into_iter().map(|(key, value)| format!("{key} = {value}"));
+        let given = self.literals().into_iter().map(|(key, value)| match self {
+            Action::Stall(stall) if key == "point" => format!("{key} = {}", quote(FAILPOINTS.old(&stall.point.0))),
+            _ => format!("{key} = {value}"),
+        });
         given.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the arguments as comma-separated TOML key-value pairs, in the current spelling.
+    pub fn display_arguments(&self) -> String {
+        let given = self.current_literals().into_iter().map(|(key, value)| format!("{key} = {value}"));
+        given.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the keys and their values in the current spelling.
+    pub(crate) fn current_literals(&self) -> Vec<(String, String)> {
+        // The keys of `bind` are names that the scenario's author chose.
+        if matches!(self, Action::Bind(_)) {
+            return self.literals();
+        }
+        let current = |(key, value): (String, String)| {
+            let (key, value) = current_entry(&key, &value);
+            (key.to_owned(), value)
+        };
+        self.literals().into_iter().map(current).collect()
     }
 
     /// Returns the selectors of the members that the action affects.

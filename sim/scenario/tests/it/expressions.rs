@@ -25,9 +25,12 @@ fn operators_bind_as_listed() {
     check_binding("(log_match || watch_ok) && converged", expect!["((log_match || watch_ok) && converged)"]);
     check_binding(
         "log_match && watch_ok unless converged || ledger",
-        expect!["((log_match && watch_ok) unless (converged || ledger))"],
+        expect!["((log_match && watch_ok) unless (converged || durability))"],
     );
-    check_binding("log_match unless converged unless ledger", expect!["((log_match unless converged) unless ledger)"]);
+    check_binding(
+        "log_match unless converged unless ledger",
+        expect!["((log_match unless converged) unless durability)"],
+    );
     check_binding("!log_match && watch_ok", expect!["((! log_match) && watch_ok)"]);
     check_binding("!(log_match && watch_ok)", expect!["(! (log_match && watch_ok))"]);
     check_binding(
@@ -199,5 +202,5 @@ fn a_probe_of_the_wrong_kind_is_a_fault_of_the_testbed() {
     let error = condition(&parse("term(n1) > 1"), &run, &mut Memory::default(), None).unwrap_err();
     expect!["term(n1) returned a value of an unexpected type"].assert_eq(&error.to_string());
     let error = condition(&parse("ledger"), &run, &mut Memory::default(), None).unwrap_err();
-    expect!["the simulator has no probe ledger"].assert_eq(&error.to_string());
+    expect!["the simulator has no probe durability"].assert_eq(&error.to_string());
 }

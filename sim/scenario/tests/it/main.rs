@@ -6,5 +6,6 @@ mod expressions;
 mod files;
 mod refused;
 mod refused_expressions;
+mod renamed;
 mod schema;
 mod verdicts;

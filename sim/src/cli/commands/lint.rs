@@ -1,8 +1,9 @@
-//! `sim lint`, `sim schema`, `sim list`, `sim show`, `sim points` and `sim limits`.
+//! `sim lint`, `sim schema`, `sim list`, `sim show`, `sim failpoints` and `sim limits`.
 
 use std::io::Write;
 
 use evenkeel_scenario::Scenario;
+use evenkeel_scenario::renamed::LIMITS;
 
 use crate::cli::output::table::Table;
 use crate::error::Error;
@@ -53,8 +54,10 @@ pub fn schema(args: &SchemaArgs, out: &mut dyn Write) -> Result<bool, Error> {
 /// Lists the failpoints.
 pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["failpoint", "where"]);
-    for (name, place) in world.points {
-        table.row([(*name).to_owned(), (*place).to_owned()]);
+    let mut points = world.points.to_vec();
+    points.sort_unstable();
+    for (name, place) in points {
+        table.row([name.to_owned(), place.to_owned()]);
     }
     out.write_all(table.render().as_bytes())?;
     Ok(true)
@@ -64,7 +67,12 @@ pub fn points(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
 pub fn limits(world: &World, out: &mut dyn Write) -> Result<bool, Error> {
     let mut table = Table::new(&["limit", ">default", ">minimum", "description"]);
     for limit in (world.limits)() {
-        table.row([limit.name.to_owned(), limit.usual.to_string(), limit.least.to_string(), limit.about]);
+        table.row([
+            LIMITS.current(limit.name).to_owned(),
+            limit.usual.to_string(),
+            limit.least.to_string(),
+            limit.about,
+        ]);
     }
     out.write_all(table.render().as_bytes())?;
     Ok(true)
