@@ -155,9 +155,9 @@ async fn recover(config: &Config, env: &Env, ids: Ids, found: checkpoint::Loaded
     remove_temporary_files(&**disk).await.map_err(|e| bad_data(config, e))?;
     let storage = release::admit(config.release, found.storage, found.state.cluster().version)
         .map_err(|e| bad_data(config, e))?;
-    failpoint!(env, "boot.before_log");
+    failpoint!(env, "boot.before_wal");
     let (mut wal, mut recovered, missing) = open_wal(config, env, ids, &found).await?;
-    failpoint!(env, "boot.log_read");
+    failpoint!(env, "boot.wal_read");
     if config.force_new_cluster {
         force_new::begin(ids, config, &found.state, &mut wal, &mut recovered).await?;
     }

@@ -306,7 +306,7 @@ struct Survey {
 /// the start of this one is no longer in doubt.
 async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) -> Survey {
     let question = &Query { cluster_id, from: 0, question: Some(who_is_there()) };
-    failpoint!(env, "membership.before_ask");
+    failpoint!(env, "membership.before_join_request");
     let mut queries = FuturesUnordered::new();
     for url in others(config).cloned() {
         queries.push(async move { (ask_repeatedly(env, &url, question, timeout).await, url) });
@@ -316,7 +316,7 @@ async fn survey(config: &Config, env: &Env, cluster_id: u64, timeout: Duration) 
     let (mut answers, mut confirmed_by) = (Vec::new(), Vec::new());
     let mut reason = "--initial-cluster names no other member".to_owned();
     while let Some((answer, url)) = queries.next().await {
-        failpoint!(env, "membership.told");
+        failpoint!(env, "membership.join_response");
         match answer {
             Ok(answer) => {
                 confirmed_by.extend(answer.confirmed.then_some(url));

@@ -158,7 +158,7 @@ impl Consensus {
                 outcome = Err(RequestError::TimeoutLeaderFail);
             }
         }
-        failpoint!(self.context, "propose.answered");
+        failpoint!(self.context, "propose.finished");
         let success = outcome.as_ref().is_ok_and(|reply| reply.result.is_ok());
         self.context.metrics.request_duration.observe(request.kind, success, self.context.since(began));
         if outcome.is_err() {

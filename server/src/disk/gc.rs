@@ -141,7 +141,7 @@ impl Round<'_> {
         if victims.is_empty() {
             return Ok(Found::Vain);
         }
-        failpoint!(self.stored.context, "collect.before_moves");
+        failpoint!(self.stored.context, "gc.before_move");
         let (mut batch, mut batch_bytes, mut moved, mut bytes) = (Vec::new(), 0, 0, 0);
         for (count, (row, from)) in values_of(&store).enumerate() {
             if victims.contains(&from.segment) {
@@ -213,9 +213,9 @@ impl Round<'_> {
             return Ok(0);
         }
         let (places, pin) = self.log.store(values, false).await.ok_or(Stuck::Stops)?;
-        failpoint!(self.stored.context, "collect.carried");
+        failpoint!(self.stored.context, "gc.values_written");
         let moved = self.stored.shared.relocate(&moves, &places);
-        failpoint!(self.stored.context, "collect.moved");
+        failpoint!(self.stored.context, "gc.index_updated");
         drop(pin);
         Ok(moved)
     }

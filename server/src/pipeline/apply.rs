@@ -199,7 +199,7 @@ impl Applier {
             self.sweep();
             self.checkpointer.applied(&self.stored, index, bytes);
         }
-        failpoint!(self.context, "apply.answered");
+        failpoint!(self.context, "apply.notified");
         Ok(())
     }
 

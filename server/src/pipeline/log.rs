@@ -202,7 +202,7 @@ impl LogTask {
             self.marker = None;
         }
         self.finished(writes);
-        failpoint!(self.context, "wal.told");
+        failpoint!(self.context, "wal.notified");
         Ok(())
     }
 
@@ -273,7 +273,7 @@ impl LogTask {
         if self.apply.send(ApplyWork::Install { received, start }).await.is_err() {
             return Err(Halt::Failed("a received snapshot could not be applied".into()));
         }
-        failpoint!(self.context, "snapshot.handed_over");
+        failpoint!(self.context, "snapshot.queued_for_apply");
         self.marker = (!swapped).then_some(marker);
         self.commit(vec![write]).await
     }
@@ -284,7 +284,7 @@ impl LogTask {
         retry_when_full: bool,
         reply: oneshot::Sender<(Vec<ValueLocation>, Pin)>,
     ) -> Result<(), Halt> {
-        failpoint!(self.context, "wal.before_carry");
+        failpoint!(self.context, "wal.before_value_write");
         if reply.is_closed() {
             return Ok(()); // The caller gave up while this was waiting for space.
         }
@@ -293,7 +293,7 @@ impl LogTask {
             Err(WalError::NoRoom { .. }) if !retry_when_full => return Ok(()),
             Err(error) => return Err(disk_full::held(error, LogWork::StoreValues { values, retry_when_full, reply })),
         };
-        failpoint!(self.context, "wal.carried");
+        failpoint!(self.context, "wal.values_written");
         // Pin the values now, because the next work item may free unused segments.
         let pin = self.shared.values().pin(&committed.carry_places);
         let _ = reply.send((committed.carry_places, pin));

@@ -109,6 +109,8 @@ impl Coverage {
                 return;
             }
             inner.seen.push(place);
+            // Saved corpus files refer to a renamed failpoint by the hash of its old name.
+            let name = evenkeel_scenario::renamed::FAILPOINTS.old(name);
             let faults: Vec<&'static str> = inner.faults.keys().copied().collect();
             for fault in faults.into_iter().chain([""]) {
                 inner.hit(POINTS, name.bytes().chain([0]).chain(fault.bytes()));

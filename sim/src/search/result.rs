@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use evenkeel_scenario::renamed::FAILPOINTS;
 use serde::{Deserialize, Serialize};
 
 use super::repeats::Origin;
@@ -209,6 +210,9 @@ impl Summary {
         self.sums.events += line.events;
         self.sums.operations += line.operations;
         for name in line.seen {
+            // The result files of earlier releases have the old names of failpoints.
+            let point = name.strip_prefix("point ").map(|point| format!("point {}", FAILPOINTS.current(point)));
+            let name = point.unwrap_or(name);
             *self.seen.entry(name).or_default() += 1;
         }
         for place in line.places {

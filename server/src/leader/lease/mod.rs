@@ -104,7 +104,7 @@ impl Leases {
         // Concurrent renewals share one round of leadership confirmation.
         self.consensus.lease_barrier().await?;
         authorise_as_leader(&self.context, &self.shared, caller, &pb::LeaseKeepAliveRequest { id: id.0 })?;
-        failpoint!(self.context, "lease.renewal_confirmed");
+        failpoint!(self.context, "lease.keep_alive_confirmed");
         let give_up = self.context.now() + self.context.request_timeout();
         let mut applied = self.shared.applied();
         loop {
@@ -158,7 +158,7 @@ impl Leases {
         leader_term: &LeaderTerm,
     ) -> Result<(), RequestError> {
         let whole = LeaseCheckpoint { id, remaining_seconds: 0, granted_at: Some(granted_at) };
-        failpoint!(self.context, "lease.before_take_back");
+        failpoint!(self.context, "lease.before_checkpoint_reset");
         leader_term.propose(expiry::request(&[whole])).await?;
         // One proposer's entries stay in order, so every earlier lease checkpoint of this term is applied or lost.
         self.deadlines.uncheckpointed(leader_term.term(), whole);

@@ -193,7 +193,7 @@ impl Task {
                 term = term.max(more.term);
                 self.arrived(more);
             }
-            failpoint!(self.context, "snapshot.piece_arrived");
+            failpoint!(self.context, "snapshot.chunk_received");
             let error = self.take_in(&meta, term).await.err().unwrap_or_default();
             self.context.damage.state_arrives(self.assembly.received());
             if let Some(counted) = counted.take_if(|_| self.done) {

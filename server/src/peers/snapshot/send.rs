@@ -273,7 +273,7 @@ impl Sender {
             }
             self.wait(Some(turn)).await?;
         }
-        failpoint!(self.context, "snapshot.before_piece");
+        failpoint!(self.context, "snapshot.before_chunk");
         let chunk = pb::SnapshotChunk {
             transfer: self.transfer,
             term: term.0,

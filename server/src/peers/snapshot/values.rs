@@ -54,7 +54,7 @@ impl ArrivedValues {
             arrived.iter().zip(&found).filter(|(_, place)| place.is_none()).map(|(one, _)| one).collect();
         let mut stored = Vec::new().into_iter();
         if !missing.is_empty() {
-            failpoint!(self.context, "snapshot.before_carry");
+            failpoint!(self.context, "snapshot.before_value_write");
             let values = missing.iter().map(|one| one.bytes.clone()).collect();
             let (places, pin) = self.log.store(values, true).await.ok_or("this member stops")?;
             pins.push(pin);

@@ -98,7 +98,7 @@ impl Driver {
         self.writing = seq;
         self.silent_since.get_or_insert_with(|| self.context.now());
         self.log.write(write, received).await?;
-        failpoint!(self.context, "node.handed_to_log");
+        failpoint!(self.context, "node.queued_for_wal");
         if self.context.config.mutants.on(Mutant::SyncInDriver) {
             self.wait_for_disk(seq).await;
         }

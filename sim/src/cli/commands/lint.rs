@@ -105,3 +105,23 @@ pub fn show(name: &str, out: &mut dyn Write) -> Result<bool, Error> {
     out.write_all(bundled_text(name).map_or_else(|| text_of(name), Ok)?.as_bytes())?;
     Ok(true)
 }
+
+#[cfg(test)]
+mod tests {
+    use evenkeel::member::failpoints::POINTS;
+    use evenkeel_scenario::renamed::{FAILPOINTS, LIMITS};
+    use evenkeel_scenario::verb::covers;
+
+    #[test]
+    fn every_renamed_failpoint_and_limit_exists() {
+        let exists = |name: &str| POINTS.iter().any(|(point, _)| covers(name, point));
+        for (old, current) in FAILPOINTS.pairs {
+            assert!(exists(current) && !exists(old), "{old} is now {current}");
+        }
+        let limits = crate::catalog::limits::all();
+        let exists = |name: &str| limits.iter().any(|limit| limit.name == name);
+        for (field, current) in LIMITS.pairs {
+            assert!(exists(field) && !exists(current), "{field} is now {current}");
+        }
+    }
+}
