@@ -1,22 +1,33 @@
 //! The members of a run, and the connections through which clients reach them.
 //!
-//! There are two implementations, and the build configuration selects one: `simulated` under `--cfg madsim`, and
-//! `process`, which starts real servers, otherwise. This module exports the interface that they have in common.
+//! The trait [`Cluster`] has two implementations, and the build configuration selects one as [`ActiveCluster`]:
+//! `simulated` under `--cfg madsim`, and `process`, which starts real servers, otherwise.
 //!
 //! - [`connection`] sends requests to a member, each with a deadline.
 //! - [`convert`] converts between the operations of a history and protobuf messages.
 
 pub mod connection;
 pub mod convert;
+mod interface;
+mod machine;
 #[cfg(not(madsim))]
 pub mod process;
 #[cfg(madsim)]
 pub mod simulated;
 
-#[cfg(not(madsim))]
-use process as selected;
-#[cfg(madsim)]
-use simulated as selected;
+pub use interface::Cluster;
+pub use machine::{Host, Machine};
 
-pub use selected::members::{Cluster, ClusterEnv, FROM_OUTSIDE, Machine, oracles};
-pub use selected::observer::MemberObserver;
+/// The implementation of [`Cluster`] in this build.
+#[cfg(madsim)]
+pub type ActiveCluster = simulated::members::SimCluster;
+/// The implementation of [`Cluster`] in this build.
+#[cfg(not(madsim))]
+pub type ActiveCluster = process::members::ProcessCluster;
+
+/// The external resources that [`ActiveCluster`] needs.
+pub type ClusterEnv = <ActiveCluster as Cluster>::Env;
+/// A machine of [`ActiveCluster`].
+pub type ActiveMachine = Machine<<ActiveCluster as Cluster>::Host>;
+/// The observer of a member of [`ActiveCluster`].
+pub type MemberObserver = <<ActiveCluster as Cluster>::Host as Host>::Observer;

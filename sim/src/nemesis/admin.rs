@@ -24,6 +24,7 @@ use tokio::sync::MutexGuard;
 
 use super::steps::Nemesis;
 use crate::cluster::connection::Connection;
+use crate::cluster::{ActiveCluster, Cluster, Host};
 use crate::observe::names::release;
 
 /// The timeout of one request.
@@ -150,7 +151,7 @@ impl Nemesis {
         let (Some(leader), Some(to)) = (self.cluster.leader(), self.members(&step.to, id, &[]).first().copied()) else {
             return self.ended(id, Some("there is no leader, or nobody to lead"));
         };
-        let request = pb::MoveLeaderRequest { target_id: self.cluster.names.id(to) };
+        let request = pb::MoveLeaderRequest { target_id: self.cluster.names().id(to) };
         let connection = &self.connections[leader as usize - 1];
         match self.bounded(connection.move_leader(request)).await {
             RequestOutcome::Done(_) => self.ended(id, None),
@@ -255,7 +256,7 @@ impl Nemesis {
 
     async fn added(&self, number: u64, learner: bool, insist: bool, start: bool) -> Result<(), String> {
         let request = pb::MemberAddRequest { peer_urls: vec![self.cluster.peer_url(number)], is_learner: learner };
-        self.cluster.names.set_stays_learner(number, learner);
+        self.cluster.names().set_stays_learner(number, learner);
         let unanswered = &AtomicBool::new(false);
         let ask = |connection: Connection| {
             // The unanswered attempt may be in the Raft log, and the new member may be needed for a quorum before any
@@ -274,7 +275,7 @@ impl Nemesis {
         match self.ask(insist, ask).await {
             (Ok(answer), _) => {
                 if let Some(member) = answer.member {
-                    self.cluster.names.learn(number, member.id);
+                    self.cluster.names().learn(number, member.id);
                 }
             }
             (Err(reason), true) if reason.contains("Peer URLs already exists") => {}
@@ -283,13 +284,13 @@ impl Nemesis {
                 if self
                     .settled(|member| member.peer_urls.contains(&request.peer_urls[0]))
                     .await
-                    .unwrap_or(self.cluster.names.id(number) != 0) => {}
+                    .unwrap_or(self.cluster.names().id(number) != 0) => {}
             (Err(reason), _) => {
                 self.cluster.kill(number, Crash::Kill);
                 return Err(reason);
             }
         }
-        self.cluster.names.joined(number);
+        self.cluster.names().joined(number);
         if start {
             self.begin(number);
         } else {
@@ -320,8 +321,8 @@ impl Nemesis {
     }
 
     async fn promote(&self, number: u64, insist: bool) -> Result<(), String> {
-        self.cluster.names.set_stays_learner(number, false);
-        let id = self.cluster.names.id(number);
+        self.cluster.names().set_stays_learner(number, false);
+        let id = self.cluster.names().id(number);
         let ask =
             |connection: Connection| async move { connection.member_promote(pb::MemberPromoteRequest { id }).await };
         match self.ask(insist, ask).await {
@@ -333,8 +334,8 @@ impl Nemesis {
 
     /// Removes a member. Its process is expected to exit on its own.
     async fn remove(&self, number: u64, insist: bool) -> Result<(), String> {
-        self.cluster.names.removal_requested(number);
-        let id = self.cluster.names.id(number);
+        self.cluster.names().removal_requested(number);
+        let id = self.cluster.names().id(number);
         let ask =
             |connection: Connection| async move { connection.member_remove(pb::MemberRemoveRequest { id }).await };
         match self.ask(insist, ask).await {
@@ -343,7 +344,7 @@ impl Nemesis {
             (Err(_), true) if self.settled(|member| member.id == id).await == Some(false) => {}
             (Err(reason), _) => return Err(reason),
         }
-        self.cluster.names.left(number);
+        self.cluster.names().left(number);
         self.leaving.lock().expect("one thread").insert(number, self.run_log.now());
         Ok(())
     }
@@ -376,7 +377,7 @@ impl Nemesis {
     }
 
     async fn update(&self, number: u64, insist: bool) -> Result<(), String> {
-        let id = self.cluster.names.id(number);
+        let id = self.cluster.names().id(number);
         let peer_urls = vec![self.cluster.peer_url(number), self.cluster.spare_peer_url(number)];
         let ask = |connection: Connection| {
             let request = pb::MemberUpdateRequest { id, peer_urls: peer_urls.clone() };
@@ -388,12 +389,12 @@ impl Nemesis {
     /// Wipes the machine's disk and restarts it as a replacement for its member. Fails if no quorum would have the data
     /// without this disk, which can happen when an initial member starts late and has no data yet.
     async fn replace(&self, number: u64) -> Result<(), String> {
-        let voters = self.cluster.names.voters();
+        let voters = self.cluster.names().voters();
         let has_data = |other: &&u64| **other != number && self.cluster.machine(**other).has_data();
         // A voter that was replaced earlier still counts until its successor is promoted, and it has no data.
-        let names = &self.cluster.names;
+        let names = self.cluster.names();
         let keeps_data = |id: NodeId| names.id(names.number(id.0)) == id.0 && has_data(&&names.number(id.0));
-        let quorum_stays = crate::cluster::FROM_OUTSIDE || is_quorum(&names.configuration(), keeps_data);
+        let quorum_stays = ActiveCluster::IS_REAL || is_quorum(&names.configuration(), keeps_data);
         if voters.iter().filter(has_data).count() < majority(voters.len()) || !quorum_stays {
             return Err("without this disk no majority would have the data".into());
         }
@@ -433,7 +434,7 @@ impl Nemesis {
     pub(super) async fn healthy(&self) -> bool {
         let give_up = self.run_log.now() + OPERATOR_TIMEOUT;
         let healthy = || {
-            let leader = self.cluster.leader().map(|number| NodeId(self.cluster.names.id(number)));
+            let leader = self.cluster.leader().map(|number| NodeId(self.cluster.names().id(number)));
             leader.is_some()
                 && self.cluster.members().all(|machine| {
                     machine.is_up() && machine.look.with(|seen| seen.ready && seen.standing.leader == leader)
@@ -453,7 +454,7 @@ impl Nemesis {
         let Some(_turn) = self.turn(id).await else { return };
         let to = release(step.to);
         for number in self.cluster.numbers() {
-            self.cluster.begin_roll(number, to);
+            self.cluster.machine(number).begin_roll(to);
         }
         let mut left: Vec<u64> = self.cluster.numbers().collect();
         let (mut done, mut swapped) = (BTreeSet::new(), 0_u32);
@@ -490,7 +491,7 @@ impl Nemesis {
             done.retain(|n| !left.contains(n));
         }
         for number in self.cluster.numbers() {
-            self.cluster.end_roll(number);
+            self.cluster.machine(number).end_roll();
         }
         if step.wait == Wait::Healthy {
             self.agreed(to).await;

@@ -8,6 +8,7 @@ use evenkeel_scenario::{Link, Messages, Selector, Word};
 use serde_json::json;
 
 use super::steps::{DRIFT_TOLERATED, Nemesis};
+use crate::cluster::{Cluster, Host};
 use crate::env::net::{ClientFault, Effect, Kinds, Rule, RuleId, Side};
 
 /// Returns the sides of a connection that write in the direction `way`.
@@ -147,7 +148,7 @@ impl Nemesis {
         for rule in rules {
             self.cluster.net.remove_rule(rule);
         }
-        for machine in &self.cluster.machines {
+        for machine in self.cluster.machines() {
             machine.disk.set_faults(|faults| *faults = Default::default());
             self.run_log.aside("disk_relief", || json!({"node": machine.number}));
             machine.clock.set_drift(0);
@@ -294,7 +295,7 @@ impl Nemesis {
 
     /// Restarts a member after corrupting the end of its WAL.
     async fn corrupt_tail(&self, number: u64, how: TailFault, id: &str) {
-        let (machine, voters) = (self.cluster.machine(number), self.cluster.names.voters().len());
+        let (machine, voters) = (self.cluster.machine(number), self.cluster.names().voters().len());
         // A sole voter may lose its most recent writes to corruption. This limit is documented.
         let may_be_alone = voters < 2 || voters == 2 && self.is_operated();
         let was_running = machine.is_meant_to_run();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_raft::ready::Role;
 use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeCall, Probes, Selector, Value, Window};
 
-use crate::cluster::{Cluster, Machine};
+use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
 use crate::observe::run_log::{GOES_ON, MISSED, RunLog};
 use crate::observe::stats::Group;
 use crate::observe::status::Status;
@@ -16,7 +16,7 @@ use crate::workload::client::Bound;
 #[derive(Clone)]
 pub struct RunProbes {
     /// The members.
-    pub cluster: Arc<Cluster>,
+    pub cluster: Arc<ActiveCluster>,
     /// The record of the run.
     pub run_log: RunLog,
     /// The names defined by `bind`.
@@ -53,7 +53,7 @@ impl RunProbes {
     }
 
     /// Returns a list with one value per running member for a plural probe, and a single value otherwise.
-    fn of_members(&self, call: &ProbeCall, value: impl Fn(&Machine) -> Value) -> Value {
+    fn of_members(&self, call: &ProbeCall, value: impl Fn(&ActiveMachine) -> Value) -> Value {
         let members = self.members(call.nodes().unwrap_or(&Selector::All));
         let mut values = members.into_iter().map(|n| self.cluster.machine(n)).filter(|m| m.is_up()).map(value);
         if call.is_plural() { Value::List(values.collect()) } else { values.next().unwrap_or(Value::Missing) }
@@ -163,14 +163,14 @@ impl Probes for RunProbes {
                 };
                 number(m.look.with(appended))
             }),
-            "fsyncs" => self.of_members(call, |m| number(m.syncs())),
+            "fsyncs" => self.of_members(call, |m| number(m.look.syncs())),
             "snapshots_sent" => {
-                number(self.cluster.machines.iter().map(|m| m.look.with(|seen| seen.snapshots_sent)).sum::<u64>())
+                number(self.cluster.machines().iter().map(|m| m.look.with(|seen| seen.snapshots_sent)).sum::<u64>())
             }
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),
             "restarts" => {
                 let boots = self.events(&EventFilter::named("boot"), window).len();
-                number(boots.saturating_sub(self.cluster.machines.len()) as u64)
+                number(boots.saturating_sub(self.cluster.machines().len()) as u64)
             }
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
             "served" => self.of_clients(call, |group| Value::Bool(group.is_served(from, to))),

@@ -16,8 +16,8 @@ use serde_json::json;
 use tokio::sync::oneshot;
 
 use super::probes::RunProbes;
-use crate::cluster::Cluster;
 use crate::cluster::connection::Connection;
+use crate::cluster::{ActiveCluster, Cluster, Host};
 use crate::env::net::RuleId;
 use crate::env::rng::Draws;
 use crate::observe::failpoints::{self, Arrived};
@@ -48,7 +48,7 @@ const AFTER: &str = "after";
 /// The nemesis: executes steps and tracks the active faults.
 pub struct Nemesis {
     /// The members.
-    pub cluster: Arc<Cluster>,
+    pub cluster: Arc<ActiveCluster>,
     /// The record of the run.
     pub run_log: RunLog,
     /// The source of the run's random choices.
@@ -98,7 +98,7 @@ struct ActiveFaults {
 impl Nemesis {
     /// Creates a stage without active faults.
     pub fn new(
-        cluster: Arc<Cluster>,
+        cluster: Arc<ActiveCluster>,
         run_log: RunLog,
         draws: Draws,
         connections: Vec<Connection>,
@@ -138,7 +138,7 @@ impl Nemesis {
     pub(super) fn fault_ended(&self) {
         let mut troubles = self.troubles.lock().expect("one thread");
         troubles.count = troubles.count.saturating_sub(1);
-        let all_run = self.cluster.members().all(crate::cluster::Machine::is_meant_to_run);
+        let all_run = self.cluster.members().all(|machine| machine.is_meant_to_run());
         if troubles.count == 0 && all_run {
             self.run_log.observe(Observation::Calm);
         }
@@ -187,7 +187,7 @@ impl Nemesis {
             Selector::Random(count) => draw(all, *count as usize),
             Selector::RandomFollower => draw(followers(), 1),
             Selector::Minority => {
-                let count = self.cluster.names.voters().len().saturating_sub(1) / 2;
+                let count = self.cluster.names().voters().len().saturating_sub(1) / 2;
                 draw(all, count)
             }
             Selector::Bound(bound) => {
@@ -234,14 +234,14 @@ impl Nemesis {
         self.heal_all(rules);
         self.run_log.healed();
         self.announced.lock().expect("one thread").clear();
-        for machine in &self.cluster.machines {
+        for machine in self.cluster.machines() {
             self.cluster.resume(machine.number);
             if let Some(since) = self.leaving.lock().expect("one thread").get_mut(&machine.number) {
                 *since = self.run_log.now();
             } else if self.is_joining(machine.number) {
                 // The addition may be in a Raft log, in which case the machine is needed for a quorum. Leave the
                 // decision to the step that is adding it.
-            } else if !self.cluster.names.present().contains(&machine.number) {
+            } else if !self.cluster.names().present().contains(&machine.number) {
                 self.cluster.kill(machine.number, Crash::Kill);
             } else if !machine.is_meant_to_run() {
                 self.cluster.rejoin(machine.number, *self.joining.lock().expect("one thread"));
@@ -280,7 +280,7 @@ impl Nemesis {
 
     /// Like `revive`, but at any time. It is used by an operator who waits for all members to be healthy.
     pub(super) fn start_again(&self) {
-        let joining = self.cluster.machines.iter().filter(|machine| self.is_joining(machine.number));
+        let joining = self.cluster.machines().iter().filter(|machine| self.is_joining(machine.number));
         for machine in self.cluster.members().chain(joining) {
             if machine.is_meant_to_run() && !machine.is_up() {
                 self.cluster.kill(machine.number, Crash::Kill);
@@ -450,7 +450,7 @@ impl Nemesis {
         let Some(leader) = self.cluster.leader() else { return false };
         let request = Request::Compact { revision: evenkeel_check::Revision(revision) };
         let op = self.run_log.call(0, evenkeel_check::ClientId(0), evenkeel_check::MemberId(leader), &request);
-        let names = self.cluster.names.clone();
+        let names = self.cluster.names().clone();
         let outcome = self.connections[leader as usize - 1]
             .call(&request, REQUEST_TIMEOUT, &move |header| names.responder(header))
             .await;

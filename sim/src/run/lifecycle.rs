@@ -17,7 +17,7 @@ use serde_json::json;
 use super::summary;
 use crate::catalog::mutant_config;
 use crate::cluster::connection::{Connection, ROOT};
-use crate::cluster::{self, Cluster, ClusterEnv};
+use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, ClusterEnv, Host};
 use crate::env::rng::Draws;
 use crate::env::timer::Time;
 use crate::nemesis::admin;
@@ -122,7 +122,7 @@ pub async fn run(
 struct Run {
     resolved: Resolved,
     run_log: RunLog,
-    cluster: Arc<Cluster>,
+    cluster: Arc<ActiveCluster>,
     nemesis: Arc<Nemesis>,
     view: RunProbes,
     shared: Arc<Shared>,
@@ -150,12 +150,12 @@ impl Run {
             }
         }
         let joiners = admin::joiners(&resolved.steps);
-        let cluster = Arc::new(Cluster::new(&resolved.cluster, joiners, &run_log, &draws, cluster_env));
+        let cluster = Arc::new(ActiveCluster::new(&resolved.cluster, joiners, &run_log, &draws, cluster_env));
         // Use client certificates only if the scenario has users, because calls with a certificate are not forwarded to
         // the leader.
         let has_users = resolved.steps.iter().any(|step| matches!(step.action, Action::Users(_)));
         let options = |name: Option<&str>| cluster.client_options(name.filter(|_| has_users));
-        let urls: Vec<String> = cluster.machines.iter().map(|machine| cluster.client_url(machine.number)).collect();
+        let urls: Vec<String> = cluster.machines().iter().map(|machine| cluster.client_url(machine.number)).collect();
         let connections: Vec<Connection> =
             urls.iter().map(|url| Connection::pinned(url, options, time.clone())).collect();
         run_log.lock().tells_branches = resolved.mentions(TXN);
@@ -172,12 +172,12 @@ impl Run {
         let (finish, finished) = tokio::sync::watch::channel(false);
         let shared = Arc::new(Shared {
             run_log: run_log.clone(),
-            names: cluster.names.clone(),
+            names: cluster.names().clone(),
             draws: draws.clone(),
             connections: connections.clone(),
             urls,
             library: mutant_config::in_clients(&resolved.cluster, options(Some(ROOT))),
-            looks: cluster.machines.iter().map(|machine| machine.look.clone()).collect(),
+            looks: cluster.machines().iter().map(|machine| machine.look.clone()).collect(),
             stop: stopped,
             finish: finished,
             quiet: Default::default(),
@@ -265,7 +265,7 @@ impl Run {
                     at_most.to_std() <= now || (settled && at_least.to_std() <= now)
                 }
             };
-            if over && !cluster::FROM_OUTSIDE {
+            if over && !ActiveCluster::IS_REAL {
                 return self.never_calm(now);
             }
             if over || self.settled(now) {
@@ -284,7 +284,7 @@ impl Run {
     }
 
     fn note_state(&self) {
-        let stands = |machine: &cluster::Machine| {
+        let stands = |machine: &ActiveMachine| {
             let up = machine.is_up();
             machine.look.with(|seen| MemberState {
                 up,
@@ -326,7 +326,7 @@ impl Run {
     /// Returns the first violation found by a checker, or a response that the server must never send.
     fn judged(&self) -> Option<RunFailure> {
         // A black-box run ignores the members' internal state, because no client can see it.
-        let sees_inside = cluster::FROM_OUTSIDE || !self.resolved.is_black_box();
+        let sees_inside = ActiveCluster::IS_REAL || !self.resolved.is_black_box();
         if let Some((oracle, message)) = self.cluster.broken().filter(|_| sees_inside) {
             return Some(RunFailure { what: oracle.to_owned(), at: self.run_log.now(), message });
         }
@@ -395,14 +395,14 @@ impl Run {
                         // A deadline that expired after the workload stopped is undecided, because idle clients cannot
                         // be served.
                         let is_late = monitor.has_deadline() && self.loaded.is_some_and(|loaded| loaded < at);
-                        let what = if is_late && !cluster::FROM_OUTSIDE { UNDECIDED.to_owned() } else { id.clone() };
+                        let what = if is_late && !ActiveCluster::IS_REAL { UNDECIDED.to_owned() } else { id.clone() };
                         broken = Some(RunFailure { what, at, message: violation.message.clone() });
                     }
                     // A run that ended too early is reported as undecided, not under the expectation's name. Otherwise
                     // the shrinker could mistake a run that it cut too short for the original failure.
                     if let monitor::Outcome::Undecided(why) = &outcome
                         && broken.is_none()
-                        && !cluster::FROM_OUTSIDE
+                        && !ActiveCluster::IS_REAL
                     {
                         let message = format!("{id}: {why}");
                         broken = Some(RunFailure { what: UNDECIDED.to_owned(), at: self.run_log.now(), message });
@@ -451,8 +451,8 @@ impl Run {
 
     fn counters(&self) -> BTreeMap<String, u64> {
         let mut counters = BTreeMap::new();
-        for machine in &self.cluster.machines {
-            *counters.entry("syncs".to_owned()).or_default() += machine.syncs();
+        for machine in self.cluster.machines() {
+            *counters.entry("syncs".to_owned()).or_default() += machine.look.syncs();
         }
         counters
             .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));
@@ -529,7 +529,7 @@ fn oracle_config(resolved: &Resolved) -> OracleConfig {
     let joins = resolved.steps.iter().any(|step| matches!(&step.action, Action::Member(_)));
     let unseen = (resolved.is_black_box() && joins).then_some(evenkeel_check::availability::NAME);
     let farthest = |sign: f64| drifts.iter().map(|drift| sign * drift).fold(0.0, f64::max);
-    cluster::oracles(OracleConfig {
+    ActiveCluster::checker_config(OracleConfig {
         voters: *nodes as usize,
         election_timeout_nanos: tick.times(*election_ticks as f64).0 as u64,
         fast_ppm: (farthest(1.0) * 1e6) as u64,

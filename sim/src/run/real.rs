@@ -9,7 +9,7 @@ use evenkeel_scenario::{ExpectKind, Outcome, Value};
 use super::lifecycle;
 use super::real_support::{Fit, fit};
 use crate::catalog::{limits, mutants};
-use crate::cluster::process::members::ClusterEnv;
+use crate::cluster::process::members::ProcessEnv;
 use crate::record::real_outcome::Skipped;
 use crate::record::{RunEnd, RunInput, Verdict, World};
 
@@ -56,7 +56,7 @@ pub fn run(input: RunInput, server: PathBuf) -> (RunEnd, Vec<Skipped>) {
     let log = recorder.clone();
     // A single thread ensures that events are recorded in the order in which they happen.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime can be built");
-    let mut ended = runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, ClusterEnv { server }));
+    let mut ended = runtime.block_on(lifecycle::run(resolved, metrics, decisions, recorder, ProcessEnv { server }));
     drop(runtime);
     for expect in doubtful {
         if ended.metrics.remove(&of_doubt(&expect.id)) == Some(Value::Bool(true)) {

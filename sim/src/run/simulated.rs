@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::lifecycle;
 use crate::catalog::{limits, mutants};
-use crate::cluster::ClusterEnv;
 use crate::env::runtime::{self, RuntimeOptions};
 use crate::record::{RunEnd, RunInput, Verdict, World};
 
@@ -36,7 +35,7 @@ fn run(input: RunInput) -> RunEnd {
     let limit = resolved.run.at_most().saturating_add(OVERTIME_MAX);
     let options = RuntimeOptions { seed: resolved.seed, limit };
     let log = recorder.clone();
-    let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ClusterEnv));
+    let ended = runtime::run(options, move || lifecycle::run(resolved, metrics, decisions, recorder, ()));
     let verdict = match ended.broken {
         None => Verdict::Pass,
         Some(broken) => Verdict::Violation {

@@ -1,6 +1,4 @@
 //! Starts, kills, pauses and restarts members that run the server's `serve` with a simulated disk, clock and network.
-//!
-//! Every member that the run will ever have gets a machine in advance. [`Names`] tracks the current membership.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -13,17 +11,14 @@ use evenkeel::config::care::Checks;
 use evenkeel::config::{ClusterState, CompactionRetention, Config, WatchLimits};
 use evenkeel::env::Env;
 use evenkeel::error::ServeError;
-use evenkeel::release::Release;
 use evenkeel::serve;
 use evenkeel_check::MemberId;
 use evenkeel_check::observation::Observation;
-use evenkeel_check::suite::Config as OracleConfig;
 use evenkeel_client::ConnectOptions;
 use evenkeel_disk_model::{Crash, Faults, Latencies};
 use evenkeel_mvcc::PullLimit;
 use evenkeel_raft::NodeId;
 use evenkeel_raft::quorum::majority;
-use evenkeel_raft::ready::Role;
 use evenkeel_scenario::cluster::Cluster as Settings;
 use evenkeel_scenario::{Nanos, Spread};
 use madsim::runtime::{Handle, NodeHandle};
@@ -34,13 +29,16 @@ use tokio::task::JoinHandle;
 use super::contacts::Contacts;
 use super::observer::MemberObserver;
 use crate::catalog::{limits, mutant_config};
+use crate::cluster::interface::STOP_TIMEOUT;
+use crate::cluster::machine::name;
+use crate::cluster::{Cluster, Host, Machine};
 use crate::env::clock::SimClock;
 use crate::env::disk::SimDisk;
 use crate::env::net::{End, Quality, SimNet};
 use crate::env::rng::Draws;
 use crate::env::runtime::create_node;
 use crate::env::secrets::SimSecrets;
-use crate::observe::names::{Names, release};
+use crate::observe::names::Names;
 use crate::observe::run_log::RunLog;
 use crate::observe::traffic;
 
@@ -50,29 +48,22 @@ const TOKEN: &str = "simulation";
 const CLIENT_MACHINE: u8 = 200;
 /// The maximum age of the commit index that `converged` compares the members with.
 const CAUGHT_UP_MAX: Duration = Duration::from_secs(1);
-/// A member is killed if its graceful shutdown takes longer than this.
-const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that a machine gets to deliver the last messages of a member that has shut down.
 const LAST_PACKETS: Duration = Duration::from_millis(100);
 
-/// One member and the machine it runs on.
-pub struct Machine {
-    /// The machine's number, which is 1 for n1.
-    pub number: u64,
+/// A simulated machine.
+pub struct SimHost {
     /// Its disk.
     pub disk: SimDisk,
     /// Its clocks.
     pub clock: SimClock,
-    /// The observer of its member.
-    pub look: Arc<MemberObserver>,
     /// The baseline drift of its clock, as a fraction. Steps can override it.
     drift: f64,
     /// The baseline fraction of writes and syncs that fail. Steps can override it.
     disk_errors: f64,
     node: NodeHandle,
-    config: Mutex<Config>,
-    /// The old and the new release of the rolling upgrade or downgrade in progress.
-    roll: Mutex<Option<(Release, Release)>>,
+    /// The part of the server's configuration that is the same for every start.
+    config: Config,
     life: Mutex<Option<Incarnation>>,
     /// The time at which its last pause ended, or `None` while it is paused.
     resumed: Mutex<Option<Duration>>,
@@ -86,14 +77,12 @@ struct Incarnation {
     ended: watch::Receiver<bool>,
 }
 
-/// All members.
-pub struct Cluster {
-    /// All machines, starting with n1.
-    pub machines: Vec<Machine>,
-    /// The network between them.
+/// A cluster of simulated machines.
+pub struct SimCluster {
+    machines: Vec<Machine<SimHost>>,
+    /// The network between the machines.
     pub net: SimNet,
-    /// The member IDs and the current membership.
-    pub names: Names,
+    names: Names,
     /// The machines on which backups are restored. The lock allows one restore at a time.
     pub restored: tokio::sync::Mutex<Option<Vec<NodeHandle>>>,
     run_log: RunLog,
@@ -106,25 +95,8 @@ pub struct Cluster {
     wrong_refusal: Mutex<Option<String>>,
 }
 
-/// The external resources that a cluster needs. A simulated cluster needs none.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ClusterEnv;
-
 /// The text before and after the member's number in a peer URL.
 pub const PEER_URL: (&str, &str) = ("http://10.0.0.", ":2380");
-
-/// The name of a member.
-pub fn name(number: u64) -> String {
-    format!("n{number}")
-}
-
-/// Whether members can be observed only through their client API. Simulated members report their internal events.
-pub const FROM_OUTSIDE: bool = false;
-
-/// Returns the checkers' configuration unchanged, because a simulation is fully observable and has no host delays.
-pub fn oracles(config: OracleConfig) -> OracleConfig {
-    config
-}
 
 fn peer_url(number: u64) -> String {
     format!("{}{number}{}", PEER_URL.0, PEER_URL.1)
@@ -138,9 +110,12 @@ fn station(number: u64) -> NodeId {
     NodeId(member_id(&[peer_url(number)], TOKEN))
 }
 
-impl Cluster {
-    /// Creates a machine with an empty disk for each initial member and for each of the `joiners`. None is started yet.
-    pub fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, _: &ClusterEnv) -> Cluster {
+impl Cluster for SimCluster {
+    const IS_REAL: bool = false;
+    type Env = ();
+    type Host = SimHost;
+
+    fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, (): &()) -> Self {
         let names = Names::new((1..=settings.nodes).map(|n| station(n).0).collect());
         let latency = settings.net.latency.low.to_std()..settings.net.latency.high.to_std();
         let quality = Quality {
@@ -161,7 +136,7 @@ impl Cluster {
                 traffic::report(&record, &who, event);
             }),
         );
-        let machine = |number| Machine::new(config(number, settings), settings, number, run_log, draws, &names);
+        let machine = |number| new_machine(number, settings, run_log, draws, &names);
         let machines = (1..=settings.nodes + joiners).map(machine).collect();
         for number in 1..=settings.nodes + joiners {
             net.add(station(number), &name(number));
@@ -169,7 +144,7 @@ impl Cluster {
         }
         let clients = create_node("clients", CLIENT_MACHINE);
         let (caught_up, restored, wrong_refusal) = Default::default();
-        Cluster {
+        SimCluster {
             machines,
             net,
             names,
@@ -183,124 +158,38 @@ impl Cluster {
         }
     }
 
-    /// Spawns a task on the clients' machine.
-    pub fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    fn machines(&self) -> &[Machine<SimHost>] {
+        &self.machines
+    }
+
+    fn names(&self) -> &Names {
+        &self.names
+    }
+
+    fn peer_url(&self, number: u64) -> String {
+        peer_url(number)
+    }
+
+    fn spare_peer_url(&self, number: u64) -> String {
+        peer_url(number).replace(PEER_URL.1, ":2390")
+    }
+
+    fn client_url(&self, number: u64) -> String {
+        client_url(number)
+    }
+
+    fn client_options(&self, name: Option<&str>) -> ConnectOptions {
+        ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
+    }
+
+    fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send + 'static> + Send + 'static,
     {
         self.clients.spawn(task)
     }
 
-    /// Does nothing, because a simulation leaves no processes behind.
-    pub async fn end(&self) {}
-
-    /// Returns the name and the message of a violation that the cluster detects itself, outside the checkers.
-    pub fn broken(&self) -> Option<(&'static str, String)> {
-        if let Some(number) = self.names.unwanted_voter() {
-            return Some(("roles", format!("n{number} was added as a learner and votes, but no step promoted it")));
-        }
-        if let Some(message) = self.wrong_refusal.lock().expect("one thread").clone() {
-            return Some(("admission", message));
-        }
-        let doubt = |machine: &Machine| machine.look.with(|seen| seen.doubt.clone()).map(|why| (machine.number, why));
-        let (number, why) = self.machines.iter().find_map(doubt)?;
-        Some(("trust", format!("n{number} {why}")))
-    }
-
-    /// Returns the leader if, by etcd's rule, it currently has no reason to reject a new member with "unhealthy
-    /// cluster".
-    fn healthy_leader(&self) -> Option<u64> {
-        let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
-        let config = self.machine(leader).config();
-        // The margin covers the drift of clocks, and the tick at which a member notices a connection.
-        let steady_since = now.checked_sub(config.limits.healthy_for * 5 / 4 + config.heartbeat_interval * 3)?;
-        let heard_since = now.saturating_sub(config.election_timeout / 2);
-        let has_run = |number| {
-            let machine = self.machine(number);
-            let is_steady = machine.resumed.lock().expect("one thread").is_some_and(|until| until <= steady_since);
-            is_steady
-                && !machine.has_drifted.load(Ordering::Relaxed)
-                && machine.is_up()
-                && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
-        };
-        let own = NodeId(self.names.id(leader));
-        let counts = |id: &&NodeId| {
-            let is_heard = || self.contacts.is_steady(**id, own, steady_since, heard_since);
-            has_run(self.names.number(id.0)) && (**id == own || is_heard())
-        };
-        let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
-        (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
-    }
-
-    /// Sends a `MemberAdd` request, and records a violation if it is rejected with "unhealthy cluster" without a
-    /// reason.
-    pub async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
-        let (sent, before) = (self.run_log.now(), self.healthy_leader());
-        let outcome = call.await;
-        if let Some(leader) = before
-            && outcome.as_ref().is_err_and(|status| status.message().contains("unhealthy cluster"))
-            && self.run_log.now() < sent + self.machine(leader).config().election_timeout / 4
-            && self.healthy_leader() == before
-        {
-            let message = format!("n{leader} refuses a new member although it is connected to enough voters");
-            self.wrong_refusal.lock().expect("one thread").get_or_insert(message);
-        }
-        outcome
-    }
-
-    /// Returns a member's peer URL.
-    pub fn peer_url(&self, number: u64) -> String {
-        peer_url(number)
-    }
-
-    /// Returns a second peer URL of the same machine, on which nothing listens.
-    pub fn spare_peer_url(&self, number: u64) -> String {
-        peer_url(number).replace(PEER_URL.1, ":2390")
-    }
-
-    /// Returns a member's client URL.
-    pub fn client_url(&self, number: u64) -> String {
-        client_url(number)
-    }
-
-    /// Returns the connection options for a client with a certificate for `name`, or without a certificate.
-    pub fn client_options(&self, name: Option<&str>) -> ConnectOptions {
-        ConnectOptions::new().with_connector(self.net.streams().connector(None, name))
-    }
-
-    /// The machine with this number.
-    pub fn machine(&self, number: u64) -> &Machine {
-        &self.machines[number as usize - 1]
-    }
-
-    /// Returns the machine's ID in the network. This is the ID that an initial member on it has, and it never changes.
-    pub fn station(&self, number: u64) -> NodeId {
-        station(number)
-    }
-
-    /// The numbers of all members, in order.
-    pub fn numbers(&self) -> impl Iterator<Item = u64> + use<> {
-        self.names.present().into_iter()
-    }
-
-    /// All members.
-    pub fn members(&self) -> impl Iterator<Item = &Machine> {
-        self.numbers().map(|number| self.machine(number))
-    }
-
-    /// Returns an unused machine for a new member.
-    pub fn spare(&self) -> Option<u64> {
-        self.machines.iter().map(|machine| machine.number).find(|number| self.names.id(*number) == 0)
-    }
-
-    /// Returns the running member that considers itself the leader, or the one with the highest term if several do.
-    pub fn leader(&self) -> Option<u64> {
-        let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
-        leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
-    }
-
-    /// Starts a member.
-    pub fn start(&self, number: u64) {
+    fn start(&self, number: u64) {
         let machine = self.machine(number);
         assert!(!machine.is_up(), "n{number} is already running");
         self.discard_dropped(machine);
@@ -313,10 +202,10 @@ impl Cluster {
             secrets: Arc::new(SimSecrets(self.draws.clone())),
             observer: machine.look.clone(),
         };
-        self.run_log.aside("starting", || json!({"node": number, "release": machine.config().release.minor()}));
+        self.run_log.aside("starting", || json!({"node": number, "release": machine.release().minor()}));
         let (stop, stop_wanted) = oneshot::channel();
         let (has_ended, ended) = watch::channel(false);
-        let config = machine.config();
+        let config = start_config(machine);
         let look = machine.look.clone();
         // Get a new handle, because tasks spawned on the handle of a killed machine never run.
         let node = Handle::current().get_node(machine.node.id()).expect("the machine exists");
@@ -358,39 +247,7 @@ impl Cluster {
         *machine.life.lock().expect("one thread") = Some(Incarnation { stop: Some(stop), ended });
     }
 
-    /// Removes the data directory if the previous process asked the operator to do so.
-    fn discard_dropped(&self, machine: &Machine) {
-        let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
-        machine.look.change(|seen| seen.dropped = None);
-        machine.disk.wipe();
-        // Until the machine has a newer ID, the checkers still expect the data that it stored under this one.
-        if self.names.id(machine.number) != id {
-            self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
-        }
-    }
-
-    /// Kills a member's process, or cuts its power.
-    pub fn kill(&self, number: u64, crash: Crash) {
-        let machine = self.machine(number);
-        if machine.life.lock().expect("one thread").take().is_none() {
-            return;
-        }
-        machine.disk.crash(crash);
-        let end = if matches!(crash, Crash::PowerLoss(_)) { End::Silent } else { End::Refused };
-        self.net.unplug(station(number), end);
-        machine.look.stopped();
-        let handle = Handle::current();
-        handle.kill(machine.node.id());
-        handle.restart(machine.node.id());
-        if matches!(crash, Crash::PowerLoss(_)) {
-            self.run_log.happened("fault.power_loss", Some(number));
-        } else {
-            self.run_log.happened("fault.kill", Some(number));
-        }
-    }
-
-    /// Shuts a member down gracefully, and waits until it has exited.
-    pub async fn stop(&self, number: u64) {
+    async fn stop(&self, number: u64) {
         let machine = self.machine(number);
         let (stop, mut ended) = {
             let mut life = machine.life.lock().expect("one thread");
@@ -411,82 +268,46 @@ impl Cluster {
         self.kill(number, Crash::Kill);
     }
 
-    /// Pauses a member's tasks.
-    pub fn pause(&self, number: u64) {
+    fn kill(&self, number: u64, crash: Crash) {
+        let machine = self.machine(number);
+        if machine.life.lock().expect("one thread").take().is_none() {
+            return;
+        }
+        machine.disk.crash(crash);
+        let end = if matches!(crash, Crash::PowerLoss(_)) { End::Silent } else { End::Refused };
+        self.net.unplug(station(number), end);
+        machine.look.stopped();
+        let handle = Handle::current();
+        handle.kill(machine.node.id());
+        handle.restart(machine.node.id());
+        if matches!(crash, Crash::PowerLoss(_)) {
+            self.run_log.happened("fault.power_loss", Some(number));
+        } else {
+            self.run_log.happened("fault.kill", Some(number));
+        }
+    }
+
+    fn pause(&self, number: u64) {
         self.run_log.aside("paused", || json!({"node": number}));
         *self.machine(number).resumed.lock().expect("one thread") = None;
         Handle::current().pause(self.machine(number).node.id());
     }
 
-    /// Resumes a member's tasks.
-    pub fn resume(&self, number: u64) {
+    fn resume(&self, number: u64) {
         self.run_log.aside("resumed", || json!({"node": number}));
         self.machine(number).resumed.lock().expect("one thread").get_or_insert(self.run_log.now());
         Handle::current().resume(self.machine(number).node.id());
     }
 
-    fn configure(&self, number: u64, change: impl FnOnce(&mut Config)) {
-        change(&mut self.machine(number).config.lock().expect("one thread"));
-    }
-
-    /// Configures the machine's next process to join the cluster with its current membership.
-    pub fn will_join(&self, number: u64) {
-        self.will_join_with(number, None);
-    }
-
-    fn will_join_with(&self, number: u64, joining: Option<u64>) {
-        let mut members = self.names.present();
-        members.push(number);
-        // Include a member whose `MemberAdd` request may still be in flight, as `etcdctl member list` would.
-        members.extend(joining.filter(|joining| self.names.id(*joining) != 0));
-        members.sort_unstable();
-        members.dedup();
-        let urls = |n: u64| self.machine(n).config().initial_advertise_peer_urls;
-        let members = members.into_iter().map(|n| (name(n), urls(n))).collect();
-        self.configure(number, |config| {
-            config.initial_cluster = members;
-            config.initial_cluster_state = ClusterState::Existing;
-        });
-    }
-
-    /// Wipes the machine's disk, and configures its next process to replace the previous member.
-    pub fn will_replace(&self, number: u64) {
+    fn wipe(&self, number: u64) {
         self.discard_dropped(self.machine(number));
         self.machine(number).disk.wipe();
-        self.will_join(number);
-        self.configure(number, |config| config.replace = true);
     }
 
-    /// Updates the member list of a machine that is configured to join, because the membership may have changed.
-    /// `joining` is the machine that is currently being added, if any.
-    pub fn rejoin(&self, number: u64, joining: Option<u64>) {
-        if self.machine(number).config().initial_cluster_state == ClusterState::Existing {
-            self.will_join_with(number, joining);
-        }
-    }
-
-    /// Sets the release of the machine's next process.
-    pub fn set_release(&self, number: u64, release: Release) {
-        self.configure(number, |config| config.release = release);
-    }
-
-    /// Starts a rolling upgrade or downgrade. Until it ends, the machine may restart with either release.
-    pub fn begin_roll(&self, number: u64, to: Release) {
-        let machine = self.machine(number);
-        *machine.roll.lock().expect("one thread") = Some((machine.config().release, to));
-    }
-
-    /// Ends the machine's rolling upgrade or downgrade.
-    pub fn end_roll(&self, number: u64) {
-        *self.machine(number).roll.lock().expect("one thread") = None;
-    }
-
-    /// Returns whether all members are running and have the same term, commit index and state, with all commits
-    /// applied.
-    ///
-    /// Under load this may never be true at any one moment. It is therefore enough that there is a leader, and that all
-    /// members are in the same term and have applied everything that was committed at a recent earlier call.
-    pub fn converged(&self) -> bool {
+    /// Under load, the members may never have the same commit index and state at any one moment. It is therefore enough
+    /// that there is a leader, and that all members are in the same term and have applied everything that was committed
+    /// at a recent earlier call.
+    fn converged(&self) -> bool {
         let now = self.run_log.now();
         let mut caught_up = self.caught_up.lock().expect("one thread");
         let (asked, mark) = *caught_up;
@@ -500,7 +321,78 @@ impl Cluster {
             *caught_up = (now, seen.iter().map(|(_, committed, _)| *committed).max().unwrap_or(0));
         }
         let in_motion = fresh && asked < now && reached && one_term && self.leader().is_some();
-        self.members().all(Machine::is_up) && (in_motion || self.at_rest())
+        self.members().all(|machine| machine.is_up()) && (in_motion || self.at_rest())
+    }
+
+    fn broken(&self) -> Option<(&'static str, String)> {
+        if let Some(number) = self.names.unwanted_voter() {
+            return Some(("roles", format!("n{number} was added as a learner and votes, but no step promoted it")));
+        }
+        if let Some(message) = self.wrong_refusal.lock().expect("one thread").clone() {
+            return Some(("admission", message));
+        }
+        let doubt =
+            |machine: &Machine<SimHost>| machine.look.with(|seen| seen.doubt.clone()).map(|why| (machine.number, why));
+        let (number, why) = self.machines.iter().find_map(doubt)?;
+        Some(("trust", format!("n{number} {why}")))
+    }
+
+    /// Records a violation if the request is rejected with "unhealthy cluster" without a reason.
+    async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
+        let (sent, before) = (self.run_log.now(), self.healthy_leader());
+        let outcome = call.await;
+        if let Some(leader) = before
+            && outcome.as_ref().is_err_and(|status| status.message().contains("unhealthy cluster"))
+            && self.run_log.now() < sent + self.machine(leader).config.election_timeout / 4
+            && self.healthy_leader() == before
+        {
+            let message = format!("n{leader} refuses a new member although it is connected to enough voters");
+            self.wrong_refusal.lock().expect("one thread").get_or_insert(message);
+        }
+        outcome
+    }
+}
+
+impl SimCluster {
+    /// Returns the leader if, by etcd's rule, it currently has no reason to reject a new member with "unhealthy
+    /// cluster".
+    fn healthy_leader(&self) -> Option<u64> {
+        let (leader, now, configuration) = (self.leader()?, self.run_log.now(), self.names.configuration());
+        let config = &self.machine(leader).config;
+        // The margin covers the drift of clocks, and the tick at which a member notices a connection.
+        let steady_since = now.checked_sub(config.limits.healthy_for * 5 / 4 + config.heartbeat_interval * 3)?;
+        let heard_since = now.saturating_sub(config.election_timeout / 2);
+        let has_run = |number| {
+            let machine = self.machine(number);
+            let is_steady = machine.resumed.lock().expect("one thread").is_some_and(|until| until <= steady_since);
+            is_steady
+                && !machine.has_drifted.load(Ordering::Relaxed)
+                && machine.is_up()
+                && machine.look.with(|seen| seen.ready && seen.ready_since <= steady_since)
+        };
+        let own = NodeId(self.names.id(leader));
+        let counts = |id: &&NodeId| {
+            let is_heard = || self.contacts.is_steady(**id, own, steady_since, heard_since);
+            has_run(self.names.number(id.0)) && (**id == own || is_heard())
+        };
+        let is_quorum = majority(configuration.voters.len() + 1) <= configuration.voters.iter().filter(counts).count();
+        (is_quorum && has_run(leader) && !configuration.is_joint() && !self.names.may_change()).then_some(leader)
+    }
+
+    /// Returns the machine's ID in the network. This is the ID that an initial member on it has, and it never changes.
+    pub fn station(&self, number: u64) -> NodeId {
+        station(number)
+    }
+
+    /// Removes the data directory if the previous process asked the operator to do so.
+    fn discard_dropped(&self, machine: &Machine<SimHost>) {
+        let Some(id) = machine.look.with(|seen| seen.dropped) else { return };
+        machine.look.change(|seen| seen.dropped = None);
+        machine.disk.wipe();
+        // Until the machine has a newer ID, the checkers still expect the data that it stored under this one.
+        if self.names.id(machine.number) != id {
+            self.run_log.observe(Observation::Discarded { member: MemberId(machine.number) });
+        }
     }
 
     fn at_rest(&self) -> bool {
@@ -512,47 +404,27 @@ impl Cluster {
     }
 }
 
-impl Machine {
-    fn new(
-        config: Config,
-        settings: &Settings,
-        number: u64,
-        run_log: &RunLog,
-        draws: &Draws,
-        names: &Names,
-    ) -> Machine {
-        let time = |spread: &Spread<Nanos>| spread.low.to_std()..spread.high.to_std();
-        let usual = Latencies {
-            sync: time(&settings.disk.fsync),
-            read: time(&settings.disk.read),
-            name: time(&settings.disk.names),
-        };
-        let disk = SimDisk::new(&name(number), draws, usual);
-        disk.limit_files(settings.disk.files as usize);
-        let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
-        let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
-        let clock = SimClock::new(offset.0);
-        let look = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
-        let node = create_node(&name(number), number as u8);
-        let machine = Machine {
-            number,
-            disk,
-            clock,
-            look,
-            drift,
-            disk_errors: settings.disk.error_rate.0,
-            node,
-            config: Mutex::new(config),
-            roll: Mutex::default(),
-            life: Mutex::default(),
-            resumed: Mutex::new(Some(Duration::ZERO)),
-            has_drifted: AtomicBool::new(false),
-        };
-        machine.reset_drift();
-        machine.reset_disk();
-        machine
+impl Host for SimHost {
+    type Observer = MemberObserver;
+
+    fn is_up(&self) -> bool {
+        self.life.lock().expect("one thread").as_ref().is_some_and(|life| !*life.ended.borrow())
     }
 
+    fn is_meant_to_run(&self) -> bool {
+        self.life.lock().expect("one thread").is_some()
+    }
+
+    fn has_data(&self) -> bool {
+        self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        self.disk.files().iter().map(|(_, len)| len).sum()
+    }
+}
+
+impl SimHost {
     /// Restores the clock's baseline drift, and returns it.
     pub fn reset_drift(&self) -> f64 {
         self.clock.set_drift((self.drift * 1e6) as i32);
@@ -564,61 +436,60 @@ impl Machine {
         let share = self.disk_errors;
         self.disk.set_faults(|faults| *faults = Faults { write_error: share, sync_error: share, ..Faults::default() });
     }
+}
 
-    /// The release of its next process.
-    pub fn release(&self) -> Release {
-        self.config().release
-    }
+fn new_machine(number: u64, settings: &Settings, run_log: &RunLog, draws: &Draws, names: &Names) -> Machine<SimHost> {
+    let time = |spread: &Spread<Nanos>| spread.low.to_std()..spread.high.to_std();
+    let usual = Latencies {
+        sync: time(&settings.disk.fsync),
+        read: time(&settings.disk.read),
+        name: time(&settings.disk.names),
+    };
+    let disk = SimDisk::new(&name(number), draws, usual);
+    disk.limit_files(settings.disk.files as usize);
+    let offset = draws.with(|d| settings.clock.offset.draw(d, &format!("clock/n{number}/offset")));
+    let drift = draws.with(|d| settings.clock.drift.draw(d, &format!("clock/n{number}/drift")));
+    let clock = SimClock::new(offset.0);
+    let look = MemberObserver::new(number, run_log.clone(), names.clone(), disk.clone());
+    let node = create_node(&name(number), number as u8);
+    let host = SimHost {
+        disk,
+        clock,
+        drift,
+        disk_errors: settings.disk.error_rate.0,
+        node,
+        config: base_config(number, settings),
+        life: Mutex::default(),
+        resumed: Mutex::new(Some(Duration::ZERO)),
+        has_drifted: AtomicBool::new(false),
+    };
+    host.reset_drift();
+    host.reset_disk();
+    Machine::new(number, settings, look, host)
+}
 
-    /// The total size of the files on its disk.
-    pub fn disk_bytes(&self) -> u64 {
-        self.disk.files().iter().map(|(_, len)| len).sum()
-    }
-
-    /// Whether it has a WAL, which means that its member has begun to bootstrap or join the cluster.
-    pub fn has_data(&self) -> bool {
-        self.disk.files().iter().any(|(path, _)| path.starts_with("wal/"))
-    }
-
-    /// The number of syncs on its disk.
-    pub fn syncs(&self) -> u64 {
-        self.disk.counters().syncs
-    }
-
-    fn config(&self) -> Config {
-        self.config.lock().expect("one thread").clone()
-    }
-
-    /// The old and the new release of the rolling upgrade or downgrade in progress.
-    pub fn rolling(&self) -> Option<(Release, Release)> {
-        *self.roll.lock().expect("one thread")
-    }
-
-    /// Whether its process is running.
-    pub fn is_up(&self) -> bool {
-        self.life.lock().expect("one thread").as_ref().is_some_and(|life| !*life.ended.borrow())
-    }
-
-    /// Whether its process was started and the scenario has not killed or stopped it. It may have exited on its own.
-    pub fn is_meant_to_run(&self) -> bool {
-        self.life.lock().expect("one thread").is_some()
+/// Returns the configuration of the machine's next process.
+fn start_config(machine: &Machine<SimHost>) -> Config {
+    let options = machine.start_options();
+    Config {
+        release: options.release,
+        initial_cluster: options.members.iter().map(|n| (name(*n), vec![peer_url(*n)])).collect(),
+        initial_cluster_state: if options.joins { ClusterState::Existing } else { ClusterState::New },
+        replace: options.replaces,
+        ..machine.config.clone()
     }
 }
 
-fn config(number: u64, settings: &Settings) -> Config {
+fn base_config(number: u64, settings: &Settings) -> Config {
     let tick = settings.tick.to_std();
-    let members = (1..=settings.nodes).map(|n| (name(n), vec![peer_url(n)]));
     let mut config = Config {
-        release: release(settings.release),
         name: name(number),
         data_dir: format!("{}.etcd", name(number)),
         listen_client_urls: vec![client_url(number)],
         listen_peer_urls: vec![peer_url(number)],
         advertise_client_urls: vec![client_url(number)],
         initial_advertise_peer_urls: vec![peer_url(number)],
-        initial_cluster: members.collect(),
         initial_cluster_token: TOKEN.into(),
-        initial_cluster_state: ClusterState::New,
         heartbeat_interval: tick * settings.heartbeat_ticks as u32,
         election_timeout: tick * settings.election_ticks as u32,
         pre_vote: settings.pre_vote,

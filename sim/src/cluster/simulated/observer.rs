@@ -57,6 +57,11 @@ impl MemberObserver {
         })
     }
 
+    /// Returns the number of fsyncs on the member's disk.
+    pub fn syncs(&self) -> u64 {
+        self.disk.counters().syncs
+    }
+
     /// Records that the process is gone, and forgets its pending writes.
     pub fn stopped(&self) {
         self.undurable.lock().expect("one thread").clear();

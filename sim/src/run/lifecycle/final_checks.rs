@@ -10,8 +10,8 @@ use evenkeel_check::suite::Finish;
 use evenkeel_check::{MemberId, Revision};
 
 use super::{LOOK_INTERVAL, REVIVE_INTERVAL, Run, RunFailure};
-use crate::cluster;
 use crate::cluster::connection::Connection;
+use crate::cluster::{ActiveCluster, Cluster};
 use crate::nemesis::steps;
 use crate::observe::names::Names;
 
@@ -74,7 +74,7 @@ impl Run {
         let timeouts = self.resolved.clients.iter().map(|group| group.knobs.timeout.to_std());
         let longest = timeouts.fold(steps::REQUEST_TIMEOUT, Duration::max);
         // On a real machine timers can fire late, so client timeouts are not checked.
-        let patience_nanos = (!cluster::FROM_OUTSIDE).then_some((longest + LATE_AT_MOST).as_nanos() as u64);
+        let patience_nanos = (!ActiveCluster::IS_REAL).then_some((longest + LATE_AT_MOST).as_nanos() as u64);
         let report = inner.oracles.finish(moment, &Finish { reads, hashes, patience_nanos });
         drop(inner);
         let _ = self.finish.send(true);
@@ -84,7 +84,7 @@ impl Run {
     /// Waits until the checkers can decide whether watches catch up and leases expire. This is cheap in simulated time,
     /// because there is no load. Real runs skip it, because they would have to wait in real time.
     async fn quiet(&self) {
-        if cluster::FROM_OUTSIDE {
+        if ActiveCluster::IS_REAL {
             return;
         }
         self.shared.quiet.store(true, Ordering::Relaxed);
@@ -103,7 +103,7 @@ impl Run {
     /// Whether the checkers may not rely on the members' internal state. In that case audit watches record what each
     /// revision changed, so that the outcome of an operation whose response was lost is observed rather than guessed.
     pub(super) fn is_audited(&self) -> bool {
-        cluster::FROM_OUTSIDE || self.resolved.is_black_box()
+        ActiveCluster::IS_REAL || self.resolved.is_black_box()
     }
 
     /// The newest revision that any member has applied.
@@ -124,13 +124,13 @@ impl Run {
     async fn last_reads(&self) -> Result<(Vec<FinalRead>, Vec<HashKv>), String> {
         for _ in 0..LAST_ROUNDS {
             let mut reads = Vec::new();
-            for number in self.cluster.names.voters() {
+            for number in self.cluster.names().voters() {
                 reads.push(self.last_read(number).await?);
             }
             let newest = self.newest();
             if reads.iter().all(|read| read.header.revision.0 == newest) {
                 let mut hashes = Vec::new();
-                for number in self.cluster.names.voters() {
+                for number in self.cluster.names().voters() {
                     hashes.push(self.last_hash(number).await?);
                 }
                 if self.is_audited() {
@@ -178,7 +178,7 @@ impl Run {
         let mut last = String::new();
         while self.run_log.now() < give_up {
             let connection = self.shared.connections[number as usize - 1].clone();
-            let call = self.cluster.spawn(ask(connection, self.cluster.names.clone()));
+            let call = self.cluster.spawn(ask(connection, self.cluster.names().clone()));
             match call.await.map_err(|error| error.to_string())? {
                 Ok(answer) => return Ok(answer),
                 Err(reason) => last = reason,

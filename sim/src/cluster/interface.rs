@@ -1,0 +1,150 @@
+//! The operations that the nemesis and the run need from a cluster, whether it is simulated or consists of real
+//! processes. The provided methods implement everything that does not depend on how a member runs.
+
+use std::time::Duration;
+
+use evenkeel::release::Release;
+use evenkeel_check::suite::Config as OracleConfig;
+use evenkeel_client::ConnectOptions;
+use evenkeel_disk_model::Crash;
+use evenkeel_raft::ready::Role;
+use evenkeel_scenario::cluster::Cluster as Settings;
+use tokio::task::JoinHandle;
+
+use super::machine::{Host, Machine};
+use crate::env::rng::Draws;
+use crate::observe::names::Names;
+use crate::observe::run_log::RunLog;
+
+/// A member is killed if its graceful shutdown takes longer than this.
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The members of one run. Every member that the run will ever have gets a machine in advance, and [`Names`] tracks the
+/// current membership. A `number` identifies a machine, and is 1 for n1.
+#[allow(async_fn_in_trait, reason = "callers use a concrete type, so they can tell that the futures are `Send`")]
+pub trait Cluster {
+    /// Whether the members are real processes, which can be observed only through their client API.
+    const IS_REAL: bool;
+    /// The external resources that the cluster needs.
+    type Env;
+    /// The part of a machine that is specific to this kind of cluster.
+    type Host: Host;
+
+    /// Creates a machine without data for each initial member and for each of the `joiners`. None is started yet.
+    fn new(settings: &Settings, joiners: u64, run_log: &RunLog, draws: &Draws, env: &Self::Env) -> Self;
+
+    /// Adapts the checkers' configuration to what can be observed of this cluster.
+    fn checker_config(config: OracleConfig) -> OracleConfig {
+        config
+    }
+
+    /// Returns all machines, starting with n1.
+    fn machines(&self) -> &[Machine<Self::Host>];
+
+    /// Returns the member IDs and the current membership.
+    fn names(&self) -> &Names;
+
+    /// Returns a member's peer URL.
+    fn peer_url(&self, number: u64) -> String;
+
+    /// Returns a second peer URL of the same machine, on which nothing listens.
+    fn spare_peer_url(&self, number: u64) -> String;
+
+    /// Returns a member's client URL.
+    fn client_url(&self, number: u64) -> String;
+
+    /// Returns the connection options for a client with a certificate for `name`, or without a certificate.
+    fn client_options(&self, name: Option<&str>) -> ConnectOptions;
+
+    /// Spawns a task where the clients run.
+    fn spawn<F>(&self, task: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send + 'static> + Send + 'static;
+
+    /// Starts a member. Panics if it is already running.
+    fn start(&self, number: u64);
+
+    /// Shuts a member down gracefully, and waits until it has exited.
+    async fn stop(&self, number: u64);
+
+    /// Kills a member's process. A simulated machine can also lose power.
+    fn kill(&self, number: u64, crash: Crash);
+
+    /// Pauses a member's process.
+    fn pause(&self, number: u64);
+
+    /// Resumes a member's process.
+    fn resume(&self, number: u64);
+
+    /// Erases the data of a machine whose member is not running.
+    fn wipe(&self, number: u64);
+
+    /// Returns whether all members are running, are in the same term and have applied what was recently committed.
+    fn converged(&self) -> bool;
+
+    /// Returns the name and the message of a violation that the cluster detects itself, outside the checkers.
+    fn broken(&self) -> Option<(&'static str, String)>;
+
+    /// Sends a `MemberAdd` request. A cluster that can tell whether a rejection is justified also checks that.
+    async fn watch_add<T>(&self, call: impl Future<Output = Result<T, tonic::Status>>) -> Result<T, tonic::Status> {
+        call.await
+    }
+
+    /// Releases what would outlive the run, such as processes.
+    async fn end(&self) {}
+
+    /// Returns the machine with this number.
+    fn machine(&self, number: u64) -> &Machine<Self::Host> {
+        &self.machines()[number as usize - 1]
+    }
+
+    /// Returns the numbers of all members, in order.
+    fn numbers(&self) -> std::vec::IntoIter<u64> {
+        self.names().present().into_iter()
+    }
+
+    /// Returns the machines of all members.
+    fn members(&self) -> impl Iterator<Item = &Machine<Self::Host>> {
+        self.numbers().map(|number| self.machine(number))
+    }
+
+    /// Returns an unused machine for a new member.
+    fn spare(&self) -> Option<u64> {
+        self.machines().iter().map(|machine| machine.number).find(|number| self.names().id(*number) == 0)
+    }
+
+    /// Returns the running member that considers itself the leader, or the one with the highest term if several do.
+    fn leader(&self) -> Option<u64> {
+        let leaders = self.members().filter(|m| m.look.standing().role == Role::Leader && m.is_up());
+        leaders.max_by_key(|m| m.look.standing().term).map(|m| m.number)
+    }
+
+    /// Configures the machine's next process to join the cluster with its current membership.
+    fn will_join(&self, number: u64) {
+        self.machine(number).start_options().joins = true;
+        self.rejoin(number, None);
+    }
+
+    /// Updates the member list of a machine that is configured to join, because the membership may have changed.
+    /// `joining` is the machine that is currently being added, if any.
+    fn rejoin(&self, number: u64, joining: Option<u64>) {
+        let mut options = self.machine(number).start_options();
+        if options.joins {
+            // Include a member whose `MemberAdd` request may still be in flight, as `etcdctl member list` would.
+            let joining = joining.filter(|joining| self.names().id(*joining) != 0);
+            options.members = self.numbers().chain([number]).chain(joining).collect();
+        }
+    }
+
+    /// Erases the machine's data, and configures its next process to replace the previous member.
+    fn will_replace(&self, number: u64) {
+        self.wipe(number);
+        self.will_join(number);
+        self.machine(number).start_options().replaces = true;
+    }
+
+    /// Sets the release of the machine's next process.
+    fn set_release(&self, number: u64, release: Release) {
+        self.machine(number).start_options().release = release;
+    }
+}
