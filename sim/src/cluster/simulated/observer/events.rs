@@ -19,6 +19,8 @@ use crate::record::trace::Value;
 
 /// The maximum number of one entry's writes that a trace shows.
 const WRITES_TOLD: usize = 6;
+/// The panic message of a handler that gets an event of another topic.
+const WRONG_TOPIC: &str = "`observe` passes each event to the handler of its topic";
 
 impl Observer for MemberObserver {
     fn point(&self, name: &'static str) -> Option<Pause> {
@@ -26,58 +28,85 @@ impl Observer for MemberObserver {
     }
 
     fn observe(&self, event: Event<'_>) {
+        match event {
+            Event::Booted { .. } => self.on_startup(event),
+            Event::Standing(_)
+            | Event::Appended { .. }
+            | Event::Placed { .. }
+            | Event::Committed { .. }
+            | Event::LogHeld { .. } => self.on_raft(event),
+            Event::Applied { .. } | Event::UsersChanged { .. } | Event::Compacting { .. } => self.on_apply(event),
+            Event::Checkpoint { .. }
+            | Event::SnapshotBegun { .. }
+            | Event::SnapshotSent { .. }
+            | Event::SnapshotInstalled { .. }
+            | Event::StateReplaced { .. } => self.on_snapshot(event),
+            Event::LeaseExpired { .. } | Event::RenewalAsked { .. } | Event::RenewalAnswered { .. } => {
+                self.on_lease(event)
+            }
+            Event::ClusterVersion { .. } | Event::Migrating { .. } | Event::Migrated { .. } => self.on_version(event),
+            Event::Ready
+            | Event::LastBatchDropped
+            | Event::StateRepaired { .. }
+            | Event::Repaired
+            | Event::Distrusted { .. }
+            | Event::Fatal { .. } => self.on_health(event),
+        }
+    }
+}
+
+impl MemberObserver {
+    /// Handles the state that a starting member has recovered from its disk.
+    fn on_startup(&self, event: Event<'_>) {
+        let Event::Booted { hard_state, last_index, last_term, applied, revision, state_hash, storage, release, log } =
+            event
+        else {
+            unreachable!("{WRONG_TOPIC}")
+        };
         let member = self.number;
         let node = ("node", Value::U64(member.0));
+        self.change(|seen| {
+            seen.standing = SoftState { term: hard_state.term, ..SoftState::default() };
+            seen.applied = applied.0;
+            seen.committed = applied.0;
+            seen.fatal = None;
+            seen.storage = Some(storage.minor());
+            seen.release = Some(release.minor());
+        });
+        *self.tail.lock().expect("one thread") = Default::default();
+        self.run_log.runs(member.0, release.minor());
+        let fields = [node, ("term", Value::U64(hard_state.term.0)), ("last", Value::U64(last_index.0))];
+        self.run_log.log_with("booted", &fields, || {
+            let vote = hard_state.vote.map_or(0, |id| self.names.number(id.0));
+            let (last_term, release, storage) = (last_term.0, release.minor(), storage.minor());
+            json!({"vote": vote, "last_term": last_term, "applied": applied.0, "release": release, "storage": storage})
+        });
+        self.run_log.happened("boot", Some(member.0));
+        let found = Booted {
+            term: Term(hard_state.term.0),
+            vote: hard_state.vote.map(|id| self.names.member(id.0)),
+            last_index: Index(last_index.0),
+            last_term: Term(last_term.0),
+        };
+        self.run_log.observe(Observation::Booted { member, found });
+        self.found(applied.0, revision, state_hash);
+        // Opening the WAL syncs its tail, so unsynced data that survived is now durable.
+        let stored = Stored::HardState { term: found.term, vote: found.vote };
+        self.run_log.observe(Observation::Durable { member, stored });
+        for (place, (index, term)) in log.iter().enumerate() {
+            let (index, term) = (Index(index.0), Term(term.0));
+            let stored = match place {
+                0 => Stored::Snapshot { index, term },
+                _ => Stored::Entry { index, term },
+            };
+            self.run_log.observe(Observation::Durable { member, stored });
+        }
+    }
+
+    /// Handles changes of the member's role and of its Raft log.
+    fn on_raft(&self, event: Event<'_>) {
+        let member = self.number;
         match event {
-            Event::Booted {
-                hard_state,
-                last_index,
-                last_term,
-                applied,
-                revision,
-                state_hash,
-                storage,
-                release,
-                log,
-            } => {
-                self.change(|seen| {
-                    seen.standing = SoftState { term: hard_state.term, ..SoftState::default() };
-                    seen.applied = applied.0;
-                    seen.committed = applied.0;
-                    seen.fatal = None;
-                    seen.storage = Some(storage.minor());
-                    seen.release = Some(release.minor());
-                });
-                *self.tail.lock().expect("one thread") = Default::default();
-                self.run_log.runs(member.0, release.minor());
-                let fields = [node, ("term", Value::U64(hard_state.term.0)), ("last", Value::U64(last_index.0))];
-                self.run_log.log_with("booted", &fields, || {
-                    let vote = hard_state.vote.map_or(0, |id| self.names.number(id.0));
-                    let (release, storage) = (release.minor(), storage.minor());
-                    json!({"vote": vote, "last_term": last_term.0, "applied": applied.0, "release": release, "storage": storage})
-                });
-                self.run_log.happened("boot", Some(member.0));
-                let found = Booted {
-                    term: Term(hard_state.term.0),
-                    vote: hard_state.vote.map(|id| self.names.member(id.0)),
-                    last_index: Index(last_index.0),
-                    last_term: Term(last_term.0),
-                };
-                self.run_log.observe(Observation::Booted { member, found });
-                self.found(applied.0, revision, state_hash);
-                // Opening the WAL syncs its tail, so unsynced data that survived is now durable.
-                let stored = Stored::HardState { term: found.term, vote: found.vote };
-                self.run_log.observe(Observation::Durable { member, stored });
-                for (place, (index, term)) in log.iter().enumerate() {
-                    let (index, term) = (Index(index.0), Term(term.0));
-                    let stored = match place {
-                        0 => Stored::Snapshot { index, term },
-                        _ => Stored::Entry { index, term },
-                    };
-                    self.run_log.observe(Observation::Durable { member, stored });
-                }
-            }
-            Event::LastBatchDropped => self.last_batch_dropped(),
             Event::Standing(standing) => self.stands(standing),
             Event::Appended { entries } => {
                 let now = self.run_log.now();
@@ -109,6 +138,19 @@ impl Observer for MemberObserver {
                 self.run_log.aside("committed", || json!({"node": member.0, "index": index.0}));
                 self.run_log.observe(Observation::Committed { member, index: Index(index.0) });
             }
+            Event::LogHeld { entries, bytes } => self.change(|seen| {
+                seen.log_entries = seen.log_entries.max(entries);
+                seen.log_bytes = seen.log_bytes.max(bytes);
+            }),
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles applied entries and automatic compaction.
+    fn on_apply(&self, event: Event<'_>) {
+        let member = self.number;
+        let node = ("node", Value::U64(member.0));
+        match event {
             Event::Applied { index, term, revision, state_hash, lease_revoked, changes, .. } => {
                 self.names.applied(index.0, term.0);
                 self.change(|seen| {
@@ -150,10 +192,31 @@ impl Observer for MemberObserver {
                 };
                 self.run_log.observe(Observation::Applied { member, applied });
             }
-            Event::LogHeld { entries, bytes } => self.change(|seen| {
-                seen.log_entries = seen.log_entries.max(entries);
-                seen.log_bytes = seen.log_bytes.max(bytes);
-            }),
+            Event::UsersChanged { index, revision, request } => {
+                if let Some(change) = auth::change(request) {
+                    self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
+                    let told = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
+                    self.run_log.observe(Observation::Users(Box::new(told)));
+                }
+            }
+            Event::Compacting { revision, keep } => {
+                let age_nanos = match keep {
+                    CompactionRetention::Time(time) => time.as_nanos() as u64,
+                    CompactionRetention::Revisions { .. } => 0,
+                };
+                self.run_log.log("compacting", &[node, ("revision", Value::I64(revision))]);
+                self.run_log.happened("auto_compaction", Some(member.0));
+                self.run_log.observe(Observation::Compacting { member, revision: Revision(revision), age_nanos });
+            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles checkpoints and Raft snapshots.
+    fn on_snapshot(&self, event: Event<'_>) {
+        let member = self.number;
+        let node = ("node", Value::U64(member.0));
+        match event {
             Event::Checkpoint { index, storage } => {
                 self.change(|seen| seen.storage = Some(storage.minor()));
                 self.run_log.log("checkpoint", &[node, ("index", Value::U64(index.0))]);
@@ -192,22 +255,15 @@ impl Observer for MemberObserver {
                 self.run_log.observe(Observation::StateReplaced { member, index: Index(index.0) });
                 self.found(index.0, revision, state_hash);
             }
-            Event::StateRepaired { index, revision, state_hash } => {
-                self.run_log.log("state_repaired", &[node, ("index", Value::U64(index.0))]);
-                self.run_log.happened("state_repaired", Some(member.0));
-                self.found(index.0, revision, state_hash);
-            }
-            Event::Repaired => {
-                self.run_log.log("repaired", &[node]);
-                self.run_log.happened("repaired", Some(member.0));
-            }
-            Event::UsersChanged { index, revision, request } => {
-                if let Some(change) = auth::change(request) {
-                    self.run_log.log("users_changed", &[node, ("what", Value::Text(&format!("{change:?}")))]);
-                    let told = access::AuthEvent::Changed(Index(index.0), Revision(revision), change);
-                    self.run_log.observe(Observation::Users(Box::new(told)));
-                }
-            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles the expiry and the renewal of leases.
+    fn on_lease(&self, event: Event<'_>) {
+        let member = self.number;
+        let node = ("node", Value::U64(member.0));
+        match event {
             Event::LeaseExpired { lease } => {
                 self.run_log.log("lease_expired", &[node, ("lease", Value::I64(lease))]);
                 self.run_log.happened("lease_expired", Some(member.0));
@@ -219,15 +275,15 @@ impl Observer for MemberObserver {
             Event::RenewalAnswered { lease } => {
                 self.run_log.observe(Observation::RenewalAnswered { member, lease: LeaseId(lease) });
             }
-            Event::Compacting { revision, keep } => {
-                let age_nanos = match keep {
-                    CompactionRetention::Time(time) => time.as_nanos() as u64,
-                    CompactionRetention::Revisions { .. } => 0,
-                };
-                self.run_log.log("compacting", &[node, ("revision", Value::I64(revision))]);
-                self.run_log.happened("auto_compaction", Some(member.0));
-                self.run_log.observe(Observation::Compacting { member, revision: Revision(revision), age_nanos });
-            }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles changes of the cluster version and the storage version.
+    fn on_version(&self, event: Event<'_>) {
+        let member = self.number;
+        let node = ("node", Value::U64(member.0));
+        match event {
             Event::ClusterVersion { version, downgrade } => {
                 let minor = |version: evenkeel::release::Version| format!("{}.{}", version.major, version.minor);
                 // This event precedes the `Applied` event of its entry.
@@ -254,10 +310,29 @@ impl Observer for MemberObserver {
                     seen.migration.take().into_iter().for_each(|place| self.run_log.ended(place));
                 });
             }
+            _ => unreachable!("{WRONG_TOPIC}"),
+        }
+    }
+
+    /// Handles readiness, corruption, repairs and fatal errors.
+    fn on_health(&self, event: Event<'_>) {
+        let member = self.number;
+        let node = ("node", Value::U64(member.0));
+        match event {
             Event::Ready => {
                 let now = self.run_log.now();
                 self.change(|seen| (seen.ready, seen.ready_since) = (true, now));
                 self.run_log.log("ready", &[node]);
+            }
+            Event::LastBatchDropped => self.last_batch_dropped(),
+            Event::StateRepaired { index, revision, state_hash } => {
+                self.run_log.log("state_repaired", &[node, ("index", Value::U64(index.0))]);
+                self.run_log.happened("state_repaired", Some(member.0));
+                self.found(index.0, revision, state_hash);
+            }
+            Event::Repaired => {
+                self.run_log.log("repaired", &[node]);
+                self.run_log.happened("repaired", Some(member.0));
             }
             Event::Distrusted { reason } => {
                 self.reported_corruption(reason);
@@ -269,6 +344,7 @@ impl Observer for MemberObserver {
                 self.exited(1);
                 self.run_log.log("fatal", &[node, ("reason", Value::Text(reason))]);
             }
+            _ => unreachable!("{WRONG_TOPIC}"),
         }
     }
 }
