@@ -300,3 +300,66 @@ at_end = "writes(w) in 10s..20s >= 1"
     assert_eq!(code, 1, "{text}");
     assert!(text.contains("FAILS nobody restarts") && !text.contains("FAILS later"), "{text}");
 }
+
+#[test]
+fn fsyncs_and_sent_snapshots_are_counted_within_their_window() {
+    holds(
+        r#"
+[cluster]
+snapshot_count = 50
+snapshot_catchup = 10
+[run]
+for = "16s"
+[[client]]
+id = "w"
+rate = 100
+count = 4
+timeout = "500ms"
+mix = { put = 1 }
+[[step]]
+at = "2.9s"
+do = "bind"
+F = "random(follower)"
+[[step]]
+at = "3s"
+do = "cut"
+link = "F -/- others"
+for = "6s"
+[[expect]]
+id = "the snapshot is sent after the partition"
+at_end = "snapshots_sent in 0s..500ms == 0 && snapshots_sent in 9s..16s >= 1"
+[[expect]]
+id = "a partitioned member has little to sync"
+at_end = "fsyncs(F) in 5s..8s < fsyncs(F) in 13s..16s"
+"#,
+    );
+}
+
+#[test]
+fn a_new_learner_has_its_own_role_and_its_first_boot_is_no_restart() {
+    holds(
+        r#"
+[run]
+for = "25s"
+[[client]]
+id = "w"
+rate = 20
+[[step]]
+at = "3s"
+do = "restart"
+node = "n1"
+down = "200ms"
+[[step]]
+at = "14s"
+do = "member"
+change = "add-learner"
+wait = "healthy"
+[[expect]]
+id = "one restart"
+at_end = "restarts == 1 && restarts in 2s..13s == 1 && restarts in 13s..25s == 0"
+[[expect]]
+id = "one learner"
+at_end = "role(n4) == 'learner' && role(n1) != 'learner'"
+"#,
+    );
+}

@@ -90,6 +90,9 @@ pub trait Cluster {
         call.await
     }
 
+    /// Updates the members' fsync counts, unless their observers do that on their own.
+    fn sample_syncs(&self) {}
+
     /// Releases what would outlive the run, such as processes.
     async fn end(&self) {}
 

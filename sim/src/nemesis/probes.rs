@@ -1,5 +1,6 @@
 //! Evaluates the probes in a scenario's expressions from what members and clients have reported.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use evenkeel_scenario::{EvalError, Event, EventFilter, Nanos, Occurrence, ProbeC
 use crate::cluster::{ActiveCluster, ActiveMachine, Cluster, Host};
 use crate::observe::run_log::{GOES_ON, MISSED, RunLog};
 use crate::observe::stats::Group;
-use crate::observe::status::Status;
 use crate::workload::client::Bound;
 
 /// Supplies the probe values and the events of a run to expressions.
@@ -66,6 +66,12 @@ impl RunProbes {
             .filter(|(_, id)| wanted.is_none_or(|wanted| wanted == id.as_str()))
             .map(|(index, _)| value(inner.stats.group(index)));
         if wanted.is_none() { Value::List(values.collect()) } else { values.next().unwrap_or(Value::Missing) }
+    }
+
+    /// Counts the boots in the window that are not the first boot of their machine.
+    fn restarts(&self, window: Window) -> usize {
+        let (inner, mut booted) = (self.run_log.lock(), BTreeSet::new());
+        inner.happenings.named("boot").filter(|boot| !booted.insert(boot.node) && window.contains(boot.at)).count()
     }
 
     fn no_violation_of(&self, oracle: &str) -> Value {
@@ -143,6 +149,7 @@ impl Probes for RunProbes {
             "term" => self.of_members(call, |m| number(m.look.standing().term.0)),
             "role" => self.of_members(call, |m| {
                 let role = match m.look.standing().role {
+                    Role::Follower if self.cluster.names().is_learner(m.number) => "learner",
                     Role::Follower => "follower",
                     Role::PreCandidate => "pre_candidate",
                     Role::Candidate => "candidate",
@@ -156,22 +163,20 @@ impl Probes for RunProbes {
             "log_entries" => self.of_members(call, |m| number(m.look.with(|seen| seen.log_entries))),
             "log_bytes" => self.of_members(call, |m| number(m.look.with(|seen| seen.log_bytes))),
             "disk_bytes" => self.of_members(call, |m| number(m.disk_bytes())),
-            "wal_appends" => self.of_members(call, |m| {
-                let inside = |at: &Duration| from <= *at && *at <= to;
-                let appended = |seen: &Status| {
-                    seen.appended.iter().filter(|(at, _)| inside(at)).map(|(_, count)| count).sum::<u64>()
-                };
-                number(m.look.with(appended))
-            }),
-            "fsyncs" => self.of_members(call, |m| number(m.look.syncs())),
+            "wal_appends" => self.of_members(call, |m| number(m.look.with(|seen| seen.appended.between(from, to)))),
+            "fsyncs" => {
+                self.cluster.sample_syncs();
+                if !self.cluster.machines().iter().all(|m| m.look.with(|seen| seen.syncs.is_exact(from, to))) {
+                    return Err(EvalError::Forgotten(format!("fsyncs in {}..{}", window.from, window.to)));
+                }
+                self.of_members(call, |m| number(m.look.with(|seen| seen.syncs.between(from, to))))
+            }
             "snapshots_sent" => {
-                number(self.cluster.machines().iter().map(|m| m.look.with(|seen| seen.snapshots_sent)).sum::<u64>())
+                let sent = |m: &ActiveMachine| m.look.with(|seen| seen.snapshots_sent.between(from, to));
+                number(self.cluster.machines().iter().map(sent).sum::<u64>())
             }
             "snapshots_installed" => number(self.events(&EventFilter::named("snapshot"), window).len() as u64),
-            "restarts" => {
-                let boots = self.events(&EventFilter::named("boot"), window).len();
-                number(boots.saturating_sub(self.cluster.machines().len()) as u64)
-            }
+            "restarts" => number(self.restarts(window)),
             "progress" => self.of_clients(call, |group| Value::Bool(!group.acks(from, to).is_empty())),
             "served" => self.of_clients(call, |group| Value::Bool(group.is_served(from, to))),
             "stall" | "max_unavail" => self.of_clients(call, |group| duration(group.longest_gap(from, to))),

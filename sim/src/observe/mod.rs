@@ -2,6 +2,7 @@
 //!
 //! - [`run_log`] receives every event. [`event_index`] lets expressions look events up by time and by name.
 //! - [`status`] tracks each member's state, and [`names`] maps member IDs to the names n1, n2 and so on.
+//! - [`timeline`] counts appends, fsyncs and snapshots over time.
 //! - [`stats`] measures the progress and latency of clients, and [`coverage`] records the feedback for guided fuzzing.
 //! - `traffic` checks the messages between members, which `message_peek` decodes in part.
 //! - `failpoints` tracks the steps that wait for a failpoint and the members that are paused at one.
@@ -17,6 +18,7 @@ pub mod ops_text;
 pub mod run_log;
 pub mod stats;
 pub mod status;
+pub mod timeline;
 pub mod trace_text;
 #[cfg(madsim)]
 pub mod traffic;

@@ -207,6 +207,11 @@ impl Names {
         }
     }
 
+    /// Returns whether the member is a learner.
+    pub fn is_learner(&self, number: u64) -> bool {
+        self.people().learners.contains(&number)
+    }
+
     /// The numbers of all members, in order.
     pub fn present(&self) -> Vec<u64> {
         self.people().present.iter().copied().collect()

@@ -13,6 +13,7 @@ use evenkeel_scenario::{Event as Happening, Value as Told};
 
 use super::names::Names;
 use super::run_log::RunLog;
+use super::timeline::Timeline;
 use crate::record::trace::Value;
 
 /// The last reported state of one member, which expressions can query.
@@ -44,28 +45,16 @@ pub struct Status {
     pub storage: Option<&'static str>,
     /// The index of the event for its storage migration, while one is in progress.
     pub(crate) migration: Option<usize>,
-    /// The time and the number of entries of each append to its Raft log.
-    pub appended: Vec<(Duration, u64)>,
-    /// The number of Raft snapshots that it sent successfully.
-    pub snapshots_sent: u64,
+    /// The entries that it appended to its Raft log.
+    pub appended: Timeline,
+    /// Its fsyncs. They are sampled, so each counts at the time of the next sample.
+    pub syncs: Timeline,
+    /// The Raft snapshots that it sent successfully.
+    pub snapshots_sent: Timeline,
     /// The largest number of entries that its Raft log has held in memory.
     pub log_entries: u64,
     /// The largest number of payload bytes that its Raft log has held in memory.
     pub log_bytes: u64,
-}
-
-/// The number of recent appends that are kept individually. Older ones are merged into one.
-const APPENDS_KEPT: usize = 1 << 16;
-
-impl Status {
-    /// Records an append to the member's Raft log.
-    pub(crate) fn appended(&mut self, at: Duration, entries: u64) {
-        self.appended.push((at, entries));
-        if APPENDS_KEPT < self.appended.len() {
-            let older: u64 = self.appended.drain(..APPENDS_KEPT / 4).map(|(_, count)| count).sum();
-            self.appended[0].1 += older;
-        }
-    }
 }
 
 /// Tracks one member's [`Status`] for the whole run, across restarts.

@@ -349,6 +349,7 @@ impl Run {
     }
 
     fn look(&mut self) -> Option<RunFailure> {
+        self.cluster.sample_syncs();
         if let Some(broken) = self.judged() {
             return Some(broken);
         }
@@ -451,8 +452,9 @@ impl Run {
 
     fn counters(&self) -> BTreeMap<String, u64> {
         let mut counters = BTreeMap::new();
+        self.cluster.sample_syncs();
         for machine in self.cluster.machines() {
-            *counters.entry("syncs".to_owned()).or_default() += machine.look.syncs();
+            *counters.entry("syncs".to_owned()).or_default() += machine.look.with(|seen| seen.syncs.total());
         }
         counters
             .extend(self.run_log.points().visits().into_iter().map(|(name, count)| (format!("point {name}"), count)));

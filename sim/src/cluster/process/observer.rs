@@ -123,11 +123,6 @@ impl MemberObserver {
         })
     }
 
-    /// The number of WAL fsyncs since the process started.
-    pub fn syncs(&self) -> u64 {
-        self.page.lock().expect("one thread").syncs
-    }
-
     /// Resets the state for a newly started process.
     pub fn started(&self) {
         *self.page.lock().expect("one thread") = Page::default();
@@ -181,7 +176,7 @@ impl MemberObserver {
             // A restarted process may report a lower commit index. Do not count those entries twice.
             let counted = self.counted.fetch_max(status.raft_index, Ordering::Relaxed);
             if counted < status.raft_index {
-                seen.appended(now, status.raft_index - counted);
+                seen.appended.add(now, status.raft_index - counted);
             }
             seen.committed = status.raft_index;
             seen.applied = status.raft_applied_index;
@@ -200,6 +195,8 @@ impl MemberObserver {
     async fn page(&self, port: u16) -> Option<String> {
         let page = tokio::time::timeout(TIMEOUT, Page::fetch(port)).await.ok()?.ok()?;
         let before = std::mem::replace(&mut *self.page.lock().expect("one thread"), page.clone());
+        let now = self.run_log.now();
+        self.change(|seen| seen.syncs.add(now, page.syncs.saturating_sub(before.syncs)));
         for _ in before.leases_expired..page.leases_expired {
             self.happened("lease_expired", []);
         }

@@ -299,6 +299,10 @@ impl Cluster for SimCluster {
         Handle::current().resume(self.machine(number).node.id());
     }
 
+    fn sample_syncs(&self) {
+        self.machines.iter().for_each(|machine| machine.look.sample_syncs());
+    }
+
     fn wipe(&self, number: u64) {
         self.discard_dropped(self.machine(number));
         self.machine(number).disk.wipe();

@@ -57,9 +57,10 @@ impl MemberObserver {
         })
     }
 
-    /// Returns the number of fsyncs on the member's disk.
-    pub fn syncs(&self) -> u64 {
-        self.disk.counters().syncs
+    /// Counts the fsyncs that have started on the member's disk since the last call.
+    pub fn sample_syncs(&self) {
+        let (now, total) = (self.run_log.now(), self.disk.counters().syncs);
+        self.change(|seen| seen.syncs.add(now, total - seen.syncs.total()));
     }
 
     /// Records that the process is gone, and forgets its pending writes.

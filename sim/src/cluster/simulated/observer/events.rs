@@ -28,6 +28,7 @@ impl Observer for MemberObserver {
     }
 
     fn observe(&self, event: Event<'_>) {
+        self.sample_syncs();
         match event {
             Event::Booted { .. } => self.on_startup(event),
             Event::Standing(_)
@@ -110,7 +111,7 @@ impl MemberObserver {
             Event::Standing(standing) => self.stands(standing),
             Event::Appended { entries } => {
                 let now = self.run_log.now();
-                self.change(|seen| seen.appended(now, entries.len() as u64));
+                self.change(|seen| seen.appended.add(now, entries.len() as u64));
                 if let (Some(first), Some(last)) = (entries.first(), entries.last()) {
                     self.run_log.aside("appended", || {
                         let (text, ops) = trace_text::entries(entries, &self.names);
@@ -230,7 +231,8 @@ impl MemberObserver {
             Event::SnapshotSent { to, index } => {
                 let to = self.names.number(to.0);
                 self.run_log.log("snapshot_sent", &[node, ("to", Value::U64(to)), ("index", Value::U64(index.0))]);
-                self.change(|seen| seen.snapshots_sent += 1);
+                let now = self.run_log.now();
+                self.change(|seen| seen.snapshots_sent.add(now, 1));
             }
             Event::SnapshotInstalled { index, term, revision } => {
                 self.change(|seen| seen.committed = seen.committed.max(index.0));
