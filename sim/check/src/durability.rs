@@ -21,7 +21,7 @@ use crate::configurations::{Configuration, Configurations};
 use crate::ids::*;
 use crate::observation::{Applied, Booted, DurableMessage, Stored};
 use crate::tail::{POSITIONS_KEPT, Tail};
-use crate::violation::{Related, Verdict, Violation};
+use crate::violation::{OrNone, Related, Verdict, Violation};
 
 /// The checker's name.
 pub const NAME: &str = "ledger";
@@ -223,7 +223,7 @@ impl Durability {
                     return Err(fail(
                         at,
                         member,
-                        format!("overwrites its durable vote for {known} in {term} with {vote:?}"),
+                        format!("overwrites its durable vote for {known} in {term} with {}", OrNone(vote)),
                     ));
                 }
                 book.term = term;
@@ -295,8 +295,8 @@ impl Durability {
                 // With a newer term on disk it can never vote in this one again.
                 _ if term < book.term => Ok(()),
                 durable => {
-                    let message =
-                        format!("votes for {to} in {term}, but its durable vote for that term is {durable:?}");
+                    let durable = OrNone(durable.copied().flatten());
+                    let message = format!("votes for {to} in {term}, but its durable vote for that term is {durable}");
                     Err(fail(at, member, message).with([Related::Member(to)]))
                 }
             },
@@ -358,8 +358,9 @@ impl Durability {
             && found.vote != Some(*vote)
         {
             let message = format!(
-                "restarts with the vote {:?} in {}, but its vote for {vote} was durable",
-                found.vote, found.term
+                "restarts with the vote {} in {}, but its vote for {vote} was durable",
+                OrNone(found.vote),
+                found.term
             );
             return Err(fail(at, member, message));
         }

@@ -18,7 +18,7 @@ use crate::configurations::{Configuration, Configurations};
 use crate::ids::*;
 use crate::observation::{Booted, DurableMessage};
 use crate::tail::{POSITIONS_KEPT, Tail};
-use crate::violation::{Related, Verdict, Violation};
+use crate::violation::{OrNone, Related, Verdict, Violation};
 
 /// The checker's name.
 pub const NAME: &str = "raft";
@@ -207,10 +207,10 @@ impl Raft {
             && life.log.base() < top
             && life.term_at(top) != Some(committed_term)
         {
-            let has = life.term_at(top);
+            let has = OrNone(life.term_at(top));
             let message = format!(
                 "is elected leader in {term}, \
-                 but its log lacks the committed entry {} of {committed_term} (its term at that index: {has:?})",
+                 but its log lacks the committed entry {} of {committed_term} (its term at that index: {has})",
                 Index(top)
             );
             return Err(fail(at, member, message).with([Related::Index(Index(top))]));

@@ -85,3 +85,24 @@ impl fmt::Display for Violation {
         f.write_str(if self.related.is_empty() { "" } else { ")" })
     }
 }
+
+/// Formats an optional value for a message, as the value itself or as `none`.
+pub(crate) struct OrNone<T>(pub Option<T>);
+
+impl<T: fmt::Display> fmt::Display for OrNone<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(value) => value.fmt(f),
+            None => f.write_str("none"),
+        }
+    }
+}
+
+impl<T: fmt::Debug> fmt::Debug for OrNone<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Some(value) => value.fmt(f),
+            None => f.write_str("none"),
+        }
+    }
+}

@@ -174,9 +174,11 @@ impl Watches {
         resumes: Option<WatchKey>,
         truth: &Linearizable,
     ) -> Verdict {
-        if let Some(before) = resumes.and_then(|before| self.watches.get(&before)) {
+        if let Some(resumed) = resumes
+            && let Some(before) = self.watches.get(&resumed)
+        {
             if before.state != State::Over {
-                return Err(fail(at, key, format!("resumes {resumes:?}, but that watch has not ended")));
+                return Err(fail(at, key, format!("resumes {resumed}, but that watch has not ended")));
             }
             if before.next.0 != 0 && before.next != request.start {
                 let message =
@@ -283,17 +285,14 @@ impl Watches {
                 );
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
-            if last.is_some_and(|last| revision < last) {
-                let message = format!(
-                    "received an event at {revision} after one at {:?} in the same response",
-                    last.unwrap_or_default()
-                );
+            if let Some(last) = last.filter(|last| revision < *last) {
+                let message = format!("received an event at {revision} after one at {last} in the same response");
                 return Err(fail(at, key, message).with([Related::Revision(revision)]));
             }
             last = Some(revision);
         }
-        if last.is_some_and(|last| header.revision < last) {
-            let message = format!("received events up to {last:?}, but the header revision is {}", header.revision);
+        if let Some(last) = last.filter(|last| header.revision < *last) {
+            let message = format!("received events up to {last}, but the header revision is {}", header.revision);
             return Err(fail(at, key, message));
         }
         watch.idle_since = Some(at);

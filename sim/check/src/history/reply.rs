@@ -2,13 +2,21 @@
 
 use super::KeyValue;
 use crate::ids::*;
+use crate::violation::OrNone;
 use bytes::Bytes;
 
 /// The response to a put.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct PutReply {
     /// The previous key-value pair, if it was requested.
     pub prev_kv: Option<KeyValue>,
+}
+
+/// Violation messages show this text.
+impl std::fmt::Debug for PutReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PutReply").field("prev_kv", &OrNone(self.prev_kv.as_ref())).finish()
+    }
 }
 
 /// The response to a range request.

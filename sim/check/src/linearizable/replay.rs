@@ -10,7 +10,7 @@ use super::{Done, Linearizable, Op, fail, impossible, show};
 use crate::history::*;
 use crate::ids::*;
 use crate::model::{Effect, Write};
-use crate::violation::{Related, Verdict, Violation};
+use crate::violation::{OrNone, Related, Verdict, Violation};
 
 /// Keys, and whether each was deleted.
 type Changes = Vec<(Bytes, bool)>;
@@ -49,6 +49,14 @@ pub(super) enum Owner {
 }
 
 impl Slot {
+    /// Formats the revision's writes for a message, or those that were observed if the full list is unknown.
+    fn show_writes(&self) -> String {
+        match &self.writes {
+            Some(writes) => show(writes),
+            None => show(&self.seen.iter().map(|(key, value)| (key, OrNone(value.as_ref()))).collect::<Vec<_>>()),
+        }
+    }
+
     /// Returns whether the watches that covered the revision delivered exactly their share of these writes.
     pub fn covered(&self, writes: &[Write]) -> bool {
         self.covers.iter().all(|(cover, events)| {
@@ -125,7 +133,7 @@ impl Linearizable {
             if writes.is_empty() || !slot.agrees(&writes) {
                 let message = format!(
                     "revoking {lease} at {revision} deleted {}, but it should have deleted {}",
-                    show(&slot.writes),
+                    slot.show_writes(),
                     show(&writes)
                 );
                 return Err(fail(at, message).with([Related::Lease(lease), Related::Revision(revision)]));
@@ -152,7 +160,7 @@ impl Linearizable {
                 done.op.id,
                 done.revision,
                 show(&effect.writes),
-                slot.writes.as_ref().map_or_else(|| show(&slot.seen), |writes| show(writes))
+                slot.show_writes()
             );
             return Err(fail(at, message).with([Related::Op(done.op.id), Related::Revision(done.revision)]));
         }
@@ -183,7 +191,7 @@ impl Linearizable {
                 let message = format!(
                     "{revision} was created by {id}, which should have changed {}, but it changed {}",
                     show(&writes),
-                    slot.writes.as_ref().map_or_else(|| show(&slot.seen), |writes| show(writes))
+                    slot.show_writes()
                 );
                 Err(fail(at, message).with(related))
             }
@@ -350,7 +358,7 @@ pub(super) fn difference(expected: Option<&Body>, got: &Body) -> String {
                 return format!("the flag `more` is {} instead of {}", got.more, expected.more);
             }
             let n = expected.kvs.iter().zip(&got.kvs).take_while(|(a, b)| a == b).count();
-            format!("row {n} is {} instead of {}", show(&got.kvs.get(n)), show(&expected.kvs.get(n)))
+            format!("row {n} is {} instead of {}", show(&OrNone(got.kvs.get(n))), show(&OrNone(expected.kvs.get(n))))
         }
         (Some(expected), got) => format!("{} instead of {}", show(got), show(expected)),
     }

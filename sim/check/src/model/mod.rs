@@ -19,6 +19,7 @@ use bytes::Bytes;
 
 use crate::history::{KeyRange, KeyValue};
 use crate::ids::*;
+use crate::violation::OrNone;
 
 pub use evaluate::Effect;
 
@@ -36,12 +37,19 @@ pub struct Live {
 }
 
 /// A put or a delete of one key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Write {
     /// The key.
     pub key: Bytes,
     /// The key's new state, or `None` for a delete.
     pub live: Option<Live>,
+}
+
+/// Violation messages show this text.
+impl std::fmt::Debug for Write {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Write").field("key", &self.key).field("live", &OrNone(self.live.as_ref())).finish()
+    }
 }
 
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use crate::history::*;
 use crate::ids::*;
 use crate::linearizable::{Cover, Linearizable};
 use crate::model::{Model, Write};
-use crate::violation::{Related, Verdict};
+use crate::violation::{OrNone, Related, Verdict};
 
 impl Watch {
     /// Describes a response that delivered all matching events from `next` to `upto`.
@@ -95,8 +95,8 @@ impl Watch {
         if right {
             return Ok(());
         }
-        let message =
-            format!("received {:?} at {revision} with prev_kv {:?} instead of {prev:?}", write.key, event.prev_kv);
+        let (got, expected) = (OrNone(event.prev_kv.as_ref()), OrNone(prev.filter(|_| self.request.prev_kv)));
+        let message = format!("received {:?} at {revision} with prev_kv {got:?} instead of {expected:?}", write.key);
         Err(fail(at, watch, message).with([Related::Revision(revision)]))
     }
 

@@ -71,14 +71,14 @@ fn a_stale_completion_for_overwritten_entries_does_not_count() {
 #[test]
 fn a_vote_before_it_is_durable_is_caught() {
     check([hard(2, 3, Some(1)), vote(2, 3, 1)], "");
-    check([hard(2, 3, None), vote(2, 3, 1)], "votes for n1 in t3, but its durable vote for that term is Some(None)");
-    check([hard(2, 3, Some(3)), vote(2, 3, 1)], "but its durable vote");
+    check([hard(2, 3, None), vote(2, 3, 1)], "votes for n1 in t3, but its durable vote for that term is none");
+    check([hard(2, 3, Some(3)), vote(2, 3, 1)], "but its durable vote for that term is n3");
     check([vote(2, 3, 1)], "but its durable vote");
 }
 
 #[test]
 fn a_vote_that_is_overwritten_in_its_term_is_caught() {
-    check([hard(2, 3, Some(1)), hard(2, 3, None)], "overwrites its durable vote");
+    check([hard(2, 3, Some(1)), hard(2, 3, None)], "overwrites its durable vote for n1 in t3 with none");
     check([hard(2, 3, Some(1)), hard(2, 4, None)], "");
     check([hard(2, 3, None), hard(2, 2, None)], "overwrites its durable term t3");
 }
@@ -127,7 +127,7 @@ fn a_start_without_what_was_durable_is_caught() {
         "restarts with a log that ends at i0, but entry i1 was durable",
     );
     check(log.clone().into_iter().chain([start(Some(1), 2, 1)]), "restarts in term t2, but term t3 was durable");
-    check(log.into_iter().chain([start(None, 3, 1)]), "restarts with the vote None");
+    check(log.into_iter().chain([start(None, 3, 1)]), "restarts with the vote none in t3");
     let other = Observation::Booted {
         member: MemberId(2),
         found: Booted { term: Term(3), vote: Some(MemberId(1)), last_index: Index(1), last_term: Term(2) },
