@@ -6,7 +6,8 @@
 //! satisfies it. This avoids false alarms during a membership change and is exact once the change is committed.
 //!
 //! A [`MemberId`] identifies a machine. When a machine loses its disk and rejoins, its former identity becomes a
-//! separate member, [`MemberId::before`].
+//! separate member, [`MemberId::before`]. Each further replacement moves the older identities one step back: see
+//! [`MemberId::former`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

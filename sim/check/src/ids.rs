@@ -104,7 +104,12 @@ impl MemberId {
 
     /// Returns the ID of this member's former identity, from before it lost its disk.
     pub const fn before(self) -> MemberId {
-        MemberId(self.0 + BEFORE)
+        self.former(1)
+    }
+
+    /// Returns the ID of the identity that this member had `replacements` replacements ago.
+    pub const fn former(self, replacements: u64) -> MemberId {
+        MemberId(self.0 + replacements * BEFORE)
     }
 }
 

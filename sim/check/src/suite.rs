@@ -116,6 +116,8 @@ pub struct Checkers {
     spoken: BTreeSet<&'static str>,
     violations: Vec<Violation>,
     calls: BTreeMap<OpId, Called>,
+    /// How often each machine's member has been replaced.
+    replacements: BTreeMap<MemberId, u64>,
     calm: Option<Moment>,
     /// The highest term seen in a response.
     told_term: Term,
@@ -152,6 +154,7 @@ impl Checkers {
             spoken: BTreeSet::new(),
             violations: Vec::new(),
             calls: BTreeMap::new(),
+            replacements: BTreeMap::new(),
             calm: Some(Moment::default()),
             told_term: Term::default(),
             settled: Revision::FIRST,
@@ -315,10 +318,15 @@ impl Checkers {
                 self.raft.configured(index, term, configuration);
             }
             Replaced { member } => {
-                let gone = member.before();
-                self.raft.replaced(member, gone);
-                self.ledger.replaced(member, gone);
-                self.availability.replaced(member, gone);
+                let count = self.replacements.entry(member).or_default();
+                *count += 1;
+                // Rename the oldest identity first, so that none takes a name that is still in use.
+                for age in (0..*count).rev() {
+                    let identity = member.former(age);
+                    self.raft.replaced(identity, identity.before());
+                    self.ledger.replaced(identity, identity.before());
+                    self.availability.replaced(identity, identity.before());
+                }
             }
             TailLost { member } => self.ledger.tail_lost(member),
             Discarded { member } => {

@@ -51,8 +51,8 @@ impl Writers {
 struct Membership {
     /// The machine number for every ID that was ever used.
     numbers: BTreeMap<u64, u64>,
-    /// The newest ID of each machine.
-    ids: BTreeMap<u64, u64>,
+    /// The IDs that each machine has had, oldest first.
+    ids: BTreeMap<u64, Vec<u64>>,
     /// The machines that are members, as far as the scenario's steps know.
     present: BTreeSet<u64>,
     /// The machines whose removal a step has requested.
@@ -116,22 +116,26 @@ impl Names {
         people.stray.zip(people.cluster)
     }
 
-    /// Like [`Names::member`], but distinguishes a replaced member from the current member on the same machine.
+    /// Like [`Names::member`], but distinguishes the members that one machine has had.
     pub fn known_as(&self, id: u64) -> MemberId {
         let member = self.member(id);
-        if member == MemberId(0) || self.id(member.0) == id { member } else { member.before() }
+        let age = self.people().ids.get(&member.0).and_then(|ids| ids.iter().rev().position(|known| *known == id));
+        member.former(age.unwrap_or(0) as u64)
     }
 
     /// Returns the ID of the member with this number, or 0 if the machine never had one.
     pub fn id(&self, number: u64) -> u64 {
-        self.people().ids.get(&number).copied().unwrap_or(0)
+        self.people().ids.get(&number).and_then(|ids| ids.last().copied()).unwrap_or(0)
     }
 
     /// Records the current ID of the machine's member. Returns whether it replaces a different ID.
     pub fn learn(&self, number: u64, id: u64) -> bool {
         let mut people = self.people();
         people.numbers.insert(id, number);
-        people.ids.insert(number, id).is_some_and(|before| before != id)
+        let ids = people.ids.entry(number).or_default();
+        let is_new = ids.last() != Some(&id);
+        ids.extend(is_new.then_some(id));
+        is_new && 1 < ids.len()
     }
 
     /// Records that the machine has joined the cluster.
@@ -253,5 +257,17 @@ pub fn release(level: evenkeel_scenario::cluster::Release) -> Release {
         evenkeel_scenario::cluster::Release::V3_5 => Release::V3_5,
         evenkeel_scenario::cluster::Release::V3_6 => Release::V3_6,
         evenkeel_scenario::cluster::Release::V3_7 => Release::V3_7,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_member_that_a_machine_has_had_has_its_own_name() {
+        let (names, n1) = (Names::new(vec![10]), MemberId(1));
+        assert_eq!([10, 11, 11, 12].map(|id| names.learn(1, id)), [false, true, false, true]);
+        assert_eq!([12, 11, 10, 99].map(|id| names.known_as(id)), [n1, n1.former(1), n1.former(2), MemberId(0)]);
     }
 }

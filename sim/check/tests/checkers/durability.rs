@@ -238,3 +238,12 @@ fn a_member_may_start_without_durable_entries_only_after_it_has_reported_their_c
     );
     check(then(&[lost(), boot(2, 1, 1, 1), append(2, 2, 1), entry(2, 2, 1), boot(2, 1, 1, 1)]), "i2 was durable");
 }
+
+#[test]
+fn a_second_replacement_keeps_the_disks_of_both_former_members_apart() {
+    // No configuration changes, so only the first member on n2 is a voter.
+    let replaced = || Observation::Replaced { member: MemberId(2) };
+    let then_respond = |before: [Observation; 4]| before.into_iter().chain([entry(1, 1, 1), made(1, 1, 2), answer(2)]);
+    check(then_respond([entry(2, 1, 1), replaced(), hard(2, 1, None), replaced()]), "");
+    check(then_respond([hard(2, 1, None), replaced(), entry(2, 1, 1), replaced()]), "durable on only 1 of 3 voters");
+}

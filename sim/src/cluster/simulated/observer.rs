@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use evenkeel_check::configurations::Configuration;
 use evenkeel_check::observation::{Observation, Stored};
 use evenkeel_check::{Index, MemberId, Revision, Term};
 use evenkeel_mvcc::ValueRef;
@@ -151,17 +152,12 @@ impl MemberObserver {
                 self.run_log.observe(Observation::Replaced { member: MemberId(number) });
             }
         }
-        let told = |of: &std::collections::BTreeSet<evenkeel_raft::NodeId>| {
-            of.iter().map(|id| self.names.known_as(id.0)).collect::<std::collections::BTreeSet<_>>()
-        };
-        let told = evenkeel_check::configurations::Configuration {
-            voters: told(&configuration.voters),
-            outgoing: told(&configuration.outgoing),
-            learners: told(&configuration.learners),
-        };
+        let told = convert(configuration, |id| self.names.known_as(id));
         let learners = told.learners.iter().map(|member| member.0).collect();
         self.names.configured(entry.index.0, entry.term.0, learners, configuration.clone());
-        let text = format!("{told:?}");
+        // This text is hashed. Repro files expect all former members of a machine to have the same name in it.
+        let logged = convert(configuration, |id| self.names.known_as(id).min(self.names.member(id).before()));
+        let text = format!("{logged:?}");
         self.run_log.log(
             "configured",
             &[
@@ -200,6 +196,13 @@ impl MemberObserver {
         self.undurable.lock().expect("one thread").push(Batch { segment, offset, len, stored });
         self.settle();
     }
+}
+
+/// Converts a Raft configuration to the checkers' type. `name` maps a Raft ID to the checkers' ID.
+fn convert(configuration: &evenkeel_raft::Configuration, name: impl Fn(u64) -> MemberId) -> Configuration {
+    let [voters, outgoing, learners] = [&configuration.voters, &configuration.outgoing, &configuration.learners]
+        .map(|ids| ids.iter().map(|id| name(id.0)).collect());
+    Configuration { voters, outgoing, learners }
 }
 
 /// Returns whether an error message reports a full disk.
